@@ -158,7 +158,7 @@ class Authorizer:
         access, path = self._access(), request.scope["route"].path
         needs = self._routes.get((request.method, path))
         if needs is None:
-            raise problem("forbidden", "This node has no access rule for this path, so it refuses all requests to it.")
+            raise problem("forbidden", "The request is refused because no access rule is defined for this path.")
         from_browser = "origin" in request.headers or "sec-fetch-site" in request.headers
         by = await access.credential(secret_of(authorizations(request), basic=not from_browser))
         request.state.by = by
@@ -307,7 +307,7 @@ def secret_of(given: Iterable[str], *, basic: bool = False) -> str:
                 if password == "x-oauth-basic" or (user.startswith("gqt_") and len(user) > len(password)):
                     password = ""
                 return password or user or " "
-    raise problem("bad-header", "Send exactly one header of the form Authorization: Bearer TOKEN.")
+    raise problem("bad-header", "Invalid Authorization header: send exactly one, in the form Authorization: Bearer TOKEN.")
 
 
 def refusal(decision: Decision) -> Problem:

@@ -76,7 +76,7 @@ class AmqpTransport:
             await self._consumer.renew_inspect(empty=empty)
         except LinkLost as error:
             cause = f"{self._consumer.link.address}: {error}"
-            raise PeerUnreachable(f"the broker cannot be reached, and it keeps copies of recent pushes: {cause}") from error
+            raise PeerUnreachable(f"the broker, which keeps copies of recent pushes, cannot be reached: {cause}") from error
 
     def post(self, to: NodeId, messages: Sequence[TaggedMessage]) -> None:
         if not self.up:

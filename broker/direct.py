@@ -157,7 +157,7 @@ class HttpPeers:
         except (TimeoutError, aiohttp.ClientError) as error:
             raise _mapped(to, error) from error
         if wanted:
-            raise NoAnswer(f"{to} sent {wanted} bytes too few of {message.name}")
+            raise NoAnswer(f"{to} sent a truncated {message.name}: {wanted} bytes are missing")
 
     async def stop(self) -> None:
         self._stopped = True

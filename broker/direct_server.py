@@ -97,7 +97,7 @@ class DirectServer:
     async def _voucher(self, body: bytes) -> DirectAnswer:
         if (answer := await self._respondent.on_voucher(body)) is None:
             self._codec.refused["bad signature"] += 1
-            raise EnvelopeRefused("bad signature", "this node has not signed the voucher")
+            raise EnvelopeRefused("bad signature", "the voucher was not signed by this node")
         return DirectAnswer(HTTPStatus.OK, answer, "application/octet-stream")
 
     async def _answer_all(self, opened: Opened) -> bytes:

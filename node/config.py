@@ -37,7 +37,7 @@ def _http_url(value: str) -> str:
     if parts.scheme not in ("http", "https") or not parts.hostname:
         raise ValueError(f"{value!r} is not an http:// or https:// URL")
     if "@" in parts.netloc or parts.query or parts.fragment:
-        raise ValueError("the URL must have no user, query or fragment, because it is shown to everybody")
+        raise ValueError("the URL must have no user, query or fragment, because it is shown publicly")
     try:
         parts.netloc.encode("idna")
         if parts.port == 0:
@@ -129,12 +129,12 @@ class Issuer(BaseModel):
     @model_validator(mode="after")
     def _browser(self) -> Self:
         if not self.client_id and (self.client_secret or self.create_accounts or self.groups):
-            raise ValueError("client_secret, create_accounts and groups apply to sign-in in the browser, which needs client_id")
+            raise ValueError("an issuer with client_secret, create_accounts or groups also needs client_id")
         if "openid" not in self.scopes.split():
             raise ValueError("scopes must include openid")
         for group in self.filled_groups:
             if check_owner(group) in RESERVED:
-                raise ValueError(f"the name {group} is reserved, so no group can have it")
+                raise ValueError(f"invalid group name: the name {group} is reserved")
         return self
 
     @field_validator("name")
@@ -147,7 +147,7 @@ class Issuer(BaseModel):
     def _url(cls, value: str) -> str:
         _http_url(value)
         if not is_protected(value):
-            raise ValueError(f"{value} must begin with https://: keys altered in transit would let an attacker sign in")
+            raise ValueError(f"{value} must begin with https://: over HTTP, an attacker could replace the keys and sign in")
         return value
 
 
@@ -542,7 +542,7 @@ class Config(BaseSettings):
     @classmethod
     def _receiver(cls, value: str | None) -> str | None:
         if value and not urlsplit(value := _http_url(value)).path:
-            raise ValueError(f"write the whole URL, with its path: {value}/v1/traces")
+            raise ValueError(f"the URL must include its path, for example {value}/v1/traces")
         return value or None
 
     @field_validator("hook_targets")
@@ -593,7 +593,7 @@ class Config(BaseSettings):
         elsewhere = list(self._reached_from_elsewhere())
         if self.access == "open" and elsewhere and not self.open_to_network:
             raise ValueError(
-                f'access = "open" lets everybody do everything, but {elsewhere[0][0]} is not a local address: '
+                f'access = "open" disables all access checks, but {elsewhere[0][0]} is not a local address: '
                 'set access = "tokens", or accept the risk with open_to_network = true'
             )
         unprotected = [what for what, tls in (*elsewhere, *self._brokers_elsewhere(), *self._receiver_elsewhere()) if not tls]

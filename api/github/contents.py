@@ -93,7 +93,7 @@ async def merge(req: ApiRequest) -> Response:
 
     asked = req.decode_body(NewMerge)
     if not (asked.base and asked.head):
-        raise problem("invalid-request", "base and head must not be empty.")
+        raise problem("invalid-request", "The fields base and head must not be empty.")
     result = await write_ref(req, branch_ref(asked.base), build)
     return req.answer(result, result.status)
 

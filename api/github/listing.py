@@ -55,7 +55,7 @@ def filter_of(req: ApiRequest) -> Filter:
     if wanted - {"owner", "collaborator", "organization_member"}:
         raise problem("invalid-request", "Invalid affiliation: must be a list of owner, collaborator, organization_member.")
     if req.query("since") or req.query("before"):
-        raise problem("invalid-request", "Cannot select repositories by time: omit since and before.")
+        raise problem("invalid-request", "Cannot filter repositories by time: omit the 'since' and 'before' parameters.")
 
     def matches(name: RepoId) -> bool:
         settings, holder = req.snapshot.named(name), req.who.holder

@@ -97,7 +97,7 @@ class _Commit:
             state = f"is at {old}" if old else "does not exist"
             raise problem("conflict", f"expected_head is stale: {ref} {state}.", head=old or None)
         if not (old or asked.base) and req.register.head in req.register.refs:
-            raise problem("content-absent", f"{ref} does not exist. To create it, give a base.")
+            raise problem("content-absent", f"{ref} does not exist. To create the branch, give a base revision.")
         base = await req.revision(asked.base) if asked.base and not old else NO_REV
         return await req.run("commit_files", Rev(ref, old), base=base)
 

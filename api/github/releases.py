@@ -155,14 +155,14 @@ async def _asset(req: ApiRequest) -> tuple[Release, Asset]:
 def _file_name(given: str) -> str:
     """Replaces special characters with dots, as GitHub does. The result is safe in a URL and as the name of a local file."""
     if not 0 < len(name := re.sub(r"[^A-Za-z0-9_+@-]+", ".", given).strip(".")) <= NAME_LENGTH_MAX:
-        raise problem("invalid-request", f"An asset needs a name of 1 to {NAME_LENGTH_MAX} letters, digits or signs.")
+        raise problem("invalid-request", f"Invalid asset name: must have 1 to {NAME_LENGTH_MAX} letters, digits or symbols.")
     return name
 
 
 async def _save(req: ApiRequest, old: Release, asked: _Fields) -> Release:
     """Creates or edits a release. The request is validated first, because publishing creates the tag if it is missing."""
     if asked.generate_release_notes or asked.discussion_category_name:
-        raise problem("invalid-request", "gitquorum has no pull requests or discussions, so it cannot generate notes or posts.")
+        raise problem("invalid-request", "Cannot generate notes or discussions: gitquorum has no pull requests or discussions.")
     req.service.metadata.check_level()
     _check_right(req, old, new := asked.applied(old, 1))
     check_release(new, await visible_releases(req))

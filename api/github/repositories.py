@@ -148,7 +148,7 @@ async def delete(req: ApiRequest) -> Response:
 
 def _own_name(req: ApiRequest) -> str:
     if not req.service.access.snapshot.user(req.who.holder):
-        raise problem("invalid-request", "The caller is not an account, so an organization must be specified as the owner.")
+        raise problem("invalid-request", "Specify an organization as the owner, because the caller is not an account.")
     return req.who.holder
 
 

@@ -467,7 +467,7 @@ def _object_format(name: str) -> ObjectFormat:
 def _branch(text: str) -> RefName:
     head = check_writable_ref(text)
     if not head.startswith("refs/heads/"):
-        raise problem("invalid-request", "head must name a branch: refs/heads/…")
+        raise problem("invalid-request", "Invalid head: must be a full branch name, such as refs/heads/main.")
     return head
 
 

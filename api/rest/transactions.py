@@ -100,7 +100,7 @@ def base_of(repo: str | None, version: int | None) -> Base | None:
     if repo is None and version is None:
         return None
     if repo is None or version is None:
-        raise problem("invalid-request", "Give both repo and base, or neither. You can copy them from the outcome's URL.")
+        raise problem("invalid-request", "Give both repo and base, or neither. Copy them from the transaction's URL.")
     return Base(RepositoryName.parse(repo).key, version)
 
 

@@ -88,7 +88,7 @@ class Web:
         except NotFound:
             if address and address.download and not (req.signed_in or req.from_browser):
                 # wget, Maven and urllib send a password only after a 401. A nonexistent repository returns the same 401.
-                raise problem("unauthenticated", "Send a token, as the password or in Authorization: Bearer.") from None
+                raise problem("unauthenticated", "Send a token, either as the password or as a Bearer token.") from None
             raise
         assert address is not None
         if req.found is not None and req.request.method != "POST" and str(req.name) != req.parts["repository"]:

@@ -130,7 +130,7 @@ def check_token(req: PageRequest, fields: Fields) -> None:
     A session that began at an issuer has no token, and requires a repeated sign-in instead."""
     if req.login_words:
         if not req.confirmed:
-            raise NotDone(f"Not done: confirm with {req.login_words[0]} first, and then send the form again.", 403)
+            raise NotDone(f"Not done: confirm with {req.login_words[0]} first, then submit the form again.", 403)
         return
     secret = unquote(fields.get("token", "").rpartition("#")[2].strip())  # an operator may paste the whole address
     shown = req.service.access.signing_in(secret)

@@ -68,7 +68,7 @@ async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
     """Creates the repository, or raises ``NotDone``. The idempotency key stays in ``fields`` only if a retry can succeed."""
     key, about = fields.get("key", ""), forms.about_in(fields)
     if not _KEY.fullmatch(key):
-        raise NotDone("Not done: the form was not complete. Send it again.")
+        raise NotDone("Not done: the form data was incomplete. Submit the form again.")
     with forms.refusals(req, "branch"):
         head = forms.branch_in(fields)
     try:

@@ -45,7 +45,7 @@ async def asset(req: PageRequest) -> ASGIApp:
 async def download_asset(req: PageRequest, asset: Asset) -> ASGIApp:
     """Serves the asset as an attachment, whatever type its uploader has declared."""
     if not (listed := req.register.files.get(asset.sha256)):
-        raise problem("content-absent", "The file of this asset is lost. Delete the asset, and upload it again.")
+        raise problem("content-absent", "The asset's file is lost. Delete the asset, and upload it again.")
     return await download(req, listed.file, "application/octet-stream", asset.name)
 
 

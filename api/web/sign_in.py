@@ -71,7 +71,7 @@ async def return_from_issuer(req: PageRequest) -> Page | Response:
     try:
         by = await req.service.sign_ins.finish(issuer, Attempt(*attempt), req.request.query_params)
         if confirms and not (by.login and req.login_words == [by.login.issuer, by.login.subject]):
-            raise SignInRefused(f"this login of {issuer.name} is not the login of your session, so nothing was confirmed")
+            raise SignInRefused(f"nothing was confirmed: your {issuer.name} login does not match your current session")
     except (SignInRefused, RecordRefused) as refused:
         return _refused(req, back, refused)
     if confirms:

@@ -36,5 +36,5 @@ async def _undelete(req: PageRequest, fields: Fields) -> Response:
     try:
         forms.check(req, await req.service.names.undelete(repository, name, by=req.by))
     except RepositoryAbsent:
-        raise NotDone("Not done: it is no longer in the trash.", 404) from None
+        raise NotDone("Not done: the repository is no longer in the trash.", 404) from None
     return forms.redirect(f"{req.root}/{name}")

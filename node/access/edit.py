@@ -225,7 +225,7 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
     except RecursionError as error:
         raise RecordRefused(f"the settings of {name} are nested too deeply") from error
     if before is not None and type(after) is not type(before):
-        raise RecordRefused(f"{name} exists already, and cannot be converted between account and group: choose another name")
+        raise RecordRefused(f"{name} exists already as a different kind (account or group): choose another name")
     return after
 
 
@@ -256,7 +256,7 @@ def _check_hooks(access: Snapshot, changed: Changed) -> None:
     makers = Counter(hook.by for hook in {**access.hooks, **changed}.values() if isinstance(hook, Hook))
     for hook in changed.values():
         if isinstance(hook, Hook) and (makers.total() > HOOKS_MAX or makers[hook.by] > MAKER_HOOKS_MAX):
-            raise RecordRefused(f"the limit is {MAKER_HOOKS_MAX} hooks per account and {HOOKS_MAX} per cluster: remove one")
+            raise RecordRefused(f"cannot exceed {MAKER_HOOKS_MAX} hooks per account or {HOOKS_MAX} per cluster: remove a hook")
 
 
 def _check_keys(access: Snapshot, changed: Changed) -> None:
@@ -290,7 +290,7 @@ def _check_links(access: Snapshot, changed: Changed, name: str, subjects: set[tu
         for other in (access.subjects.get((issuer, subject), frozenset()) | changed.keys()) - {name}:
             record = changed[other] if other in changed else access.records.get(other)
             if isinstance(record, User) and record.links.get(issuer) == subject:
-                raise LoginTaken(f"{other} has this login already; to unlink it: gitquorum user unlink {other} {issuer}")
+                raise LoginTaken(f"{other} has this login already; to unlink it, run gitquorum user unlink {other} {issuer}")
 
 
 def _check_size(name: str, record: Record | None) -> None:

@@ -54,7 +54,7 @@ class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
 
     def __post_init__(self) -> None:
         if self.format != "github" and (self.secret or self.content_type != "json"):
-            raise ValueError("secret and content_type require the format github")
+            raise ValueError("secret and content_type can be set only if the format is github")
         split_url(self.url)
         check_owner(self.by)
         if not 1 <= len(self.repos) <= PATTERNS_MAX:

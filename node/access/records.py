@@ -179,7 +179,7 @@ class RepositoryRecord(_Strict, frozen=True):
             _check_pattern(pattern)
         _check_labels(self.tokens, self.keys, self.jobs)
         if any(token.may == "all" for token in self.tokens.values()):
-            raise ValueError("a repository's token must have scope read or write; for settings use an account's token")
+            raise ValueError("a repository's token must have scope read or write: use an account's token to change settings")
 
 
 Record = User | Group | Removed | RepositoryRecord | Hook

@@ -46,7 +46,7 @@ def is_plain(pattern: str) -> bool:
 def check_limit(patterns: Sequence[str], may: str) -> None:
     """Raises ``ValueError`` unless a token or key with the scope ``may`` can be limited to these refs."""
     if patterns and may != "write":
-        raise ValueError(f"cannot limit refs with the scope {may}: the scope must be write")
+        raise ValueError(f"cannot limit refs: the scope must be write, not {may}")
     if len(patterns) > LIMIT_PATTERNS_MAX:
         raise ValueError(f"too many ref patterns (at most {LIMIT_PATTERNS_MAX}): use prefixes, such as refs/heads/bot/*")
     for pattern in patterns:
@@ -64,7 +64,7 @@ def check_pattern(pattern: str) -> None:
     if is_plain(pattern):
         return
     if "*" in pattern.split("/")[1]:
-        raise NameRefused("a pattern must start with one kind of ref, such as refs/heads/ or refs/tags/")
+        raise NameRefused("a pattern must start with a fixed prefix, such as refs/heads/ or refs/tags/")
     if "***" in pattern or "**" in _ANY_PARTS.sub("", pattern.rstrip("*")):
         raise NameRefused("** must be between slashes or at the end, as in **/*-stable and hotfix/**")
     if len(pattern) > WILDCARDS_LENGTH_MAX:

@@ -66,12 +66,12 @@ def fingerprint_of_line(line: str) -> str:
 def public_key(text: str) -> str:
     """Returns a ``.pub`` file's content without the comment. Raises ``ValueError`` without quoting ``text``."""
     if "PRIVATE KEY" in text or text.startswith("PuTTY-User-Key-File"):
-        raise ValueError("this is a private key, which you must not share: give the file whose name ends in .pub")
+        raise ValueError("this is a private key, which you must not share: use the public key file, which ends in .pub")
     if "BEGIN SSH2 PUBLIC KEY" in text:
         raise ValueError("this key is in PuTTY's format: convert it with ssh-keygen -i -f FILE")
     words = text.split()
     if len(text) > LENGTH_MAX or len(words) < 2 or not text.strip().replace("\t", " ").isprintable():
-        raise ValueError("invalid SSH key: expected one line like ssh-ed25519 AAAA...; give the file whose name ends in .pub")
+        raise ValueError("invalid SSH key: expected one line like ssh-ed25519 AAAA...; use the file whose name ends in .pub")
     if words[0] not in KINDS:
         raise ValueError(f"only Ed25519, ECDSA, RSA and security keys are accepted, without options or a certificate: {_MAKE}")
     line = " ".join(words[:2])
@@ -94,4 +94,4 @@ def _check(line: str) -> None:
     if not whole or not fingerprint_of_line(line):
         raise ValueError("this SSH key is damaged or truncated: copy the whole line again")
     if isinstance(key, RSAPublicKey) and not RSA_BITS_MIN <= key.key_size <= RSA_BITS_MAX:
-        raise ValueError(f"an RSA key needs {RSA_BITS_MIN} to {RSA_BITS_MAX} bits, and this one has {key.key_size}: {_MAKE}")
+        raise ValueError(f"invalid RSA key size {key.key_size}: must be {RSA_BITS_MIN} to {RSA_BITS_MAX} bits: {_MAKE}")

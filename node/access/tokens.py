@@ -36,7 +36,9 @@ class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
         check_digest(self.sha256)
         check_limit(self.refs, self.may)
         if self.expires_at and self.may == "all":
-            raise ValueError("a lifetime in minutes needs the scope read or write, because the scope all allows renewal")
+            raise ValueError(
+                "a token with a lifetime in minutes must have scope read or write: scope all would let it renew itself"
+            )
 
     def ended(self, now: datetime) -> bool:
         return (self.ends is not None and self.ends < now.date()) or (self.expires_at is not None and self.expires_at <= now)

@@ -89,7 +89,7 @@ def _check_home_can_spare(nodes: NodeList, node: NodeId, change: str) -> None:
 
 def stop_draining(nodes: NodeList, node: NodeId) -> NodeList:
     if (state := member(nodes, node).state) not in ("active", "draining"):
-        raise NodeChangeRefused(f"{node} is {state}, not draining; it becomes active when the other nodes reach it")
+        raise NodeChangeRefused(f"{node} is {state}, not draining; it will become active once the other nodes can reach it")
     return _in_state(nodes, node, "active")
 
 
@@ -151,12 +151,14 @@ def check_known(nodes: NodeList, region: str, advice: str) -> None:
 
 def _check_region(region: str) -> None:
     if not re.fullmatch(REGION_PATTERN, region):
-        raise RecordRefused("a region's name must have up to 32 lower-case letters, digits or '-', and begin with a letter")
+        raise RecordRefused(
+            "invalid region name: must be at most 32 lower-case letters, digits or '-', and begin with a letter"
+        )
 
 
 def _check_new(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
     if node in nodes.having("removed"):
-        raise NodeChangeRefused(f"{node} was removed, and history still refers to it: choose another name")
+        raise NodeChangeRefused(f"{node} was removed, and its name cannot be reused: choose another name")
     if node in nodes.nodes:
         raise NodeChangeRefused(f"the name {node} is in use: choose another")
     if len(nodes.nodes) - len(nodes.having("removed")) >= MEMBERS_MAX:
@@ -166,7 +168,7 @@ def _check_new(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
 
 def _check(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
     if not re.fullmatch(ZONE_PATTERN, record.zone):
-        raise RecordRefused("a zone's name can have up to 63 letters, digits, '.', '_' or '-'")
+        raise RecordRefused("invalid zone name: must be at most 63 letters, digits, '.', '_' or '-'")
     if record.region:
         _check_region(record.region)
     if not WEIGHT_MIN <= record.weight <= WEIGHT_MAX:

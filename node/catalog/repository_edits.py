@@ -83,7 +83,9 @@ def deleted(access: Snapshot, repository: RepoId, step: Transition) -> Tags:
     if before.outposts and step.action == "erased":  # the outposts' pushes must reach the home repository first (H11)
         regions = ", ".join(each.region for each in before.outposts)
         undelete = "undelete it, and " * (before.state == "trash")
-        raise RecordRefused(f"its outposts ({regions}) may have unsynced pushes: {undelete}remove the outposts first")
+        raise RecordRefused(
+            f"the repository's outposts ({regions}) may have unsynced pushes: {undelete}remove the outposts first"
+        )
     before = replace(before, outposts=tuple(replace(each, state="removing") for each in before.outposts))
     if step.action == "trashed":
         until_ms = step.at_ms + access.lists.trash_days * DAY_MS

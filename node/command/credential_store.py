@@ -141,7 +141,7 @@ def clean_token(text: str, source: str) -> str:
     """Strips the byte order mark and whitespace that an editor may have added to a token file."""
     token = text.removeprefix("\ufeff").strip()
     if not (token.isascii() and token.isprintable()):
-        raise CommandError(f"{source} is not a token: copy the token again", Exit.USAGE)
+        raise CommandError(f"{source} is not a token (invalid characters): copy the token again", Exit.USAGE)
     return token
 
 

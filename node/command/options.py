@@ -100,7 +100,7 @@ def cluster_of(context: typer.Context, node: str | None = None, *, partial: bool
     context.with_resource(trust.trusting(trust.ca_file(url)))
     remote = RemoteHome(url, chosen.wallet)
     if not partial and not remote.complete:
-        raise CommandError(f"{url} lists its nodes only to cluster admins; check your token with: gitquorum whoami")
+        raise CommandError(f"{url} shows its node list only to cluster admins; check your token with: gitquorum whoami")
     return remote
 
 
@@ -151,7 +151,7 @@ def _prompt(question: str, action: str) -> bool:
     try:
         return typer.confirm(printable_lines(question), err=True)
     except typer.Abort as error:
-        raise CommandError(f"no answer; to {action} without confirmation use --yes", Exit.USAGE) from error
+        raise CommandError(f"no answer to the prompt; to {action} without confirmation, use --yes", Exit.USAGE) from error
 
 
 def _run_by_script() -> bool:

@@ -42,7 +42,7 @@ def settled(answer: NodeAnswer, failed: str) -> dict[str, Any]:
     body: dict[str, Any] = answer.body if isinstance(answer.body, dict) else {}
     if answer.status == 202:
         command = command_for(answer.location or str(body.get("transaction_id")))
-        raise CommandError(f"outcome unknown, it is being settled; check with: {command}", Exit.UNKNOWN)
+        raise CommandError(f"outcome unknown, the write is still being settled; check with: {command}", Exit.UNKNOWN)
     if body.get("type") == "/problems/no-answer":
         raise CommandError(f"outcome unknown: {answer.reason}", Exit.UNKNOWN)
     if not answer.ok:

@@ -55,7 +55,7 @@ def read_host_keys(path: Path) -> tuple[HostKey, ...]:
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:
         raise KeyRefused(f"a key in {path} is damaged or encrypted: {_ADVICE}") from error
     if tuple(key.public.partition(" ")[0] for key in keys) not in (PAIR, PAIR * 2):
-        raise KeyRefused(f"{path} needs an Ed25519 key and then an ECDSA key: {_ADVICE}")
+        raise KeyRefused(f"{path} must contain an Ed25519 key followed by an ECDSA key: {_ADVICE}")
     return keys
 
 

@@ -67,7 +67,7 @@ class InvitationText(msgspec.Struct, frozen=True, array_like=True):
         try:
             return msgspec.msgpack.decode(urlsafe_b64decode(text.strip().removeprefix(PREFIX) + "=="), type=cls)
         except (ValueError, msgspec.DecodeError) as error:
-            raise KeyRefused(f"invalid invitation: copy all of it, starting with {PREFIX}") from error
+            raise KeyRefused(f"invalid invitation: copy all of it, including the prefix {PREFIX}") from error
 
     def encode(self) -> str:
         return PREFIX + urlsafe_b64encode(msgspec.msgpack.encode(self)).decode().rstrip("=")

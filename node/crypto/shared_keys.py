@@ -107,7 +107,7 @@ class KeyFiles:
             try:
                 fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 if self._holding(change.kind).fingerprints not in (change.expected, _fingerprints(change.keys)):
-                    raise KeyRefused(f"another command has changed {path} meanwhile")
+                    raise KeyRefused(f"{path} was modified by another command meanwhile")
                 self._write(change)
             finally:
                 os.close(folder)

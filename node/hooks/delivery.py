@@ -198,7 +198,7 @@ class Delivery:
     def _may_read(self, hook: Hook, repository: RepoId) -> bool:
         ruling = self.ruling(hook, repository)
         if ruling is Ruling.UNKNOWN or not self._access.known:
-            raise ReadUnavailable("access rights are not known")
+            raise ReadUnavailable("the current access rights are not known on this node")
         name = self._cluster.catalog.name_of(repository).lower()
         return ruling is Ruling.ALLOWED and not set(hook.repos).isdisjoint(patterns_of(name))
 

@@ -369,9 +369,11 @@ class Membership:
         if member and not self.restorer.left:
             raise RejoinRefused("this node is a member and has lost nothing; there is nothing to restore")
         if self._before_learning:
-            raise RejoinRefused("this node's journal is being repaired before the rejoin begins; try again afterwards")
+            raise RejoinRefused(
+                "this node's journal must be repaired before the rejoin begins; try again when the repair has finished"
+            )
         if strangers := sources - set(self._others):
-            raise RejoinRefused(f"{', '.join(sorted(strangers))} is not among the other members of this cluster")
+            raise RejoinRefused(f"{', '.join(sorted(strangers))} is not a peer of this node")
         if others := sources.intersection(self._identity.conflicts(self._env.clock.now())):
             raise RejoinRefused(f"{', '.join(sorted(others))} belongs to another cluster; run gitquorum doctor for advice")
         if member:

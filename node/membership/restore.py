@@ -132,7 +132,9 @@ class Restoring:
             except SnapshotNeeded:
                 if version and not self._register.voters.number and self._has_replaced_voters:
                     # A snapshot would overwrite the refs before it is known whether the old voters diverged.
-                    raise HistoryRefused("the copy predates any handover and is too old to compare", divergent=True) from None
+                    raise HistoryRefused(
+                        "the local copy predates all handovers and is too old to compare with the peers", divergent=True
+                    ) from None
                 await self._skip(holders)
             if self._register.position.version == version:
                 raise CatchUpFailed(f"no history after version {version}")

@@ -61,7 +61,7 @@ class Moves:
             moves[ref] = _joined(moves.get(ref), self._known[ref])
         await self._search(outpost, self._version, 0, wanted, moves)
         if wanted:
-            raise ReadUnavailable(f"history does not show who has moved {min(wanted)}")
+            raise ReadUnavailable(f"cannot find the push that moved {min(wanted)} in the history")
         self._known, self._version = moves, outpost.position.version
         return moves
 

@@ -460,7 +460,7 @@ class Enrol:
 
     def __post_init__(self) -> None:
         if self.incarnation < 0 or len(self.life) > 64:
-            raise ValueError("the incarnation is negative, or the attempt's ID is too long")
+            raise ValueError("invalid enrolment: the incarnation is negative, or the attempt's ID is too long")
 
 
 @dataclass(frozen=True, slots=True)

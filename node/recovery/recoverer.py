@@ -123,7 +123,7 @@ class RecoveryService:
             raise RecoveryRefused("no reachable node has a usable copy of the repository; try again")
         successor = None if stored.source else await self._survey.best_successor(repository)
         if stored.source is None and successor is None and (holder := stored.rolled_back):
-            raise RecoveryRefused(f"{holder} still has an old copy; continue from it: {self._survey.rejoin_command(holder)}")
+            raise RecoveryRefused(f"{holder} still has an old copy; to use it, run: {self._survey.rejoin_command(holder)}")
         job = await self._job(actor, accept_loss, stored, listing, successor)
         if successor and successor.has_majority:
             return await self._continue(job, successor.id)
@@ -143,7 +143,7 @@ class RecoveryService:
         try:
             await catalog.refresh()
         except ReadUnavailable as error:
-            raise ReadUnavailable(f"{REGISTER}: {error}; if its voters are lost for good, use --all") from error
+            raise ReadUnavailable(f"{REGISTER}: {error}; if its voters are permanently lost, use --all") from error
         listing = catalog.get(repository := name.key if by_id else catalog.id_of(name.key))
         if listing is None and by_id:
             raise RepositoryAbsent(f"no repository has the ID {repository}")
@@ -155,7 +155,7 @@ class RecoveryService:
         """Refuses the recovery if an unresponsive voter is not drained: it may just be restarting, and have the last copy."""
         silent = self._cluster.peers.heartbeats.unanswering.intersection(stored.voters)
         if active := ", ".join(sorted(node for node in silent if self._cluster.nodes.state(node) == "active")):
-            raise RecoveryRefused(f"no copy is reachable: start {active}, or run 'gitquorum node drain' for each first")
+            raise RecoveryRefused(f"no copy is reachable: start {active}, or first run 'gitquorum node drain' for each node")
 
     async def _frozen(self, actor: str, stored: Stored, listing: Listing, accept_loss: bool) -> Stored:
         """Ensures that a repository with a majority accepts no more pushes, and that this node has all pushes accepted so far.
@@ -167,7 +167,7 @@ class RecoveryService:
             way = f"move it to the trash first; see: gitquorum repo trash, and gitquorum repo delete {listing.name}"
             if not self._access.open:
                 way = f"archive it first: gitquorum repo edit {listing.name} --archived"
-            raise RecoveryRefused(f"the repository has lost history but still accepts pushes, which recovery would miss; {way}")
+            raise RecoveryRefused(f"cannot recover the repository while it still accepts pushes; {way}")
         if accept_loss and not self._survey.successors(stored.id):
             label = Label(self._catalog.version, Event("erased", listing.name, listing.name).text)  # webhooks ignore this label
             request = Request(self._env.entropy.txn_id(), actor, self._env.config.me, self._env.clock.wall_ms(), label=label)
@@ -219,7 +219,7 @@ class RecoveryService:
         stored, old_id = job.stored, job.stored.id
         if dead := self._survey.undrained(stored):
             raise RecoveryRefused(
-                f"copies would go to lost nodes ({', '.join(dead)}): run 'gitquorum node drain' for each first"
+                f"cannot place copies on lost nodes ({', '.join(dead)}): run 'gitquorum node drain' for each node first"
             )
         new_id = made or edits.successor_id(old_id, f"{self._env.config.me} {job.source.position.digest}")
         name = f"{stored.name.partition('/')[0]}/{new_id.partition('/')[2]}" if stored.home_id else stored.name

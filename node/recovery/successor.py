@@ -72,7 +72,7 @@ class Successors:
             request = Request(txn, actor, self._env.config.me, at_ms, parent=old.repository, **parts)
             outcome = await self._writes.submit(kind, RepositoryName.parse(new_id), request, always, atomic=True)
             if outcome.kind is not OutcomeKind.COMMITTED:
-                raise ReadUnavailable(f"the copy is unfinished: {outcome.reason}; try again")
+                raise ReadUnavailable(f"could not finish copying the repository: {outcome.reason}; try again")
 
         replica = await self._registry.get(new_id)
         new = replica.register

@@ -257,7 +257,7 @@ class ReplicaHost:
             raise NotAMember(str(self.aside))
         txn = submitted.request.txn
         if txn in self._answers:
-            raise Busy("an earlier try of the request is still waiting")
+            raise Busy("an earlier attempt of this request is still waiting")
         answer = self._answers.expect(submitted)
         try:
             handed_in = submitted.in_round is not None

@@ -221,7 +221,7 @@ class _LocalRead(_Read):
                 return replica.applied_register
             if not self._left_s:
                 raise VersionNotReached(
-                    f"this node has version {replica.applied}, not {self._at_least} yet; try again, or ask another node"
+                    f"this node has version {replica.applied}, but needs {self._at_least}; try again, or ask another node"
                 )
 
 

@@ -51,7 +51,7 @@ def reset_if_requested(data_dir: Path, private_key: Path) -> Path | None:
             remove(key.nodes_file)
             remove(key.founding_file)
         elif key.read() != (None, None):
-            raise StorageError(f"the reset cannot finish: delete {key.founding_file} and {key.nodes_file}")
+            raise StorageError(f"cannot finish the reset: delete {key.founding_file} and {key.nodes_file} manually")
         if not request.may_found:
             DiskFolder.of_data(data_dir).write_founding(FoundingRecord(wanted_id=request.wanted_id))
         remove(data_dir / REQUEST)

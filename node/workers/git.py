@@ -218,7 +218,7 @@ class Git:
         plain = is_plain(job.path) and not top.is_file
         for entry in self.entries(top.oid, "--", job.path) if plain else ():
             return commit, entry
-        raise Absent(f"There is no {visible(job.path)} in {visible(job.rev)}.")
+        raise Absent(f"Path {visible(job.path)} does not exist in {visible(job.rev)}.")
 
     def entries(self, *words: str) -> list[Entry]:
         return entries_of(self.output("ls-tree", "-z", "-l", *words))

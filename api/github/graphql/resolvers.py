@@ -106,7 +106,7 @@ class Query:
     def _owner(self, login: str) -> Json:
         def repositories(first: int, after: str | None = None, privacy: str | None = None, **given: Any) -> Awaitable[Json]:
             if given.get("isFork") is not None:
-                raise problem("invalid-request", "Cannot select repositories by whether they are forks.")
+                raise problem("invalid-request", "Cannot filter repositories by whether they are forks: omit isFork.")
             return self._list(login.lower(), [f"is:{privacy.lower()}"] if privacy else [], first, after)
 
         shown, fields = owner_of(self._req, login), {"repositories": repositories, "team": partial(self._team, login)}
@@ -123,7 +123,7 @@ class Query:
         words = query.lower().split()
         others = [word for word in words if word not in _QUALIFIERS]
         if len(others) != 1 or not others[0].startswith("user:"):
-            raise problem("invalid-request", f"Cannot search for {query}: use one user:NAME, and {' '.join(_QUALIFIERS)}.")
+            raise problem("invalid-request", f"Cannot search for {query}: use user:NAME with any of {' '.join(_QUALIFIERS)}.")
         owner = self._req.login if others[0] == "user:@me" else check_owner(others[0].removeprefix("user:"))
         return await self._list(owner, words, first, after)
 
@@ -204,7 +204,7 @@ class Query:
     async def _releases(self, path: str, first: int, after: str | None = None, **given: Json | None) -> Json:
         """Reads only one REST page, so it may return fewer than ``first`` releases even if more exist."""
         if (given.get("orderBy") or {}).get("direction") == "ASC":
-            raise problem("invalid-request", "Releases can be listed only with the newest first.")
+            raise problem("invalid-request", "Unsupported order: releases can only be listed newest first.")
         page, skipped = divmod(start := _window(first, after).start, PAGE_MAX)
         found = await self._get(f"{path}/releases", per_page=PAGE_MAX, page=page + 1) or []
         nodes = [self._release(path, each) for each in found[skipped : skipped + first]]
@@ -223,7 +223,7 @@ def _renamed(shown: Json, names: str) -> Json:
 def _window(first: int, after: str | None) -> slice:
     """Returns the requested part of a list. A cursor is the number of items on the earlier pages."""
     if not 0 <= first <= PAGE_MAX or (after and not (after.isdecimal() and len(after) < 10)):
-        raise problem("invalid-request", f"Invalid page: first must be 0 to {PAGE_MAX}, and after must be an endCursor.")
+        raise problem("invalid-request", f"Invalid page: `first` must be 0 to {PAGE_MAX}, and `after` must be an endCursor.")
     return slice(start := int(after or 0), start + first)
 
 

@@ -89,7 +89,7 @@ async def _listed(req: ApiRequest, asked: _Restrictions) -> list[str]:
     fixed.check({"restrictions.apps": asked.apps}, {})
     users = [name.lower() for name in asked.users or ()]
     if not all(map(req.snapshot.user, users)):
-        raise fixed.invalid("Invalid users: each must be the name of an account.")
+        raise fixed.invalid("Invalid users: each entry must be the name of an account.")
     return sorted({*users, *await teams.groups_of(req, asked.teams or [])})
 
 

@@ -144,7 +144,7 @@ async def groups_of(req: ApiRequest, slugs: list[str]) -> list[str]:
     """Returns the group name for each team slug. The slugs are looked up in the organization that owns the repository."""
     teams = await asyncio.to_thread(_teams, req.snapshot, req.name.owner_id)
     if any(slug.lower() not in teams for slug in slugs):
-        raise fixed.invalid(f"Invalid teams: each must be the slug of a team of {req.name.owner}.")
+        raise fixed.invalid(f"Invalid teams: each entry must be the slug of a team in {req.name.owner}.")
     return [teams[slug.lower()].group for slug in slugs]
 
 
@@ -211,7 +211,7 @@ async def _in_organization(req: ApiRequest) -> tuple[str, list[Team]]:
         for name, record in access.records.items():
             if isinstance(record, Group) and _is_in_path(req, "org", name, name):
                 return name, [team for _, team in sorted(_teams(access, name).items())]
-        raise records.not_found("Not Found: an organization with teams must be a group; see gitquorum group add.")
+        raise records.not_found("Not Found: the organization is not a group. Create it with gitquorum group add.")
 
     await req.service.access.require(req.by, Right.ADMIN, SELF)  # a token with too small a scope gets 403, not a misleading 404
     return await asyncio.to_thread(find, req.snapshot)
@@ -232,7 +232,7 @@ def _teams(access: Snapshot, organization: str) -> dict[str, Team]:
 def _created_here(team: Team) -> StoredTeam:
     """Refuses groups that were not created as teams, because such a group may be an organization that owns repositories."""
     if team.record.team is None:
-        raise fixed.invalid(f"Cannot change or delete {team.group}: it is a group, and not a team. Use gitquorum group.")
+        raise fixed.invalid(f"Cannot change or delete {team.group}: it is a group, not a team. Use `gitquorum group`.")
     return team.record.team
 
 
@@ -241,7 +241,7 @@ async def _unused_name(req: ApiRequest, stem: str) -> OwnerId:
     for name in (stem, *(f"{stem}-{number}" for number in range(2, NUMBER_MAX))):
         if name not in req.snapshot.records and not await req.service.directory.owns_any(name):
             return OwnerId(name)
-    raise fixed.invalid(f"Too many groups have been named after {stem}. Choose another name.")
+    raise fixed.invalid(f"Too many group names starting with {stem} are taken. Choose another name.")
 
 
 def _slug(name: str) -> str:

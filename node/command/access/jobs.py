@@ -47,7 +47,7 @@ def admit(
 ) -> None:
     """Grants access to a job, replacing any job with the same name."""
     if issuer is None or subject is None:
-        raise CommandError(f"specify the job: gitquorum repo job {name} {job} ISSUER SUBJECT", Exit.USAGE)
+        raise CommandError(f"missing issuer or subject; usage: gitquorum repo job {name} {job} ISSUER SUBJECT", Exit.USAGE)
     wanted = dict(claim.partition("=")[::2] for claim in claims)
     if not all(wanted.values()):
         raise CommandError("--claim needs a name and a value: --claim repository_id=456", Exit.USAGE)

@@ -63,7 +63,7 @@ def add(
         raise CommandError(f"--name {name!r}: {str(error).replace('token', 'key')}", Exit.USAGE) from error
     held = record(url, holder.name)
     if name in held.get("tokens", {}):
-        raise CommandError(f"{holder.name} has a token {name}, and a key cannot share its name: choose another --name")
+        raise CommandError(f"{holder.name} has a token {name}, so a key cannot use that name: choose another --name")
     # The same key may be added again under its name, to change its rights or expiry.
     if held.get("keys", {}).get(name, {"key": key})["key"].split()[:2] != key.split():
         raise CommandError(

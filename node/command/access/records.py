@@ -56,8 +56,10 @@ def record(url: str, name: str) -> Record:
     if "/" not in name:
         who = get(url, "/whoami").body
         if who.get("account") == name:
-            raise CommandError(f"the token {who['name']} may only revoke itself: to do more, use a token with --may all")
-        raise CommandError(f"there is no {name}, or you may not see its record without an admin's token", Exit.NOT_FOUND)
+            raise CommandError(
+                f"the token {who['name']} may only revoke itself; this command requires a token created with --may all"
+            )
+        raise CommandError(f"{name} does not exist, or you need an admin's token to see it", Exit.NOT_FOUND)
     answer = get(url, f"/repos/{name}/access")  # the repository may have no record
     if not answer.ok:
         raise refuse(answer, name)

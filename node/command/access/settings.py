@@ -141,7 +141,7 @@ def protect(
         show_protected(url, name, output)
         return
     if off and (push or force):
-        raise CommandError("--off removes the rule: omit --push and --force", Exit.USAGE)
+        raise CommandError("--off cannot be used with --push or --force", Exit.USAGE)
     repository, refs = repository_key(name), full_pattern(pattern)
     rule = None if off else {key: list(names) for key, names in (("push", push), ("force", force)) if names}
     rules = {*ALWAYS, *record(url, repository).get("protect", {})}

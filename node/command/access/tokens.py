@@ -60,7 +60,7 @@ class Holder:
 def whose(url: str, user: str | None, repository: str | None, what: str = "token") -> Holder:
     """Determines the holder. Raises ``CommandError`` (USAGE) if none is specified and the caller has no token."""
     if user is not None and repository is not None:
-        raise CommandError(f"--user and --repo cannot be used together: a {what} has one holder", Exit.USAGE)
+        raise CommandError(f"--user and --repo cannot be used together: a {what} has only one holder", Exit.USAGE)
     if user is not None:
         return Holder(owner_name(user))
     if repository is not None:
@@ -70,7 +70,8 @@ def whose(url: str, user: str | None, repository: str | None, what: str = "token
         raise refuse(answer, "cannot identify your account")
     if not answer.body.get("account"):
         raise CommandError(
-            f"cannot tell who owns the {what}, as you have no token here: add --user NAME, or --repo OWNER/REPO", Exit.USAGE
+            f"cannot determine the {what}'s owner, because you are not signed in: add --user NAME, or --repo OWNER/REPO",
+            Exit.USAGE,
         )
     return Holder(answer.body["account"], given=False)
 
@@ -111,7 +112,7 @@ def rotate(
     _check_lifetime(days, minutes)
     token = _held(url, holder, name)
     if token.get("expires_at") and days is None and minutes is None:
-        raise CommandError(f"the token {name} has a lifetime in minutes: add --minutes or --days", Exit.USAGE)
+        raise CommandError(f"the token {name} is short-lived: specify its new lifetime with --minutes or --days", Exit.USAGE)
     if days is None:
         days = ACCOUNT_DAYS if token.get("ends") else 0
     made = issue(url, holder.name, name, token.get("may", "write"), days, replace=True, minutes=minutes)
@@ -142,7 +143,7 @@ def issue(
         raise CommandError(f"{holder} has a token {name} already; to replace it: {again}")
     if answer.status == 202:
         raise CommandError(
-            f"outcome unknown: {holder} may have a token {name} now, but no secret was received; to replace the token: {again}",
+            f"outcome unknown: {holder} may have a token {name} now, but its secret was not received; to replace it: {again}",
             Exit.UNKNOWN,
         )
     return settled(answer, f"{holder} has no new token")
@@ -249,7 +250,7 @@ def revoke_everybodys(url: str, output: Output, confirm: Question) -> None:
             "your token is revoked too; to check for tokens created meanwhile, run as operator: gitquorum access log"
         )
     if again := [name for name, each in after.items() if each.get("tokens")]:
-        raise CommandError(f"new tokens were created in the meantime for {', '.join(again[:5])}: run it again")
+        raise CommandError(f"new tokens were created in the meantime for {', '.join(again[:5])}: run the command again")
     if keyed := sum(bool(each.get("keys")) for each in before.values()):
         output.warning(f"SSH keys of {keyed} accounts and repositories still work; to see who added them: gitquorum audit")
     output.result({"revoked": holders}, f"all tokens of {len(holders)} accounts and repositories are revoked")
@@ -259,7 +260,9 @@ def operator(home: Home, output: Output) -> None:
     """Print an operator's password for git. It needs a node's private key, but no account and no majority."""
     home.load()
     if not (secret := CredentialStore(home).operator()):
-        raise CommandError("no node's private key can be read here: run this command on a node's machine, as the nodes' user")
+        raise CommandError(
+            "cannot read any node's private key: run this command on a node's machine, as the user that runs the node"
+        )
     _print_secret(secret, "valid for ten minutes, as password for git with any user name", output, {"token": secret})
 
 

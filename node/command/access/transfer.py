@@ -162,7 +162,7 @@ def _read(file: Path) -> dict[str, Record]:
             f"{file} cannot be read: {error}; to create the file, run: gitquorum access export", Exit.USAGE
         ) from error
     if not isinstance(found, dict) or not all(isinstance(record, dict) for record in found.values()) or not found:
-        raise CommandError(f"{file} has no access records; make such a file with: gitquorum access export", Exit.USAGE)
+        raise CommandError(f"{file} has no access records; to create a valid file, run: gitquorum access export", Exit.USAGE)
     try:
         return as_stored(found)
     except RecordRefused as error:
@@ -175,7 +175,7 @@ def _check_admin(url: str) -> None:
     if not answer.ok:
         raise refuse(answer, "access records cannot be read")
     if not answer.body.get("cluster_admin"):
-        raise CommandError(f"{answer.body.get('name', 'anonymous')} does not see all records: only a cluster admin does")
+        raise CommandError(f"{answer.body.get('name', 'anonymous')} cannot see all records: this requires a cluster admin")
 
 
 def _leaves(name: str, patch: Any, path: str = "") -> Iterator[tuple[str, Any]]:

@@ -88,7 +88,7 @@ def backup(
         raise CommandError(f"backup {number} missed {len(made.missed)} repositories: run the backup again with another --node")
     if run.incomplete:
         incomplete = ", ".join(map(run.reference, sorted(run.incomplete)))
-        raise CommandError(f"backup {number} lacks large files of {incomplete}: see docs/lfs.md, Lost files")
+        raise CommandError(f"backup {number} lacks large files of {incomplete}: see 'Lost files' in docs/lfs.md")
     if run.unsearched:
         unsearched = ", ".join(map(run.reference, sorted(run.unsearched)))
         raise CommandError(f"git cannot read {unsearched} in backup {number}; run: gitquorum backup verify {path}")
@@ -228,7 +228,7 @@ class Run:
             if lacking == failed:
                 raise CommandError(f"{name}: {lacking} is damaged on this node; repair it with: gitquorum verify --id {name}")
             failed = lacking
-        raise CommandError(f"{name}: its packs are replaced faster than they can be copied")
+        raise CommandError(f"cannot back up {name}: its packs are being replaced faster than they can be copied")
 
     def _search_pointers(self, register: Register, searched: Register | None) -> bool:
         """Reports large files that were never uploaded. Skips packs searched earlier. Returns whether all were uploaded."""

@@ -245,7 +245,7 @@ def writing(path: Path) -> Iterator[Folder]:
         path.mkdir(0o700, parents=True, exist_ok=True)
         found = set(os.listdir(path)) - {"lost+found"}
         if found and MARK not in found:
-            raise CommandError(f"{path} has other files, and no backups: name a new or an empty folder", Exit.USAGE)
+            raise CommandError(f"{path} is not empty and is not a backup folder: specify a new or an empty folder", Exit.USAGE)
         with _locked(path, os.O_RDWR | os.O_CREAT, fcntl.LOCK_EX):
             for name in ("backups", "files", "partial"):
                 (path / name).mkdir(0o700, exist_ok=True)

@@ -126,9 +126,9 @@ def restore(
     output.result(result, "\n".join([summary, said, *listed(left_out)]))
     if run.failed:
         failed = counted(len(run.failed), "repository is", "repositories are")
-        raise CommandError(f"{failed} not restored; remove the causes above, then run the same command to continue")
+        raise CommandError(f"{failed} not restored; fix the errors above, then run the same command to continue")
     if run.lacking:
-        raise CommandError(f"the backup lacks {counted(run.lacking, 'large file')}: see docs/lfs.md, Lost files")
+        raise CommandError(f"the backup lacks {counted(run.lacking, 'large file')}: see 'Lost files' in docs/lfs.md")
     return result
 
 
@@ -243,7 +243,9 @@ class Run:
             rights.protections.finish(name)
             return False
         if stranger := rights.stranger(name):
-            raise CommandError(f"{stranger} of this cluster could read it; if that is intended, add --trust-names")
+            raise CommandError(
+                f"this cluster's existing {stranger} would gain access to the repository; to allow that, add --trust-names"
+            )
         if any(map(is_metadata, refs)) and (level := self._source.level()) < METADATA_LEVEL:
             raise CommandError(too_low("restoring its statuses and releases", METADATA_LEVEL, level))
         size = sum(each.pack.size_bytes for each in wanted.packs.values())
@@ -270,7 +272,7 @@ class Run:
         """Leaves an existing repository unchanged. Raises ``CommandError`` if it is not the backed-up repository."""
         saved_id = self.ids[name]
         if self._new_name:
-            raise CommandError("this name is in use: choose another name for --as")
+            raise CommandError("the name given to --as is in use: choose another name")
         if not (self._identity.continues(saved_id, found) or self._identity.was_restored(saved_id, creation_key)):
             owner, _, short = name.partition("/")
             other = f"{owner}/{short[: SEGMENT_MAX - len(SUGGESTED_SUFFIX)]}{SUGGESTED_SUFFIX}"
@@ -280,7 +282,7 @@ class Run:
             raise CommandError(f"another repository now has this name; {advice}")
         if found.position != self._backup.repositories[saved_id].position and (command := unfinished_command(found)):
             advice = f"run that command again with its own source or --number, or first run: gitquorum repo delete {name}"
-            raise CommandError(f"another '{command}' has not finished writing this repository; {advice}")
+            raise CommandError(f"another run of '{command}' has not finished writing this repository; {advice}")
         if found.position != self._backup.repositories[saved_id].position:
             self.left_out.append(f"{name}: it exists, and keeps its current refs and settings")
 

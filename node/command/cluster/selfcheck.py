@@ -60,7 +60,7 @@ def _ensure_repository(node: ClusterNode, repository: str) -> None:
     except NodeSilent as error:
         raise CommandError(str(error), Exit.UNAVAILABLE) from error
     if answer.status == 202:
-        raise CommandError(f"cannot tell yet whether {repository} was created; try again", Exit.UNKNOWN)
+        raise CommandError(f"outcome unknown: {repository} may or may not have been created; try again", Exit.UNKNOWN)
     if not answer.ok and answer.status != 409:
         raise refuse(answer, f"{repository} was not created")
 

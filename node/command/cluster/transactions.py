@@ -41,7 +41,9 @@ def show(
     except BadIdentifier as error:
         raise CommandError(f"{txn!r}: {error}", Exit.USAGE) from error
     if (repo is None) != (base is None):
-        raise CommandError("specify both --repo and --base, or neither; their values are in the transaction's URL", Exit.USAGE)
+        raise CommandError(
+            "--repo and --base must be used together; you can find their values in the transaction's URL", Exit.USAGE
+        )
     query = "" if repo is None else "?" + urlencode({"repo": repo, "base": base}, safe="/")
     answer = get(url, f"/transactions/{quote(txn, safe='')}{query}")
     if not answer.ok:

@@ -94,7 +94,8 @@ def init_compose(project: Path, options: ComposeOptions, output: Output) -> dict
     check_name(options.name)
     if options.receiver and options.receiver.is_local:
         raise CommandError(
-            f"{options.receiver.host} is Alertmanager's own container; use a host that Alertmanager can reach", Exit.USAGE
+            f"{options.receiver.host} would refer to Alertmanager's own container; use a host that Alertmanager can reach",
+            Exit.USAGE,
         )
     task = _Project(project, options)
     try:
@@ -185,12 +186,12 @@ class _Project:
         uid, secrets_in = there.get("GITQUORUM_UID"), there.get("GITQUORUM_SECRETS")
         if uid is not None and not re.fullmatch(r"[0-9]{1,10}", uid):
             raise CommandError(
-                f"{self._env} says GITQUORUM_UID={uid}, which is not a user id; remove the line, then run it again"
+                f"{self._env} sets GITQUORUM_UID={uid}, which is not a user id; remove the line, then run the command again"
             )
         if secrets_in is not None and (self._env.parent / secrets_in).resolve() != self._home.folder.resolve():
             raise CommandError(
-                f"{self._env} says GITQUORUM_SECRETS={secrets_in}, which is not {self._home.folder};"
-                " remove the line, then run it again"
+                f"{self._env} sets GITQUORUM_SECRETS={secrets_in}, which is not {self._home.folder};"
+                " remove the line, then run the command again"
             )
 
     def _check_sources(self) -> None:
@@ -200,7 +201,7 @@ class _Project:
             return
         for source in (self._home.passwords, *(place.key for place in self._cluster.nodes)):
             if not source.exists():
-                raise CommandError(f"{source} is missing, and {made_from[0]} was made from it: restore it")
+                raise CommandError(f"{source} is missing, but {made_from[0]} depends on it: restore the missing file")
 
     def _kind(self) -> Kind:
         """Returns the queue kind in the existing configurations, or the requested kind if there are none yet."""
@@ -210,7 +211,7 @@ class _Project:
                 there = read_toml(place.config).get("queue_type", "classic")
                 if there != wanted and self._options.broker_cluster:
                     raise CommandError(
-                        f"{self._home.folder} was made for a single broker; docs/containers.md says how to change that"
+                        f"{self._home.folder} was made for a single broker; to change that, see docs/containers.md"
                     )
                 return "quorum" if there == "quorum" else "classic"
         return wanted

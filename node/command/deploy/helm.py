@@ -59,7 +59,7 @@ def init_helm(
     if not (found := _TARGET.fullmatch(target)):
         raise CommandError("--helm takes NAMESPACE/RELEASE in lower case; RELEASE must have at most 28 characters", Exit.USAGE)
     if not 1 <= pods <= PODS_MAX or len(urls) > 1:
-        raise CommandError(f"--helm takes 1 to {PODS_MAX} --nodes, and at most one --url", Exit.USAGE)
+        raise CommandError(f"with --helm, --nodes must be 1 to {PODS_MAX}, and --url may be given only once", Exit.USAGE)
     namespace, release = found.groups()
     folder = parent / f"{release}-helm"
     file, keys = folder / "values.json", folder / "keys"
@@ -133,10 +133,10 @@ def _vacated(values: Values, release: str, removed: Sequence[str]) -> list[int]:
     for name in removed:
         if not any(name in names for names in nodes):
             known = ", ".join(names[-1] for names in nodes) or "none"
-            raise CommandError(f"--removed: this release has no node {name!r}; it has: {known}", Exit.USAGE)
+            raise CommandError(f"--removed: this release has no node {name!r}; its nodes are: {known}", Exit.USAGE)
     vacated = [ordinal for ordinal, names in enumerate(nodes) if names[-1] in removed]
     if vacated and len(vacated) == len(nodes):
-        raise CommandError("--removed names every node, but a cluster needs at least one", Exit.USAGE)
+        raise CommandError("--removed cannot list every node: at least one node must remain", Exit.USAGE)
     return vacated
 
 

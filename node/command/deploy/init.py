@@ -83,7 +83,7 @@ def init(
         return
     if compose:
         if force:
-            raise CommandError("--compose never overwrites anything: omit --force", Exit.USAGE)
+            raise CommandError("--force cannot be used with --compose, which never overwrites files", Exit.USAGE)
         # Users export GITQUORUM_HOME for a local cluster, so it does not indicate where compose.yaml is.
         source = context.parent and context.parent.get_parameter_source("directory")
         if source and source.name == "COMMANDLINE":

@@ -49,7 +49,7 @@ def join(
     make_node_folder(folder, output)
     place = ClusterNode(parsed.node_id, 0, folder)
     if (place.data / ".journal").exists() or (place.config.exists() and not _made_by_join(place, parsed)):
-        raise CommandError(f"{folder} already holds a node; name another folder with --folder")
+        raise CommandError(f"{folder} already contains a node; choose another folder with --folder")
     if not place.key.exists():
         write_private(place.key)
     try:

@@ -76,7 +76,9 @@ def _folders(urls: Sequence[str]) -> list[str]:
     parts = [urlsplit(Member(id="node-1", url=url, public_keys=("",)).url) for url in urls]
     for url, part in zip(urls, parts, strict=True):
         if part.scheme != "https" or part.path:
-            raise CommandError(f"--url {url}: give each machine a URL like https://git1.example.org", Exit.USAGE)
+            raise CommandError(
+                f"invalid --url {url}: must be an https URL without a path, such as https://git1.example.org", Exit.USAGE
+            )
     if len(urls) > NODES_MAX or len({part.netloc for part in parts}) < len(urls):
         raise CommandError(f"give one --url for each machine, for at most {NODES_MAX} machines", Exit.USAGE)
     hosts = [part.hostname or "" for part in parts]

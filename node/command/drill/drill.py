@@ -107,7 +107,7 @@ def drill(
     kinds, skipped = _possible(targets, plan.kinds)
     rounds = plan.rounds if plan.rounds is not None else len(targets)
     for kind, reason in skipped.items():
-        output.warning(f"no {kind}: {reason}")
+        output.warning(f"cannot inject the {kind} fault: {reason}")
     about_s = len(kinds) * rounds * (plan.hold_s + 10)
     names = ", ".join(target.id for target in targets)
     if not confirm(
@@ -195,7 +195,7 @@ def _run(
 def _check_well(targets: Sequence[Target], timeout_s: float) -> None:
     """Raises ``CommandError`` unless every node is writable and connected to all its peers within ``timeout_s``."""
     if len(targets) < 3:
-        raise CommandError("a drill needs at least three nodes: a smaller cluster does not survive a fault", Exit.USAGE)
+        raise CommandError("a drill needs at least three nodes: a smaller cluster cannot survive a fault", Exit.USAGE)
     give_up_at = time.monotonic() + timeout_s
     while problems := [problem for target in targets if (problem := _unhealthy(target, len(targets)))]:
         if time.monotonic() >= give_up_at:
@@ -231,7 +231,7 @@ def _possible(targets: Sequence[Target], wanted: tuple[str, ...]) -> tuple[list[
         if not reason:
             kinds.append(kind)
         elif wanted:
-            raise CommandError(f"no {kind}: {reason}", Exit.USAGE)
+            raise CommandError(f"cannot inject the {kind} fault: {reason}", Exit.USAGE)
         else:
             skipped[kind] = reason
     if not kinds:

@@ -66,7 +66,7 @@ class Lane(threading.Thread):
         self._ended.set()
         self.join(timeout=STOP_TIMEOUT_S)
         if self.is_alive():
-            raise CommandError(f"a push of the {self.name} did not finish")
+            raise CommandError(f"a push in the {self.name} timed out")
         return self.pushed
 
     def acknowledged(self, since: float = 0.0) -> list[Pushed]:

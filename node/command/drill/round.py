@@ -128,7 +128,7 @@ def run_round(
         for thread in (*lanes, doubts):
             thread.start()
         if not wait_for(lambda: all(lane.acknowledged() for lane in lanes), FIRST_PUSH_TIMEOUT_S, POLL_S):
-            raise CommandError("no push gets through before the fault")
+            raise CommandError("no push succeeded, even before the fault was injected")
         time.sleep(BEFORE_S)
         fault_at = time.monotonic()
         try:

@@ -30,7 +30,8 @@ def first(home: Home, cluster: Cluster, wanted: str | None) -> Cluster:
     if cluster.account and get(url, "/access?limit=1").body.get("records") != {}:  # there are no records if all disks were lost
         if wanted not in (None, cluster.account):
             raise CommandError(
-                f"you are {cluster.account} here; to add {wanted}: gitquorum user add {wanted} --admin", Exit.USAGE
+                f"the first account is already {cluster.account}; to add {wanted}, run: gitquorum user add {wanted} --admin",
+                Exit.USAGE,
             )
         return cluster
     if get(url, "/whoami").body.get("access") != "tokens":

@@ -38,7 +38,7 @@ def issue(folder: Path, hosts: Iterable[str]) -> x509.Certificate:
     try:
         signer = next(each for each in read_authorities(folder) if each.key)
     except (KeyRefused, StopIteration) as error:
-        raise CommandError(f"{folder} has no usable {CA} and {CA_KEY}: copy both from another node") from error
+        raise CommandError(f"{folder} has no usable {CA} and {CA_KEY}: copy both files from another node") from error
     return signer.issue(map(_alternative_name, hosts), folder / CERTIFICATE, folder / KEY)
 
 

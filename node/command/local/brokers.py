@@ -191,7 +191,7 @@ def configure(home: Home, cluster: Cluster, choice: BrokerChoice) -> None:
 def check_linkable(wanted: str) -> None:
     """Raises ``CommandError`` (USAGE) unless the broker is a single AMQP URL without TLS. The link supports nothing else."""
     if wanted not in KINDS and (len(_urls(wanted)) > 1 or urlsplit(wanted).scheme != "amqp"):
-        raise CommandError("a cluster with regions takes a single amqp:// URL for --broker, without TLS", Exit.USAGE)
+        raise CommandError("in a cluster with regions, --broker must be a single amqp:// URL without TLS", Exit.USAGE)
 
 
 def _through_link(url: str, host: str, port: int) -> str:

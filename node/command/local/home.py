@@ -141,7 +141,7 @@ class Cluster:
         for node in self.nodes:
             if name in (node.id, node.id.removeprefix("node-")):
                 return node
-        raise CommandError(f"no node {name!r}; there are: {', '.join(node.id for node in self.nodes)}", Exit.NOT_FOUND)
+        raise CommandError(f"no node {name!r}; the nodes are: {', '.join(node.id for node in self.nodes)}", Exit.NOT_FOUND)
 
 
 class NoCluster(CommandError):
@@ -215,7 +215,7 @@ class Home:
             return
         if self.folder.stat().st_mode & 0o077:
             raise CommandError(
-                f"{self.folder} is open to others and may come from a clone; if you trust it, run: chmod 700 {self.folder}"
+                f"{self.folder} is not private and may come from a git clone; if you trust it, run: chmod 700 {self.folder}"
             )
         if self.config.is_file() and not self.exists:
             raise CommandError(
@@ -246,7 +246,7 @@ class Home:
 
     def _parse(self, data: dict[str, Any]) -> Cluster:
         if data["format"] != _FORMAT:
-            raise ValueError(f"format {data['format']} is not known to this version")
+            raise ValueError(f"format {data['format']} is not supported by this version")
         nodes = tuple(self.local_node(node["id"], int(node["port"]), node.get("region", "")) for node in data["nodes"])
         regions = tuple(data.get("regions", ()))
         return Cluster(data["name"], nodes, BrokerChoice(**data["broker"]), data.get("account", ""), regions)

@@ -78,7 +78,7 @@ def check_numbers(nodes: int, base_port: int) -> None:
         raise CommandError(f"a local cluster must have 1 to {NODES_MAX} nodes, not {nodes}", Exit.USAGE)
     if not 1024 <= base_port <= 65_534 - METRICS_ABOVE - port_offset(nodes):
         raise CommandError(
-            f"--base-port {base_port} is out of range: all ports must be 1024 to 65535, including metrics at +{METRICS_ABOVE}",
+            f"--base-port {base_port} is out of range: all ports, including metrics (+{METRICS_ABOVE}), must be 1024 to 65535",
             Exit.USAGE,
         )
 
@@ -99,7 +99,7 @@ def _make_room(home: Home, force: bool) -> None:
     old = home.node_folders
     if not force and (home.exists or (old and not home.unfinished.exists())):
         raise CommandError(
-            f"{home.folder} already has a cluster; start it with: gitquorum up, or name another folder with --directory"
+            f"{home.folder} already has a cluster; start it with: gitquorum up, or choose another folder with --directory"
         )
     replaces = home.exists or old or home.unfinished.exists()
     home.mark_unfinished()

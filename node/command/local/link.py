@@ -155,11 +155,11 @@ def _with_regions(home: Home) -> Cluster:
 def _directions(cluster: Cluster, selection: Selection) -> list[str]:
     for name in (selection.region, selection.source, selection.destination):
         if name is not None and name not in cluster.regions:
-            raise CommandError(f"no region {name!r}; there are: {', '.join(cluster.regions)}", Exit.NOT_FOUND)
+            raise CommandError(f"no region {name!r}; the regions are: {', '.join(cluster.regions)}", Exit.NOT_FOUND)
     if selection.region and (selection.source or selection.destination):
         raise CommandError("specify a region (two directions) or --from and --to (one direction), but not both", Exit.USAGE)
     if selection.source and selection.source == selection.destination:
-        raise CommandError("--from and --to name the same region; they must name different regions", Exit.USAGE)
+        raise CommandError("--from and --to must not be the same region", Exit.USAGE)
     return [
         direction_name(a, b)
         for a, b in permutations(cluster.regions, 2)

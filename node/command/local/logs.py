@@ -46,7 +46,7 @@ def show(
         last = deque(heapq.merge(*(log.all_lines() for log in logs), key=_BY_TIME), maxlen=count)
         if about and not last and not follow:
             raise CommandError(
-                f'no log line mentions {about}. A push that succeeds is logged only with log_level = "debug"; '
+                f'no log line mentions {about}. Successful pushes are logged only with log_level = "debug"; '
                 f"try: gitquorum tx show {about}",
                 Exit.NOT_FOUND,
             )

@@ -54,7 +54,9 @@ def parse_bandwidth(text: str) -> int:
         return 0
     found = re.fullmatch(f"{_NUMBER}([kmg])bit(?:/s)?", text.lower())
     if not found or (bits_per_s := round(float(found[1]) * 1000 ** (1 + "kmg".index(found[2])))) < BITS_PER_S_MIN:
-        raise CommandError(f"invalid --bandwidth {text!r}: must be unlimited or at least 64kbit, such as 100Mbit", Exit.USAGE)
+        raise CommandError(
+            f"invalid --bandwidth {text!r}: must be 'unlimited' or a rate of at least 64kbit, such as 100Mbit", Exit.USAGE
+        )
     return int(bits_per_s)
 
 

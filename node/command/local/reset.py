@@ -32,12 +32,14 @@ def reset(
     cluster = home.load()
     nodes = list(dict.fromkeys(map(cluster.node, names)))
     if elsewhere := [node.id for node in nodes if not node.config.is_file()]:
-        raise CommandError(f"the files of {', '.join(elsewhere)} are not here; run this on that node's machine", Exit.USAGE)
+        raise CommandError(
+            f"the files of {', '.join(elsewhere)} are not here; run this command on that node's machine", Exit.USAGE
+        )
     if join and (found or not re.fullmatch("[0-9a-f]{16}", join)):
         raise CommandError("--join takes a cluster ID (see gitquorum doctor), and cannot be used with --found", Exit.USAGE)
     if found and home.exists and len(nodes) < len(cluster.nodes):
         everyone = " ".join(node.id for node in cluster.nodes)
-        raise CommandError(f"a new cluster needs all nodes: gitquorum node reset {everyone} --found", Exit.USAGE)
+        raise CommandError(f"--found requires all nodes; run: gitquorum node reset {everyone} --found", Exit.USAGE)
     target = f"cluster {join}" if join else "the cluster of the other nodes"
     then = "founds a new, empty cluster with the other members" if found else f"rejoins {target}"
     if yes:

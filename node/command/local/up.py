@@ -154,7 +154,7 @@ def _check_regions(home: Home, options: UpOptions, counts: dict[str, int]) -> No
         has = ",".join(f"{region}:{count}" for region, count in present.items())
         raise CommandError(
             f"the cluster in {home.folder} has {f'the regions {has}' if has else 'no regions'}, and --regions cannot change "
-            "that. Start it with: gitquorum up. To create a second one, add --directory FOLDER before up",
+            "that. Start it with: gitquorum up. To create a second cluster, add --directory FOLDER before up",
             Exit.USAGE,
         )
     if sum(counts.values()) > NODES_MAX:
@@ -183,8 +183,8 @@ def _find_or_make(home: Home, options: UpOptions, counts: dict[str, int], output
     fewer = options.nodes is not None and options.nodes < len(cluster.nodes)
     if fewer or options.base_port not in (None, cluster.nodes[0].port):
         raise CommandError(
-            f"the cluster in {home.folder} has {counted(len(cluster.nodes), 'node')} from port {cluster.nodes[0].port} on; "
-            "it keeps its ports, and --nodes can only grow it. Start it with: gitquorum up. To create a second one, add "
+            f"the cluster in {home.folder} has {counted(len(cluster.nodes), 'node')} with base port {cluster.nodes[0].port}; "
+            "its ports are fixed, and --nodes can only add nodes. Start it with: gitquorum up. To create a second cluster, add "
             "--directory FOLDER before up. To shrink it, use gitquorum node drain and gitquorum node remove",
             Exit.USAGE,
         )

@@ -26,7 +26,7 @@ def init_observability(home: Home, receiver: Receiver | None, output: Output) ->
     if silent := [node for node in cluster.nodes if not _metrics_port(home, node)]:
         config = home.config if silent[0].address else silent[0].config
         host = ', and metrics_host = "0.0.0.0",' if silent[0].address else ""
-        raise CommandError(f"{config} has no metrics_port; set it{host} on every node, restart them, and run this again")
+        raise CommandError(f"{config} has no metrics_port; set it{host} on every node, restart the nodes, and try again")
     folder = for_prometheus(home, cluster)
     folder.copy({"dashboard.json": "dashboard.json"})
     folder.add_alertmanager(ALERTMANAGER, receiver)

@@ -103,8 +103,8 @@ def _check_home_is_lost(rights: Stored, members: Mapping[str, Member], alive: Co
         return
     if len({each["region"] for each in members.values()}) > 1:
         raise CommandError(
-            f"{still} of the home region still answers, and may have newer data than the read replicas. Rebuild the home "
-            "region from it with 'gitquorum rejoin --accept-loss', or switch it off for good and run this command again"
+            f"{still} in the home region still answers, and may have newer data than the read replicas. Rebuild the home "
+            "region with 'gitquorum rejoin --accept-loss', or shut the node down for good and run this command again"
         )
     if into is None:
         raise CommandError(
@@ -178,7 +178,7 @@ def _save(
     kept = {key: urls[each.node] for key, each in best.items() if each.copy.position.version}
     with closing(Survivors(kept)) as source, writing(into) as folder:
         if folder.numbers():
-            raise CommandError(f"{into} has backups, which may hold newer data: name a new or an empty folder", Exit.USAGE)
+            raise CommandError(f"{into} has backups, which may hold newer data: specify a new or an empty folder", Exit.USAGE)
         run = Run(source, folder, {}, output)
         made = run.everything()
         folder.add(made, source.level())

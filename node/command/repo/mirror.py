@@ -55,7 +55,7 @@ def mirror(
         source.git("clone", "--mirror", "--", source.url, str(target), options=("-c", "clone.defaultRemoteName=origin"))
     else:
         if not _is_mirror(url, copy, repository, local=local):
-            raise CommandError(f"{target} exists and is not a mirror of {repository}: name another folder")
+            raise CommandError(f"{target} exists and is not a mirror of {repository}: choose another folder")
         if (found := get(url, path_of(repository), local=local)).ok:
             _follow_format(copy, format_in(found.body))
         source.fetch(copy.path, ["+refs/*:refs/*"])
@@ -87,7 +87,7 @@ def _follow_format(copy: LocalRepository, object_format: ObjectFormat) -> None:
         return
     if copy.packed_bytes() or any(copy.path.glob("objects/??/*")):
         formats = f"{copy.path} has the object format {present.value}, and the repository now has {object_format.value}"
-        raise CommandError(f"{formats}: name another folder")
+        raise CommandError(f"{formats}: choose another folder")
     copy.run("config", "core.repositoryformatversion", "1")
     copy.run("config", "extensions.objectformat", object_format.value)
 

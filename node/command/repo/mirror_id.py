@@ -26,7 +26,7 @@ def mirror_id(url: str, repository: str, folder: Path | None, output: Output, *,
     name = repository_name(repository)
     target = folder or Path(f"{name.name}.git")
     if target.exists():
-        raise CommandError(f"{target} exists, and --id cannot update a mirror: name a new folder", Exit.USAGE)
+        raise CommandError(f"{target} exists, and --id cannot update a mirror: choose a new folder", Exit.USAGE)
     source = Source(url, local=local, with_list=True)
     with closing(source), tempfile.TemporaryDirectory() as path, writing(Path(path)) as files:
         if (found := source.snapshot(name.key)) is None:
@@ -45,7 +45,7 @@ def mirror_id(url: str, repository: str, folder: Path | None, output: Output, *,
     result, summary = {"id": name.key, "folder": str(target), "new": True}, f"mirrored --id {repository}: {target}"
     report(result, summary, lacking, output, accepted=missing_files)
     if command := unfinished_command(register):
-        raise CommandError(f"{target} has only a part of {repository}, because '{command}' has not finished writing it")
+        raise CommandError(f"{target} is incomplete, because '{command}' has not finished writing {repository}")
 
 
 def _save_objects(source: Source, register: Register, files: Folder, target: Path) -> None:

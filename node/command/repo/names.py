@@ -106,12 +106,12 @@ def _find(url: str, name: str, *, by_id: bool) -> dict[str, Any]:
     found = [each for each in each_listed(url, TRASH, owner) if each[field].lower() == key]
     if not found:
         raise CommandError(
-            f"{name} is not in the trash, or you do not administer its owner; see: {LIST_COMMAND}", Exit.NOT_FOUND
+            f"{name} is not in the trash, or you are not an admin of its owner; see: {LIST_COMMAND}", Exit.NOT_FOUND
         )
     if len(found) > 1:
         choices = ", ".join(f"--id {each['id']} (deleted on {_minute(each['deleted_at'])} UTC)" for each in found[:SHOWN_MAX])
         raise CommandError(
-            f"{len(found)} deleted repositories were named {name}: choose with {choices}; see: {LIST_COMMAND}", Exit.USAGE
+            f"{len(found)} deleted repositories were named {name}: select one with {choices}; see: {LIST_COMMAND}", Exit.USAGE
         )
     return found[0]
 

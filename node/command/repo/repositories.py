@@ -72,7 +72,7 @@ def fork(
         raise CommandError(f"{name} exists already and was not changed: choose a new name for the fork")
     if answer.status == 404 and get(url, path_of(repository_name(parent))).ok:
         raise CommandError(
-            f"{name} is outside your namespace: begin its name with your account name, or ask an admin", Exit.NOT_FOUND
+            f"{name} is outside your namespace: use your account name as the owner, or ask an admin", Exit.NOT_FOUND
         )
     if answer.status == 404:
         raise CommandError(f"{parent} was not found; see: gitquorum repo list", Exit.NOT_FOUND)

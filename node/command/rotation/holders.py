@@ -72,7 +72,7 @@ def _of_nodes(home: Home) -> Survey:
     members = _stored_members(places, configs)
     configs = {place: config for place, config in configs.items() if place.id in members}
     if not configs:
-        raise CommandError(f"{home.folder} has no node that is still a member: run this command on another node's machine")
+        raise CommandError(f"{home.folder} contains no current cluster member: run this command on another node's machine")
     here = {place.id: _here(place.id, KeyFiles.of(config)) for place, config in configs.items()}
     urls, reason = [place.url for place in configs], ""
     if home.exists and members == here.keys():  # a local cluster
@@ -82,10 +82,10 @@ def _of_nodes(home: Home) -> Survey:
         try:
             own = caller.send(place.id, Address(place.url, (public_text(caller.key),)))
         except KeyRefused as refused:
-            reason = f"not asked, because {place.id} cannot confirm who is a member: {refused}"
+            reason = f"not queried, because {place.id} cannot confirm who is a member: {refused}"
             continue
         if own.key_file != state_of(config.private_key):  # never change production from a staging copy
-            reason = f"left alone, because this folder is only a copy of the one that {place.id} runs from"
+            reason = f"not changed, because this folder is only a copy of the folder used by {place.id}"
             return Survey(list(here.values()), dict.fromkeys(sorted(members), reason), urls)
         others = {node: address for node, address in own.members.items() if node not in here}
         found: dict[str, Holder | str] = {node: holder for node, holder in here.items() if node in own.members}
@@ -131,7 +131,7 @@ class _Caller:
         except NodeSilent as error:
             raise KeyRefused(str(error)) from error
         if answer.status in (404, 405):
-            raise KeyRefused(f"{address.url} runs a version that is too old; upgrade it")
+            raise KeyRefused(f"{address.url} runs a version that is too old; upgrade that node")
         if not answer.ok:
             raise KeyRefused(answer.reason)
         try:

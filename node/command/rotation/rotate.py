@@ -116,7 +116,7 @@ class Rotation:
         progress, again = self._checked(), f"{self._command} --finish"
         if self._survey.silent:
             raise CommandError(
-                f"the old {self._title} stays until every node is known to have the new one.\n{_listed(self._survey.silent)}\n"
+                f"cannot drop the old {self._title}: some nodes may lack the new one.\n{_listed(self._survey.silent)}\n"
                 f"Bring back or remove each of these nodes, then run: {again}",
                 Exit.UNAVAILABLE,
             )
@@ -148,7 +148,7 @@ class Rotation:
         if source not in holdings:
             raise CommandError(f"no node {name!r} has the {self._title}; there are: {', '.join(holdings)}", Exit.NOT_FOUND)
         if not (right := holdings[source]).keys:
-            raise CommandError(right.damage or f"{source} has no {self._title}: name another node")
+            raise CommandError(right.damage or f"{source} has no {self._title}: choose another node")
         nodes = [node for node, each in holdings.items() if each.fingerprints != right.fingerprints]
         self._apply(right.keys, nodes, f"the {self._title} of {source} is copied", self._copy_command(source))
 
@@ -159,7 +159,9 @@ class Rotation:
         if not progress.keys:
             raise CommandError(f"no node has the {self._title}; to generate one, run: {self._command} --now")
         if progress.conflict:
-            raise CommandError(f"the nodes disagree about the {self._title} ({progress.differences}); choose with: {copy}")
+            raise CommandError(
+                f"the nodes disagree about the {self._title} ({progress.differences}); to choose one node's key, run: {copy}"
+            )
         return progress
 
     def _copy_command(self, source: str) -> str:
@@ -191,7 +193,9 @@ class Rotation:
 
     def _require_done(self, failed: Mapping[str, str], again: str) -> None:
         if failed:
-            raise CommandError(f"some nodes could not be updated.\n{_listed(failed)}\nThen run: {again}", Exit.UNAVAILABLE)
+            raise CommandError(
+                f"some nodes could not be updated.\n{_listed(failed)}\nFix these problems, then run: {again}", Exit.UNAVAILABLE
+            )
 
 
 def _listed(reasons: Mapping[str, str]) -> str:

@@ -103,7 +103,7 @@ class ObsoletePackRemoval:
                 break
             await asyncio.sleep(SYNC_POLL_S)
         else:
-            raise RemovalDeferred(f"version {register.position.version} is not synced")
+            raise RemovalDeferred(f"version {register.position.version} is not synced to disk yet")
         if absent := await self._storage.store.checker.verify_presence(register.name, register.needs(0).packs):
             self._storage.damage_signs.add(register, absent[0].detail)
             raise RemovalDeferred(absent[0].detail)

@@ -123,7 +123,9 @@ async def fill(env: Environment, storage: Storage, cluster: ClusterView, reposit
         if lowest.version and lowest.version not in skipped:
             below = await journal.history(repository, lowest.version - 1, 1)
             if below and (had := below[0].change.position) != lowest:
-                raise HistoryRefused(f"a snapshot is based on {lowest}, but this node's history contains {had}", divergent=True)
+                raise HistoryRefused(
+                    f"history mismatch: the snapshot builds on {lowest}, but this node has {had}", divergent=True
+                )
         await journal.fill_history(repository, entries)
         await asyncio.sleep(env.clock.now() - began_at)  # leave at least half of the time to pushes
 

@@ -316,7 +316,7 @@ class Repair:
                 journal.repaired(damage)
         ended = {Cause.DAMAGED, Cause.INTERNAL_ERROR} if known and known.cause is Cause.INTERNAL_ERROR else {Cause.DAMAGED}
         if loaded.aside and loaded.aside.cause not in ended:
-            raise Unrepaired(f"the replica was repaired, but had been set aside before: {loaded.aside}")
+            raise Unrepaired(f"the replica was repaired, but stays offline because it was set aside before: {loaded.aside}")
         left = await journal.integrity.clear_set_aside(repository, loaded.aside)
         replica = await self._registry.reload(repository, "this replica was repaired")
         if left or replica.aside:

@@ -85,7 +85,7 @@ class Handovers:
         holders = (self._env.config.me, *register.voters.others(self._env.config.me))
         while rounds < ROUNDS_MAX:
             if self._cluster.nodes.version != new.listed or register.voters.number >= new.number:
-                raise NotMoved("the nodes or the voters have changed meanwhile")
+                raise NotMoved("cannot finish the move: the node list or the voters have changed meanwhile")
             message = MakeCopy(
                 repository, register.position, holders, size, urgent, await lost_here(self._storage, self._activity, register)
             )

@@ -51,7 +51,7 @@ class ReadReplicas:
         try:
             found = (await self._cluster.locator.find_all((repository,), sizes=True)).get(repository)
             if found is None:
-                raise NotMoved("none of its voters answers")
+                raise NotMoved("cannot copy the repository: none of its voters answers")
         except BaseException:
             self.uncreated.pop(repository, None)
             raise

@@ -100,7 +100,7 @@ class RefUpdate:
 
 @dataclass(frozen=True, slots=True)
 class PackRef:
-    """A reference to one pack and its index (the claim check pattern). It is the same whichever node serves the download."""
+    """A reference to one pack and its index (the claim check pattern). The reference is identical on every node."""
 
     name: str
     """``pack-<checksum>``, as git named it."""
@@ -125,7 +125,7 @@ class PackRef:
 
 @dataclass(frozen=True, slots=True)
 class Label:
-    """Records which ``version`` of the list changed this repository's name or state (N5). The register omits ``text``."""
+    """The list version in which this repository's name or state changed (N5). ``text`` is not stored in the register."""
 
     version: int
     text: str = ""

@@ -168,7 +168,7 @@ def check_ref_format(text: str, length_max: int = REF_NAME_LENGTH_MAX) -> RefNam
         BadRefName: if git would refuse it.
     """
     if not text.startswith("refs/") or text.count("/") < 2:
-        raise BadRefName("a ref is named refs/<kind>/<name>")
+        raise BadRefName("invalid ref name: must be refs/<kind>/<name>")
     if len(text.encode("utf-8", "surrogatepass")) > length_max:
         raise BadRefName(f"invalid ref name: must be at most {length_max} bytes long")
     if _REF_FORBIDDEN.search(text) or text.endswith(("/", ".")):
@@ -194,7 +194,7 @@ def check_writable_ref(text: str) -> RefName:
     if reason := REFUSED_NAMESPACES.get(folded):
         raise BadRefName(f"refs/{namespace}/ cannot be written: {reason}")
     if f"refs/{folded}/" in STANDARD_NAMESPACES:
-        raise BadRefName(f"refs/{namespace}/ cannot be written: on macOS and Windows it is the same as refs/{folded}/")
+        raise BadRefName(f"refs/{namespace}/ cannot be written: it collides with refs/{folded}/ on macOS and Windows")
     return ref
 
 

@@ -106,7 +106,7 @@ class Register:
     def applied(self, change: Change) -> "Register":
         """The value after ``change``, whose base must be this position."""
         if change.base != self.position:
-            raise ValueError(f"{change.base} is not the position of {self.repository} ({self.position})")
+            raise ValueError(f"cannot apply a change based on {change.base}: {self.repository} is at {self.position}")
         return self._after(change, change.position)
 
     def value_after(self, change: Change) -> Digest:

@@ -60,7 +60,7 @@ def steps(
         out.append(Step(entry.change, entry.certificate, position.version > page.deleted_at_version))
         if entry.certificate is not None:
             if entry.certificate.position != position:
-                raise HistoryRefused(f"the certificate of version {position.version} names another digest", divergent=True)
+                raise HistoryRefused(f"the certificate of version {position.version} has the wrong digest", divergent=True)
             if reason := flaw(entry.change, entry.certificate):
                 raise HistoryRefused(f"the certificate of version {position.version} is invalid: {reason}")
             proved = len(out)

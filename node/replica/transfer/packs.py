@@ -142,4 +142,4 @@ class Packs:
                 failures.append(f"{holder}: {error}")
             else:
                 return
-        raise PackUnavailable(f"{pack.name} cannot be downloaded ({'; '.join(failures) or 'nobody has it'})")
+        raise PackUnavailable(f"{pack.name} cannot be downloaded ({'; '.join(failures) or 'not found on any node'})")

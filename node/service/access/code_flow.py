@@ -68,7 +68,7 @@ async def start(issuers: Issuers, issuer: Issuer, redirect_uri: str, *, again: b
 async def finish(issuers: Issuers, issuer: Issuer, attempt: Attempt, query: Fields, now_s: int) -> tuple[Login, Fields]:
     """Redeems the code in the callback's ``query``. Returns the verified login and the person's claims."""
     if attempt.issuer != issuer.name or not secrets.compare_digest(query.get("state", "").encode(), attempt.state.encode()):
-        raise SignInRefused("this response does not belong to the last sign-in that this browser started: sign in again")
+        raise SignInRefused("this response does not belong to the last sign-in started in this browser: sign in again")
     if query.get("iss", issuer.url) != issuer.url:  # RFC 9207
         raise SignInRefused(f"this response does not come from {issuer.name}: sign in again")
     if "error" in query or not query.get("code"):
@@ -83,7 +83,7 @@ async def finish(issuers: Issuers, issuer: Issuer, attempt: Attempt, query: Fiel
                 headers = {"Authorization": f"Bearer {tokens.get('access_token')}"}
                 more = await read_json(session, metadata.userinfo_endpoint, dict[str, Any], headers)
                 if more.get("sub") != login.subject:
-                    raise BadAnswer(f"{metadata.userinfo_endpoint} describes another subject")
+                    raise BadAnswer(f"{metadata.userinfo_endpoint} returned the claims of a different user")
                 claims = {**more, **claims}
     except (BadAnswer, aiohttp.ClientError, OSError, ValueError) as error:  # TimeoutError is an OSError
         reason = str(error) or "no answer in time"

@@ -75,9 +75,9 @@ class Issuers:
         """Verifies a JWT and returns its credential. With ``id_token_of``, the issuer and the client ID must match it."""
         claimed = logins.claimed(secret)
         if claimed is None:
-            return Credential(flaw="this is neither a token nor a login: copy all of it")
+            return Credential(flaw="invalid token or login: make sure to copy all of it")
         if not isinstance(claimed.issuer, str) or claimed.issuer not in self._by_url:
-            return Credential(flaw="this login is from an issuer that is not in this node's configuration: use a token")
+            return Credential(flaw="the issuer of this login is not in this node's configuration: use a token")
         issuer, keys = self._by_url[id_token_of.url if id_token_of else claimed.issuer]
         try:
             key = await keys.find(claimed.key_id)
@@ -142,9 +142,7 @@ async def _discover(url: str) -> tuple[Metadata, logins.Keys]:
     async with client_session() as session:
         metadata = await read_json(session, url.rstrip("/") + DISCOVERY, Metadata)
         if metadata.issuer != url:
-            raise BadAnswer(
-                f"{url} identifies itself as {metadata.issuer!r}: if this name is correct, set the issuer's url to it"
-            )
+            raise BadAnswer(f"{url} identifies itself as {metadata.issuer!r}: if that is correct, use it as the issuer's url")
         keys = logins.usable((await read_json(session, metadata.jwks_uri, _KeySet)).keys)
     if not keys:
         raise BadAnswer(f"{metadata.jwks_uri} has no usable key")

@@ -179,7 +179,7 @@ class ListFollower:
             if not replica.aside:  # a set-aside replica is reloaded by its repair
                 replica = await self._registry.reload(REGISTER.key, "the list of repositories is moving to disk; try again")
             if (refs := replica.register.refs).resident is refs:
-                raise ListUnreadable("it is still in memory")
+                raise ListUnreadable("the list is still in memory after the reload")
             await self._load()
         except NodeError as error:
             self._move_at = clock.now() + MOVE_PAUSE_S

@@ -136,7 +136,7 @@ class AccessEdits:
                 raise
             except KeyTaken as taken:
                 if cluster_admin:
-                    raise RecordRefused(f"this SSH key belongs to {taken.holder} already, and cannot be shared") from taken
+                    raise RecordRefused(f"this SSH key already belongs to {taken.holder}, and cannot be shared") from taken
                 raise
             if needs_cluster_admin(access, changed):
                 self._judge(by, CLUSTER)
@@ -219,7 +219,7 @@ class AccessEdits:
                 continue
             if (await self._write(by, {name.key: Right.ADMIN}, {name.key: None}, old, {})).kind is OutcomeKind.COMMITTED:
                 return deleted_at
-        raise Busy("other requests keep changing the settings of an earlier repository of this name; try again")
+        raise Busy("cannot clear the settings of a deleted repository with this name: concurrent edits conflict; try again")
 
     async def _last_deletion(self, name: RepositoryName) -> tuple[bool, int]:
         """Return whether the repository exists, and the version of its last deletion."""
@@ -244,7 +244,7 @@ class AccessEdits:
         for name, right in sorted(needed.items()):
             client = client_of((await self._access.require(by, right, self._target(name))).name)
         if by.operator is None and self._waiting[client] >= WAITING_MAX:
-            raise Busy(f"{WAITING_MAX} changes of access rights by {client} are under way: try again in a moment")
+            raise Busy(f"{client} already has {WAITING_MAX} pending changes to access rights: try again in a moment")
         self._waiting[client] += 1
         try:
             async with AsyncExitStack() as stack:
@@ -327,7 +327,7 @@ def _new_token(wish: TokenRequest, secret: str, replaced: Token | None, maker: W
         expires_at = now.replace(microsecond=0) + timedelta(minutes=wish.minutes)
         ends = expires_at.date()
     elif replaced and replaced.expires_at and wish.default_lifetime:
-        raise RecordRefused(f"the token {wish.name} has a lifetime in minutes: give minutes or days for the new token")
+        raise RecordRefused(f"the token {wish.name} has a lifetime in minutes: specify minutes or days for the new token")
     may = wish.may or (replaced.may if replaced else "write")
     refs = replaced.refs if replaced and wish.refs is None and may != "read" else wish.refs or ()
     try:

@@ -100,7 +100,7 @@ class HookService:
         delivery = self._sender.delivery
         if secret := str(fields.get("secret", "")):
             if len(secret.encode()) > SECRET_BYTES_MAX:
-                raise RecordRefused(f"a webhook's secret can have at most {SECRET_BYTES_MAX} bytes")
+                raise RecordRefused(f"invalid webhook secret: must be at most {SECRET_BYTES_MAX} bytes")
             fields = {**fields, "secret": delivery.encrypted(secret)}
         try:
             changed = msgspec.convert(msgspec.to_builtins(hook) | fields, Hook)

@@ -135,7 +135,7 @@ class ListWriter:
                 return outcome
             if outcome.kind is not OutcomeKind.REJECTED:
                 raise NotWritten(outcome)
-        raise Busy("other requests keep changing the same records; try again")
+        raise Busy("cannot save the change: other requests keep changing the same records; try again")
 
     async def update(self, actor: str, edit: Edit) -> None:
         """Writes the cluster records that ``edit`` returns, and retries if any of them has changed since ``edit`` read it.
@@ -201,7 +201,7 @@ class ListWriter:
             if lists.enabled:
                 return {}
             if silent := self._cluster.peers.silent:
-                raise ReadUnavailable(f"the list of repositories needs every member; start {', '.join(sorted(silent))}")
+                raise ReadUnavailable(f"cannot build the list of repositories until you start {', '.join(sorted(silent))}")
             founders, days = msgspec.json.encode(self._catalog.founders.nodes), b"%d" % self._env.config.trash_days
             nodes = encode_nodes(self._cluster.nodes.first_list(self._env.config.replicas))
             return {NODES_KEY: nodes, ENABLED: founders, TRASH_DAYS: days}

@@ -81,7 +81,7 @@ class SignIns:
         if decision.answer is not Ruling.ALLOWED:
             raise SignInRefused(decision.reason)
         if by.login and "/" in decision.who.holder:
-            raise SignInRefused("this login belongs to a CI job, and only people can sign in: use a token")
+            raise SignInRefused("cannot sign in: the login belongs to a CI job, not a person; use a token")
         return by
 
     async def _enroll(self, issuer: Issuer, login: Login, claims: Mapping[str, Any]) -> None:

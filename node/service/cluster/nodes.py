@@ -218,7 +218,7 @@ class NodeService:
         config = self._config
         if len(config.members) == 1 and not config.existing_cluster and not self._nodes.outlasts_data:
             raise NodeChangeRefused(
-                f"{config.me} cannot write to its key's directory, so it would found a second cluster after a data loss: "
+                f"{config.me} cannot write to its key directory, and would start a second cluster if it lost its data: "
                 "restart it with existing_cluster = true first"
             )
 
@@ -226,7 +226,7 @@ class NodeService:
         if supported_level < (level := self._storage.journal.levels.current.prepared):
             raise NodeChangeRefused(f"{node} runs a version that is too old for cluster level {level}: upgrade it")
         if (skew_s := abs(at_ms // 1000 - self._now_s)) > SKEW_S_MAX:
-            raise NodeChangeRefused(f"the clock of {node} differs from the cluster's by {skew_s:,} s: correct it")
+            raise NodeChangeRefused(f"the clock of {node} differs from the cluster's by {skew_s:,} s: set the correct time")
 
     async def _reach(self, node: NodeId, record: NodeRecord) -> Pong:
         try:
@@ -323,7 +323,7 @@ class NodeService:
             after = ids[-1]
             if len(ids) == PAGE and (now := self._clock.now()) - began_at >= CHECK_S:
                 self._paused = {(node, version): (after, now)}
-                raise NodeChangeRefused(f"{node} votes on no repository up to {after}; {CONTINUE_ADVICE}")
+                raise NodeChangeRefused(f"{node} has been checked only for repositories up to {after}; {CONTINUE_ADVICE}")
 
     async def _check_not_voting(self, node: NodeId, repositories: list[RepoId], advice: str) -> None:
         found = await self._cluster.locator.find_all(repositories, fresh=True)  # a majority must know of the handover (P8)
@@ -331,7 +331,7 @@ class NodeService:
             name, location = reference_in(self._cluster.catalog.lists, repository), found.get(repository)
             if location is None:
                 raise NodeChangeRefused(
-                    f"too few voters of {name} answer, and {node} may be one of them; try again, or if they are lost "
+                    f"too few voters of {name} answer to check whether {node} is a voter; try again, or if the voters are lost "
                     f"for good, see: gitquorum repo recover --id {repository} (or --all)"
                 )
             if node in location.voters.nodes:

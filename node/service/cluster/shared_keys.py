@@ -41,7 +41,7 @@ class SharedKeyService:
         if sender not in self._nodes.members or not self._signer.verify(sender, request.statement, request.signature):
             raise KeyRefused("the request is not signed by a member of this cluster")
         if request.recipient != self._config.me:
-            raise KeyRefused(f"the request is for another node, not for {self._config.me}")
+            raise KeyRefused(f"the request reached {self._config.me}, but is meant for another node")
 
     def _answer(self, request: KeyRequest, members: dict[str, Address]) -> KeyAnswer:
         files, private = KeyFiles.of(self._config), read_private(self._config.private_key)
@@ -49,7 +49,7 @@ class SharedKeyService:
             try:
                 change = msgspec.json.decode(decrypt(request.change, private), type=KeyChange)
             except msgspec.DecodeError as error:
-                raise KeyRefused("the change cannot be read: run the same version on all machines") from error
+                raise KeyRefused("cannot decode the key change: run the same version on all machines") from error
             files.write(change)
             keys = " ".join(key.fingerprint for key in change.keys)
             log.info("shared keys changed", kind=change.kind, keys=keys, account=f"operator/{request.sender}")

@@ -57,7 +57,7 @@ async def _read_back(bucket: Bucket, file: LargeFile) -> None:
             async for _ in _checked(file, pieces):
                 pass
     except FileRefused as error:
-        raise BucketFailed("the file that the bucket stored differs from the upload") from error
+        raise BucketFailed("the file stored in the bucket differs from the upload") from error
 
 
 async def missing(bucket: Bucket, files: Collection[LargeFile]) -> set[LargeFile]:
@@ -141,7 +141,7 @@ async def unneeded(env: Environment, storage: Storage, cluster: ClusterView, buc
         if state == before and all((page.nodes_version or 0) == version for page in pages.values()):
             return old
         before = state
-    raise ReadUnavailable("large files or nodes keep changing, so nothing was pruned; try again later")
+    raise ReadUnavailable("nothing was pruned because large files or nodes keep changing; try again later")
 
 
 async def _query_all(config: Config, storage: Storage, cluster: ClusterView, prefix: str) -> dict[NodeId, UploadPage]:
@@ -150,5 +150,5 @@ async def _query_all(config: Config, storage: Storage, cluster: ClusterView, pre
         try:
             pages[peer] = await cluster.peers.request(peer, Uploads(prefix), timeout_s=QUERY_TIMEOUT_S)
         except TransportError as error:
-            raise ReadUnavailable(f"every node must report which files it needs, but {peer} did not: {error}") from error
+            raise ReadUnavailable(f"cannot prune: {peer} did not report which files it needs: {error}") from error
     return pages

@@ -95,7 +95,7 @@ def changing(start: Release, change: Callable[[Release, int], Release], *, remov
         if any(asset.sha256 not in register.files for asset in set(new.assets) - set(old.assets)):
             raise EditRefused("the asset's file is no longer in the repository; upload it again")
         if not removes and len(text) > LOG_BYTES_MAX // 2 and len(_encoded([*releases, new])) > LOG_BYTES_MAX:
-            raise EditRefused(f"the releases of a repository may total {LOG_BYTES_MAX >> 20} MiB of text; delete old releases")
+            raise EditRefused(f"the releases exceed the limit of {LOG_BYTES_MAX >> 20} MiB of text; delete old releases")
         return _encoded([new])
 
     return Edit(RELEASES_REF, _KIND, line, removes)

@@ -119,7 +119,7 @@ class QuotaService:
         outposts = [outpost.id for each in map(catalog.get, ids) if each for outpost in each.outposts]
         found = await self._cluster.locator.find_all([*ids, *outposts], sizes=True)
         if exact and not found.keys() >= set(ids):
-            raise ReadUnavailable("storage usage is unknown: all voters of a repository are unreachable")
+            raise ReadUnavailable("storage usage is unknown: all voters of one repository are unreachable")
         sizes = defaultdict[RepoId, int](int)
         for key, each in found.items():
             home = catalog.lists.home_id(key)

@@ -86,7 +86,7 @@ async def restore_ref(
 ) -> Outcome:
     """Returns a committed, aborted or unknown outcome. Raises ``NotRestored``, and the same errors as ``Pushes.push``."""
     if update.deletes:
-        raise NotRestored("there is no former value to restore")
+        raise NotRestored("the ref has no former value to restore")
     output = ""
 
     def keep(text: str) -> None:

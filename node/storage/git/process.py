@@ -385,7 +385,7 @@ def find_git() -> tuple[str, str]:
     try:
         said = subprocess.run([binary, "--version"], capture_output=True, text=True, timeout=10, check=True).stdout.strip()
     except (OSError, subprocess.SubprocessError) as error:
-        raise UnsupportedEnvironment(f"{binary} does not run: {error}") from error
+        raise UnsupportedEnvironment(f"the git executable {binary} does not run: {error}") from error
     version = version_of(said)
     if version is None or version < VERSION_MIN:
         wanted = ".".join(map(str, VERSION_MIN))

@@ -124,7 +124,7 @@ class S3Bucket:
             try:
                 files, following = self._page(listing, before_ms)
             except (ElementTree.ParseError, ValueError) as error:
-                raise BucketFailed(f"the bucket's list cannot be read: {error}") from error
+                raise BucketFailed(f"cannot parse the bucket listing: {error}") from error
             for file in files:
                 yield file
             query = {**query, "continuation-token": following} if following else None

@@ -178,7 +178,7 @@ class _Reading:
             return piece
         if os.path.samestat(os.fstat(self._opened.fileno()), self._path.stat()):  # skip if a good copy has just arrived
             self._path.replace(f"{self._path}{DAMAGED}")
-        raise FileRefused("this node's copy is damaged")
+        raise FileRefused("this node's copy of the file is damaged")
 
     def close(self) -> None:
         if self._opened is not None:

@@ -87,7 +87,7 @@ def between(git: Git, job: PageJob, old: str, new: str) -> Diff:
     words = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv", *(("-w",) if job.ignore_spaces else ()), old, new)
     files = File.parse(git.output(*words, "-z", "--raw", "--numstat"))
     if job.file > len(files):
-        raise Absent("This diff has no such file.")
+        raise Absent("The requested file is not in this diff.")
     shown = files[job.file - 1 : job.file] if job.file else files[:FILES_MAX]
     lines = sum(file.added + file.removed for file in shown)
     if (len(files) > FILES_MAX and not job.file) or lines > (FILE_LINES_MAX if job.file else LINES_MAX):

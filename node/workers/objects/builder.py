@@ -91,7 +91,7 @@ class TreeEditor:
 
     def put(self, path: str, mode: int, oid: str) -> None:
         if ObjectFormat.of(oid) is not self._format:  # nothing else checks the ID of a submodule's commit
-            raise Refused(f"{oid} is not a {self._format.value} object ID, as this repository requires.")
+            raise Refused(f"Invalid object ID {oid}: this repository uses {self._format.value}.")
         folder, name = self._parent(path)
         if name in folder.tree and S_ISDIR(folder.tree[name][0]) != S_ISDIR(mode):
             raise Refused(f"{path} is a file, not a folder." if S_ISDIR(mode) else f"{path} is a folder, not a file.")

@@ -35,16 +35,16 @@ def check_changes(git: Git, parent: str, tree: str) -> None:
 def check_length(path: bytes) -> None:
     names = path.split(b"/")
     if len(path) > PATH_BYTES_MAX or len(names) > DEPTH_MAX or max(map(len, names)) > NAME_BYTES_MAX:
-        raise Refused(f"A path is limited to {PATH_BYTES_MAX} bytes and {DEPTH_MAX} components of {NAME_BYTES_MAX} bytes each.")
+        raise Refused(f"Path too long (maximum: {PATH_BYTES_MAX} bytes, {DEPTH_MAX} levels, {NAME_BYTES_MAX} bytes per name).")
 
 
 def check_content(git: Git, path: str, mode: int, content: bytes) -> None:
     if S_ISLNK(mode) and (not 0 < len(content) <= PATH_BYTES_MAX or b"\0" in content):
-        raise Refused(f"The target of a symbolic link must have 1 to {PATH_BYTES_MAX} bytes, and no NUL: {path}.")
+        raise Refused(f"Invalid symbolic link {path}: the target must be 1 to {PATH_BYTES_MAX} bytes long, with no NUL.")
     if S_ISREG(mode) and path.rpartition("/")[2] == ".gitattributes":
         for number, words in enumerate(map(bytes.split, content.split(b"\n")), 1):
             if _ENCODING in words[1:] and not words[0].startswith(b"#"):
-                raise Refused(f"The attribute working-tree-encoding needs a value: {path}, line {number}.")
+                raise Refused(f"{path}, line {number}: the attribute working-tree-encoding needs a value.")
     if S_ISREG(mode) and path == ".gitmodules":
         with NamedTemporaryFile(buffering=0) as file:
             file.write(content)

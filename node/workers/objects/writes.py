@@ -39,7 +39,7 @@ def delete_file(git: Git, call: Call) -> CallResult:
     with git.reader() as reader:
         editor = TreeEditor(git, reader, call.oid)
         if not (old := editor.get(call.path)):
-            raise Absent(f"There is no {call.path} in {call.rev}.")
+            raise Absent(f"Path {call.path} does not exist in {call.rev}.")
         _check_file(call.path, old, asked.sha)
         editor.delete(call.path)
     return _file_commit(call, asked, Builder(git, call.login), editor, None, 200)
@@ -69,7 +69,7 @@ def create_blob(git: Git, call: Call) -> CallResult:
 def create_tree(git: Git, call: Call) -> CallResult:
     entries, builder = decoded(call.body, calls.NewTree).tree, Builder(git, call.login)
     if call.rev and not {"tree", "commit"} & set(types_of(git, [call.oid]).values()):
-        raise Refused(f"base_tree {call.rev} is not a tree or a commit of this repository.")
+        raise Refused(f"base_tree {call.rev} is not a tree or a commit in this repository.")
     named = [(entry.sha, shapes.type_of(entry.mode.zfill(6))) for entry in entries if isinstance(entry.sha, str)]
     _require(git, [(oid, kind) for oid, kind in named if kind != "commit"])
     with git.reader() as reader:
@@ -84,7 +84,7 @@ def create_tree(git: Git, call: Call) -> CallResult:
                 check_content(git, entry.path, mode, entry.content.encode())
                 editor.put(entry.path, mode, builder.blob(entry.content.encode()))
             else:
-                raise Refused(f"Invalid entry {entry.path}: specify either a sha, or content with a file mode.")
+                raise Refused(f"Invalid entry {entry.path}: specify either a sha or, for a file or symlink, the content.")
     return CallResult(oid=editor.write(builder), pack=builder.pack())
 
 
@@ -128,7 +128,7 @@ def _commit_files(git: Git, call: Call, builder: Builder, parent: str) -> Parsed
     calls.check_unique_fields(call.body)
     for path, count in Counter(file.path for file in asked.files if file.content is not None).items():
         if count > 1:
-            raise Refused(f"{path} is written twice in this request.")
+            raise Refused(f"The request sets the content of {path} more than once.")
     with git.reader() as reader:
         editor = TreeEditor(git, reader, parent)
         for file in asked.files:
@@ -177,11 +177,11 @@ def _bytes(content: str, encoding: str, what: str) -> bytes:
     try:
         return b64decode(content.encode().translate(None, b"\r\n"), validate=True)
     except ValueError as error:
-        raise Refused(f"The content is not valid Base64: {what}.") from error
+        raise Refused(f"The content of {what} is not valid Base64.") from error
 
 
 def _require(git: Git, wanted: Sequence[tuple[str, str]]) -> None:
     types = types_of(git, (oid for oid, _ in wanted))
     for oid, kind in wanted:
         if types.get(oid) != kind:
-            raise Refused(f"{oid} is not a {kind} of this repository.")
+            raise Refused(f"{oid} is not a {kind} in this repository.")

@@ -284,7 +284,7 @@ def test_only_refs_outside_the_writable_namespaces_are_refused(cluster: Cluster,
     )
     assert refused.code == 1
     assert refused.err.count(NOT_WRITABLE) == len(foreign)
-    assert "main -> refs/stash (a ref is named refs/<kind>/<name>)" in refused.err
+    assert "main -> refs/stash (invalid ref name: must be refs/<kind>/<name>)" in refused.err
     assert "main -> good" in refused.err
     assert same_everywhere(cluster, pushed).keys() == {"refs/heads/main", "refs/heads/good"}
 

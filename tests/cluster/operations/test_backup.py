@@ -218,7 +218,7 @@ def test_a_cluster_that_has_lost_all_disks_is_restored_from_a_backup(
         site.do("PATCH", "/access", {"mallory": {"kind": "user"}})
         with pytest.raises(CommandError, match="1 repository is not restored"):
             restore(site.url, path, output)
-        assert "bob of this cluster could read it" in output.said[-1]
+        assert "existing bob would gain access" in output.said[-1]
         assert restore(site.url, path, output, trust_names=True)["restored"] == ["bob/own"]
 
 

@@ -79,7 +79,7 @@ def test_a_cluster_can_be_started_stopped_restarted_and_purged(own: Cluster, wor
     assert [own.pid(node) for node in NODES] == pids
     other = told(_cli(own, "up", "--nodes", "2"), Exit.USAGE)
     assert "has 3 nodes" in other
-    assert "can only grow" in other
+    assert "can only add nodes" in other
     assert "to change its broker" in told(_cli(own, "up", "--broker", "local"), Exit.USAGE)
 
     name = own.create()
@@ -225,7 +225,7 @@ def test_repositories_are_created_listed_shown_and_deleted(rabbitmq: Cluster, wo
         found = rabbitmq.tx_show(pushed.transaction, node)
         assert (found["outcome"], found["version"], found["node_id"]) == ("committed", 2, "node-1")
     assert "committed" in rabbitmq.cli("tx", "show", pushed.transaction).out
-    assert "to delete without confirmation use --yes" in told_last(_cli(rabbitmq, "repo", "delete", name), Exit.USAGE)
+    assert "to delete without confirmation, use --yes" in told_last(_cli(rabbitmq, "repo", "delete", name), Exit.USAGE)
     assert rabbitmq.agree(name) == 2
     deleted = rabbitmq.cli("repo", "delete", name, "--yes", "--json").json()
     assert (deleted["deleted"], deleted["version"]) == (True, 4)
@@ -250,7 +250,7 @@ def told_last(ran: Ran, code: Exit) -> str:
         (("repo", "list", "--node", "node-7"), Exit.NOT_FOUND, "no node 'node-7'"),
         (("repo", "list", "--node", "http://127.0.0.1:9"), Exit.UNAVAILABLE, "does not answer"),
         (("kill", "node-9"), Exit.NOT_FOUND, "no node 'node-9'"),
-        (("start", "node-7"), Exit.NOT_FOUND, "there are: node-1, node-2, node-3"),
+        (("start", "node-7"), Exit.NOT_FOUND, "the nodes are: node-1, node-2, node-3"),
         (("broker", "kill"), Exit.USAGE, "has no broker"),
         (("up", "--broker", "http://x"), Exit.USAGE, "broker"),
     ],

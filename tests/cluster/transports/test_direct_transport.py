@@ -148,7 +148,7 @@ async def test_a_stream_that_stalls_or_has_the_wrong_length_raises_an_error(clus
     await cluster.start(TWO, download=serving([BYTES[:400], BYTES[400:1000]], pause_s=2 * PATIENCE_S))
     with pytest.raises(NoAnswer):
         await asyncio.wait_for(drained(cluster.peers[ONE], stall_s=0.3), PATIENCE_S)
-    for chunks, words in (([BYTES[:400]], "600 bytes too few"), ([BYTES[:1001]], "more bytes of")):
+    for chunks, words in (([BYTES[:400]], "600 bytes are missing"), ([BYTES[:1001]], "more bytes of")):
         cluster.servers[TWO]._respondent.on_download = serving(chunks)
         with pytest.raises(NoAnswer, match=words):
             await drained(cluster.peers[ONE])

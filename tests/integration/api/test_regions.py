@@ -114,7 +114,7 @@ async def test_read_replicas_can_restore_a_lost_home_region_into_a_new_cluster(t
         await until(lambda: site.cluster[FAR[0]].runtime.cluster.peers.silent >= set(HOME), 30, 0.05)
         assert "nothing needs recovery" in (await shell.run("repo recover --all --from eu", code=1)).err, "only a link is cut"
         await switch_off(site, HOME[1:])
-        assert "switch it off" in (await shell.run("repo recover --all --from eu --accept-loss", code=1)).err
+        assert "shut the node down" in (await shell.run("repo recover --all --from eu --accept-loss", code=1)).err
         await switch_off(site, HOME[:1])
         assert "nothing was changed" in (await shell.run("repo recover --all --from node-4")).out
         assert "--into" in (await shell.run("repo recover --all --from eu --accept-loss", code=2)).err

@@ -237,7 +237,7 @@ def test_the_first_account_is_created_once_by_an_operator(running: Home) -> None
     assert who.startswith("Bearer gqo_")
     assert up(running, UpOptions(), Recorder())["account"] == "ada"
     assert len(wishes.read_text().splitlines()) == 2
-    with pytest.raises(CommandError, match="you are ada here; to add bob: gitquorum user add bob --admin"):
+    with pytest.raises(CommandError, match="is already ada; to add bob, run: gitquorum user add bob --admin"):
         up(running, UpOptions(admin="bob"), Recorder())
     wishes.with_name("wiped").touch()
     assert up(running, UpOptions(admin="rescue"), Recorder())["account"] == "rescue", "all disks were lost"

@@ -46,7 +46,7 @@ async def test_a_short_lived_token_expires_everywhere_with_its_session_and_ticke
 async def test_rotating_a_token_keeps_its_limits():
     async with HookCluster() as world:
         old = (await world.service.edits.create_token(BOB, job(minutes=5, refs=(MAIN,)))).token
-        with pytest.raises(RecordRefused, match="give minutes or days"):
+        with pytest.raises(RecordRefused, match="specify minutes or days"):
             await world.service.edits.create_token(BOB, job(rotate=True, default_lifetime=True))
         assert (await world.service.edits.create_token(BOB, job(rotate=True, minutes=9))).token.refs == (MAIN,)
         await world.service.access.try_refresh()

@@ -42,7 +42,7 @@ class MemoryFiles:
         content = self.whole[file.sha256]
         if sha256(content).hexdigest() != file.sha256:
             del self.whole[file.sha256]
-            raise FileRefused("this node's copy is damaged")
+            raise FileRefused("this node's copy of the file is damaged")
         for at in range(offset, len(content), PIECE_BYTES):
             yield content[at : at + PIECE_BYTES]
 

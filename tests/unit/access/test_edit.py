@@ -196,7 +196,7 @@ def test_some_changes_require_a_cluster_admin(patch: dict[str, Any], cluster: bo
 def test_a_login_can_be_linked_to_only_one_account() -> None:
     world = access({**RECORDS, "ada": user("ada", links={"corp": "1"})})
     taken = {"bob": {"links": {"corp": "1"}}}
-    with pytest.raises(RecordRefused, match="ada has this login already; to unlink it: gitquorum user unlink ada corp"):
+    with pytest.raises(RecordRefused, match="ada has this login already; to unlink it, run gitquorum user unlink ada corp"):
         edited(world, taken)
     with pytest.raises(RecordRefused, match="has this login already"):
         edited(WORLD, {"ada": {"links": {"corp": "1"}}, **taken})

@@ -62,7 +62,7 @@ def test_a_pattern_with_many_wildcards_does_not_backtrack(pattern: str, branch: 
 @pytest.mark.parametrize(
     ("pattern", "reason"),
     [
-        ("refs/*/x", "one kind of ref"),
+        ("refs/*/x", "a fixed prefix"),
         ("refs/heads/**-stable", "between slashes"),
         ("refs/heads/a**/b", "between slashes"),
         ("refs/heads/a/***", "between slashes"),

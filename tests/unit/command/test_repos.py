@@ -154,7 +154,7 @@ def test_tx_show_accepts_a_transaction_url_but_queries_the_configured_node(serve
     assert transactions.show(server.url, "tx-1.2", Recorder(), "a/b", 0) == record
     with refused(Exit.USAGE, "put the URL in quotes"):
         transactions.show(server.url, "http://gone:1/transactions/tx-1.2?repo=a/b", Recorder())
-    with refused(Exit.USAGE, "both --repo and --base"):
+    with refused(Exit.USAGE, "--repo and --base must be used together"):
         transactions.show(server.url, "tx-1.2", Recorder(), "a/b")
 
 

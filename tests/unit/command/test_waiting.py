@@ -25,5 +25,5 @@ def test_a_long_rejoin_does_not_fail_and_the_delay_is_explained() -> None:
 
 @pytest.mark.parametrize(("left", "seconds"), [(repeat(7), 31), (count(1), 600)], ids=["stuck", "endless"])
 def test_the_wait_eventually_times_out(left: Iterable[int], seconds: int) -> None:
-    with pytest.raises(CommandError, match=f"does not serve after {seconds} s: it waits for"):
+    with pytest.raises(CommandError, match=f"is still not serving after {seconds} s: it waits for"):
         wait_for(left)

@@ -77,7 +77,7 @@ def test_an_invalid_certificate_is_refused() -> None:
     with pytest.raises(HistoryRefused, match="is invalid"):
         steps(BASE, replace(page(ONE), entries=(forged,)), flaw)
     other = replace(entry, certificate=founding_certificate(change("other"), VOTERS))
-    with pytest.raises(HistoryRefused, match="another digest"):
+    with pytest.raises(HistoryRefused, match="the wrong digest"):
         steps(BASE, replace(page(ONE), entries=(other,)), flaw)
 
 

@@ -424,7 +424,7 @@ async def test_waiting_for_a_version_without_a_majority_times_out_after_few_quer
             await cluster.settle(5)
         cluster.network.sent.clear()
         began_at = asyncio.get_running_loop().time()
-        with pytest.raises(VersionNotReached, match="this node has version 1, not 7 yet; try again, or ask another node"):
+        with pytest.raises(VersionNotReached, match="this node has version 1, but needs 7; try again, or ask another node"):
             await cluster.main(C, Consistency.LOCAL, 7)
         assert 19.9 < asyncio.get_running_loop().time() - began_at < 21.1
         assert cluster.network.sent[C, "Query"] <= (0 if cut else 40)

@@ -55,7 +55,9 @@ def import_(
     if prune and not update:
         raise CommandError("--prune needs --update", Exit.USAGE)
     if allow_unrelated and all_:
-        raise CommandError("--allow-unrelated-histories applies to one repository; import it without --all", Exit.USAGE)
+        raise CommandError(
+            "--allow-unrelated-histories cannot be used with --all; import that repository on its own", Exit.USAGE
+        )
     if not all_ and (name is None or jobs is not None):
         problem = "--jobs needs --all" if name else "name the new repository as OWNER/REPO, or add --all for an owner's URL"
         raise CommandError(problem, Exit.USAGE)

@@ -70,7 +70,7 @@ def written(
         if len(refs) > SPLIT_MIN:
             break
         if not tries_left:
-            raise CommandError("the nodes do not reach a quorum in time; try again when they are less busy", Exit.UNAVAILABLE)
+            raise CommandError("timed out waiting for a quorum; try again when the nodes are less busy", Exit.UNAVAILABLE)
         time.sleep(PAUSE_S)
     output.progress(f"no quorum in time for {len(refs)} refs; trying half of them")
     names = list(refs)

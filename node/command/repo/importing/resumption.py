@@ -72,7 +72,7 @@ def check_same_import(
         return
     if earlier or arrived:
         raise CommandError(
-            "it holds an unfinished import of another source; finish that import, choose another name, "
+            "the repository holds an unfinished import of another source; finish that import, choose another name, "
             "add --allow-unrelated-histories if only the source's address has changed, "
             f"or discard the unfinished import with: gitquorum repo delete {repository}"
         )

@@ -120,7 +120,7 @@ class Splitter:
             for half in _halves(blobs):
                 yield from self._of_blobs(half)
         else:
-            raise self._refusal(f"the file with the object name {blobs[0]}")
+            raise self._refusal(f"the file with object ID {blobs[0]}")
 
     def _piece(self, pack: Path, tips: set[str]) -> Piece:
         self._held |= tips

@@ -277,11 +277,11 @@ def _verify(ref: PackRef, pack_pieces: Iterable[bytes], index_pieces: Iterable[b
             raise PackRefused(f"{ref.name}: checksum of the {what} does not match")
     trailer = pack.tail[-hash_bytes:]
     if trailer != pack.body or trailer.hex() != ref.name.removeprefix("pack-"):
-        raise PackRefused(f"{ref.name}: the pack's own checksum does not match")
+        raise PackRefused(f"{ref.name}: the pack's trailer checksum does not match")
     if index.head != _INDEX_MAGIC:
         raise PackRefused(f"{ref.name}: not a version 2 index")
     if index.body != index.tail[-hash_bytes:]:
-        raise PackRefused(f"{ref.name}: the index's own checksum does not match")
+        raise PackRefused(f"{ref.name}: the index's trailer checksum does not match")
     if index.tail[:hash_bytes] != trailer:
         raise PackRefused(f"{ref.name}: the index belongs to another pack")
 

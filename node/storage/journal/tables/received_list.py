@@ -78,7 +78,7 @@ class ReceivedList(Moment):
             with self._db:
                 self._db.executemany("INSERT INTO refs VALUES (?, ?, ?, ?, ?)", ((REGISTER.key, *row) for row in rows))
         except sqlite3.IntegrityError as error:
-            raise ValueError("a tag occurs twice") from error
+            raise ValueError("a tag occurs twice in the list of repositories") from error
         except sqlite3.Error as error:
             raise _not_kept(error) from error
         self.totals = self.totals.counting(rows)

@@ -93,7 +93,7 @@ def _peers(db: sqlite3.Connection) -> Iterator[str]:
     while row := db.execute("SELECT prefix FROM tree_sums WHERE prefix > ? ORDER BY prefix LIMIT 1", (after,)).fetchone():
         peer = row[0][1:].partition("/")[0]
         if (following := f"~{peer}/~") <= after or not peer.isascii():
-            raise ValueError("a key is damaged")
+            raise ValueError("a key in the hash tree is damaged")
         yield peer
         after = following
 

@@ -151,7 +151,7 @@ async def check_graphql(here, ada, bob, guest, monkeypatch):
         '{search(type:REPOSITORY,first:1,query:"language:go"){repositoryCount}}': "Cannot search for language:go",
         "{viewer{repositories(first:1,isFork:false){totalCount}}}": "whether they are forks",
         '{repository(owner:"acme",name:"web"){releases(first:1,orderBy:{field:CREATED_AT,direction:ASC}){nodes{id}}}}': "new",
-        "{viewer{repositories(first:101){totalCount}}}": "first must be 0 to 100",
+        "{viewer{repositories(first:101){totalCount}}}": "must be 0 to 100",
         '{repository(owner:"acme",name:"web")' + "{parent" * 12 + "{id" + "}" * 14: "levels deep",
         "{viewer(a:" + "[" * 480 + "]" * 480 + "){id}}": "nested too deeply",
         "{viewer{id}} fragment a on Query{...a}": "fragment",

@@ -258,7 +258,7 @@ async def test_the_port_stays_closed_until_the_node_is_ready_and_its_keys_are_sh
     here.host_keys.peers[NodeId("node-3")] = here.host_keys.fingerprints
     await expect("open")
     new_key(here.config.ssh_host_keys)
-    await expect("open", "needs an Ed25519 key and then an ECDSA key")
+    await expect("open", "must contain an Ed25519 key followed by an ECDSA key")
     assert here.tip in (await here.git("ls-remote", here.url)).out, "with the keys from before"
 
 

@@ -69,9 +69,9 @@ def test_a_partial_restore_blocks_clones_and_can_be_resumed(node, monkeypatch, t
     (found,) = repositories_complete(statuses)
     assert found.detail == f"{BIG} cannot be cloned until 'gitquorum restore' has finished"
     assert backup(node.url, tmp_path / "second", None, Recorder())["unfinished"] == [BIG]
-    with pytest.raises(CommandError, match="has only a part of"):
+    with pytest.raises(CommandError, match="is incomplete, because"):
         mirror(node.url, BIG, tmp_path / "part.git", Recorder(), by_id=True)
-    with pytest.raises(CommandError, match="not restored; remove the causes"):
+    with pytest.raises(CommandError, match="not restored; fix the errors"):
         restore(node.url, node.backup, Recorder(), only=[BIG], number=2)
 
     assert restore(node.url, node.backup, Recorder(), only=[BIG], number=1)["restored"] == [BIG]

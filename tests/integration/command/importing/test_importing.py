@@ -196,7 +196,7 @@ def test_without_a_quorum_an_import_gives_up_and_leaves_no_repository(node: Serv
 
     monkeypatch.setattr(ref_batches, "push", push)
     monkeypatch.setattr(ref_batches, "PAUSE_S", 0)
-    with pytest.raises(CommandError, match="team/alone was not imported: the nodes do not reach a quorum") as refused:
+    with pytest.raises(CommandError, match="team/alone was not imported: timed out waiting for a quorum") as refused:
         import_(address(node), str(path), "team/alone", Recorder())
     assert refused.value.code is Exit.UNAVAILABLE
     assert get(address(node), "/repos/team/alone").status == 404

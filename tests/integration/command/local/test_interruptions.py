@@ -203,8 +203,8 @@ def test_an_interrupted_node_join_resumes_with_the_same_key(home, monkeypatch):
         check_keys([home.folder])
         assert joined == {public_text(read_private(home.folder / "key.pem"))}
 
-    with pytest.raises(CommandError, match="already holds a node"):
+    with pytest.raises(CommandError, match="already contains a node"):
         run(invitation=InvitationText("node-2", invitation.inviter_url, (public_text(Ed25519PrivateKey.generate()),)))
     (home.folder / "data" / ".journal").mkdir(parents=True)
-    with pytest.raises(CommandError, match="already holds a node"):
+    with pytest.raises(CommandError, match="already contains a node"):
         run()

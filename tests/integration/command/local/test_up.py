@@ -197,7 +197,7 @@ def test_kill_sends_sigkill_and_start_restarts_the_node(home: Home, options: UpO
 
 def test_an_unknown_node_is_not_found(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
-    with pytest.raises(CommandError, match="there are: node-1, node-2, node-3") as refused:
+    with pytest.raises(CommandError, match="the nodes are: node-1, node-2, node-3") as refused:
         faults.kill_node(home, "node-4", Recorder())
     assert refused.value.code is Exit.NOT_FOUND
 

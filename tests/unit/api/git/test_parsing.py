@@ -145,7 +145,7 @@ def test_every_invalid_command_is_refused_with_its_reason() -> None:
         "refs/replace/x": "refs/replace/ cannot be written: replacement refs change what other commits appear to contain",
         "refs/heads/a..b": "git-check-ref-format refuses this ref name",
         "refs/heads/\udcff": "a ref name must be UTF-8",
-        "HEAD": "a ref is named refs/<kind>/<name>",
+        "HEAD": "invalid ref name: must be refs/<kind>/<name>",
         "refs/heads/twice": "multiple updates for one ref are not allowed",
         "refs/heads/none": "reference does not exist",
     }

@@ -224,7 +224,7 @@ def test_a_caller_without_a_token_must_specify_the_token_holder(node: AccessNode
         def own(self, url: str) -> str:
             return ""
 
-    with acting_with(Operator()), refused(Exit.USAGE, "who owns the token.*--user NAME"):
+    with acting_with(Operator()), refused(Exit.USAGE, "the token's owner.*--user NAME"):
         whose(node.url, None, None)
     with refused(Exit.USAGE, "cannot be used together"):
         whose(node.url, "ada", "alice/project")
@@ -245,7 +245,7 @@ def test_listing_tokens_without_permission_is_an_error(node: AccessNode, capsys:
     tokens.show_list(node.url, Holder("carol/old"), Output())
     assert printed(capsys) == ["carol/old has no tokens"]
     node.answer("GET /access?limit=1000", 200, {"records": {}, "next": None})
-    with refused(Exit.NOT_FOUND, "there is no bob, or you may not see"):
+    with refused(Exit.NOT_FOUND, "bob does not exist, or you need"):
         tokens.show_list(node.url, Holder("bob"), Recorder())
     node.answer("GET /repos/alice/project/access", 403, {"detail": "This needs admin."})
     with refused(Exit.FAILED, "alice/project: This needs admin"):
@@ -295,14 +295,14 @@ def test_a_token_created_during_a_mass_revocation_is_reported(node: AccessNode, 
         records.change(url, {"bob": user("bob")}, failed, check_with=check_with)
 
     monkeypatch.setattr(tokens, "change", made_meanwhile)
-    with refused(Exit.FAILED, "new tokens were created in the meantime for bob: run it again"):
+    with refused(Exit.FAILED, "new tokens were created in the meantime for bob: run the command again"):
         tokens.revoke_everybodys(node.url, Recorder(), lambda question: True)
 
 
 def test_a_restricted_token_gets_an_explanation_when_it_lists_tokens(node: AccessNode) -> None:
     node.answer("GET /access?limit=1000", 200, {"records": {}, "next": None})
     node.answer("GET /whoami", 200, {"name": "bob/write", "account": "bob"})
-    with refused(Exit.FAILED, "the token bob/write may only revoke itself: .*--may all"):
+    with refused(Exit.FAILED, "the token bob/write may only revoke itself; .*--may all"):
         tokens.show_list(node.url, Holder("bob"), Recorder())
 
 
@@ -513,7 +513,7 @@ def test_importing_a_file_without_records_is_refused(node: AccessNode, tmp_path:
 
 def test_export_requires_access_to_all_records(node: AccessNode) -> None:
     node.answer("GET /whoami", 200, {"name": "bob/laptop", "account": "bob", "cluster_admin": False})
-    with refused(Exit.FAILED, "bob/laptop does not see all records"):
+    with refused(Exit.FAILED, "bob/laptop cannot see all records"):
         transfer.export(node.url)
 
 

@@ -55,7 +55,7 @@ def test_a_backup_inside_the_data_folder_of_a_node_is_refused(tmp_path: Path) ->
 
 def test_a_folder_with_other_files_is_left_alone(tmp_path: Path) -> None:
     (tmp_path / "thesis").touch()
-    with pytest.raises(CommandError, match="has other files"), writing(tmp_path):
+    with pytest.raises(CommandError, match="is not empty"), writing(tmp_path):
         pass
     with pytest.raises(CommandError, match="is not a backup folder"), reading(tmp_path):
         pass

@@ -342,7 +342,7 @@ def test_no_fault_is_injected_into_a_remote_or_unreachable_node() -> None:
 def test_an_unsupported_fault_is_skipped_unless_explicitly_requested(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(drill, "why_not", lambda kind, target: "no token" if kind == "partition" else "")
     assert drill._possible(OTHERS, ()) == (["kill", "pause"], {"partition": "no token"})
-    with pytest.raises(CommandError, match="no partition: no token"):
+    with pytest.raises(CommandError, match="cannot inject the partition fault: no token"):
         drill._possible(OTHERS, ("partition",))
 
 

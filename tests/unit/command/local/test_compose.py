@@ -137,7 +137,7 @@ def test_an_invalid_line_in_env_is_reported(project: Path, line: str, second: bo
         made(project)
     (project / ".env").write_text(f"{line}\n")
     before = everything(project)
-    with pytest.raises(CommandError, match=f"says {line}, which is .*; remove the line, then run it again"):
+    with pytest.raises(CommandError, match=f"sets {line}, which is .*; remove the line, then run the command again"):
         made(project)
     assert everything(project) == before
     (project / ".env").write_text("")
@@ -182,7 +182,7 @@ def test_a_lost_secret_is_not_regenerated_while_derived_files_exist(project: Pat
     made(project)
     (project / FOLDER / name).unlink()
     before = everything(project)
-    with pytest.raises(CommandError, match=r"is missing, and node\.toml was made from it"):
+    with pytest.raises(CommandError, match=r"is missing, but node\.toml depends on it"):
         made(project)
     assert everything(project) == before
 
@@ -216,7 +216,7 @@ def test_a_broker_cluster_is_configured_with_quorum_queues_and_all_broker_addres
 def test_switching_from_one_broker_to_a_broker_cluster_is_refused(project: Path) -> None:
     made(project)
     before = everything(project)
-    with pytest.raises(CommandError, match=r"made for a single broker; docs/containers\.md"):
+    with pytest.raises(CommandError, match=r"made for a single broker; .* docs/containers\.md"):
         made(project, broker_cluster=True)
     assert everything(project) == before
 

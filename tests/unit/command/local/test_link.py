@@ -108,7 +108,7 @@ def test_a_port_in_use_is_reported(home):
 @pytest.mark.parametrize(
     ("selection", "words", "code"),
     [
-        (Selection("mars"), "no region 'mars'; there are: us, eu, asia", Exit.NOT_FOUND),
+        (Selection("mars"), "no region 'mars'; the regions are: us, eu, asia", Exit.NOT_FOUND),
         (Selection("eu", source="us"), "but not both", Exit.USAGE),
         (Selection(source="us", destination="us"), "the same region", Exit.USAGE),
         (Selection(), "the link is not running", Exit.UNAVAILABLE),

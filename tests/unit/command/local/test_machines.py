@@ -119,8 +119,8 @@ def test_doctor_warns_if_the_service_user_can_change_the_unit_file(tmp_path: Pat
 @pytest.mark.parametrize(
     ("urls", "said"),
     [
-        (("http://git1.example.org",), "give each machine a URL like https://"),
-        (("https://git1.example.org/git",), "give each machine a URL like https://"),
+        (("http://git1.example.org",), "without a path, such as https://"),
+        (("https://git1.example.org/git",), "without a path, such as https://"),
         (("https://git1.example.org",) * 2, "give one --url for each machine"),
         (("git1.example.org",), "is not an http:// or https:// URL"),
     ],

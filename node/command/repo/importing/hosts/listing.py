@@ -58,7 +58,7 @@ class Listed(msgspec.Struct, frozen=True):
 
     def __post_init__(self) -> None:
         if "/" not in self.path:
-            raise ValueError("a repository's name does not include its owner")
+            raise ValueError("a repository name in the listing lacks its owner prefix")
 
     @property
     def path(self) -> str:

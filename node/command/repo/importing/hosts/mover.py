@@ -65,7 +65,7 @@ class Mover:
         if move.listed.may_be_public and self._api.allows_anonymous_clone(move.source):
             return None if exists and self._wanted.update else True
         if was_public and not self._wanted.update:
-            raise CommandError("the repository exists already and is public, unlike its source; --update makes it private")
+            raise CommandError("the existing repository is public, but its source is private; use --update to make it private")
         return False
 
     def compare(self, move: Move) -> None:
