@@ -18,6 +18,7 @@ from node.command.output import Exit
 from node.crypto.host_keys import new_pair, read_host_keys
 from tests.support.cluster.harness import NODES, PATIENCE_S, Ran, Work, git, git_environment, run
 from tests.support.cluster.over_ssh import SshCluster
+from tests.support.processes import is_alive
 from tests.support.values.ssh import SSH, need, new_key, ssh_command
 from tests.support.waiting import wait
 
@@ -224,11 +225,4 @@ def test_a_killed_node_leaves_no_process_behind(ssh: SshCluster, name: str, work
         left = psutil.Process(ssh.pid(2)).children(recursive=True)
         assert len(left) >= 4
         ssh.kill(2)
-
-        def gone(process: psutil.Process) -> bool:
-            try:
-                return process.status() == psutil.STATUS_ZOMBIE
-            except psutil.NoSuchProcess:
-                return True
-
-        wait(lambda: all(map(gone, left)), 20, "its processes end; on a quiet machine that takes 2 s")
+        wait(lambda: not any(is_alive(each.pid) for each in left), 20, "its processes end; on a quiet machine that takes 2 s")

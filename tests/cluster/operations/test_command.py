@@ -18,6 +18,7 @@ from broker.topology import OPERATOR
 from node.__main__ import main
 from node.command.output import Exit
 from tests.support.cluster.harness import NODES, UP_TIMEOUT_S, Cluster, Ran, Work, free_port_range, run, timed, txns_of
+from tests.support.processes import is_alive
 from tests.support.waiting import wait
 
 pytestmark = pytest.mark.cluster
@@ -154,7 +155,7 @@ def test_status_and_doctor_report_a_killed_and_a_restarted_node(rabbitmq: Cluste
     killed = rabbitmq.cli("kill", "3", "--json")
     rabbitmq.tainted(3)
     assert killed.json()["node"] == "node-3"
-    assert not psutil.pid_exists(killed.json()["pid"]) or psutil.Process(killed.json()["pid"]).status() == "zombie"
+    assert not is_alive(killed.json()["pid"])
     assert "was not running" in rabbitmq.cli("kill", "node-3").err, "no error"
     state = rabbitmq.status()
     assert [node["running"] for node in state["nodes"]] == [True, True, False]

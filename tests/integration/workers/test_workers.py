@@ -15,6 +15,7 @@ from node.ports.errors import Busy
 from node.workers import pool as module
 from node.workers.html.job import PageJob
 from node.workers.pool import Workers
+from tests.support.processes import children_running, is_alive
 from tests.support.waiting import until
 
 
@@ -35,11 +36,7 @@ async def workers(tmp_path: Path) -> AsyncIterator[Workers]:
 
 
 def running() -> list[psutil.Process]:
-    return [
-        child
-        for child in psutil.Process().children()
-        if child.status() != "zombie" and "node.workers.worker" in child.cmdline()
-    ]
+    return children_running("node.workers.worker")
 
 
 def calls(folder: Path) -> list[int]:
@@ -98,9 +95,7 @@ async def test_a_hanging_process_is_killed_together_with_its_git_child(
         patched.setattr(module, "JOB_S", 1.0)
         assert (await workers.run(replace(job, page=2), None)).status == 422
     pid = calls(tmp_path)[-1]
-    await until(
-        lambda: not running() and not (psutil.pid_exists(pid) and psutil.Process(pid).status() != "zombie"), every_s=0.05
-    )
+    await until(lambda: not running() and not is_alive(pid), every_s=0.05)
     (tmp_path / "hold").unlink()
     assert (await workers.run(replace(job, page=3), None)).status == 200
 

@@ -33,6 +33,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.cluster.harness import NODES, Cluster, Work, git
+from tests.support.processes import is_alive
 from tests.support.values.git import LARGE_BYTES
 from tests.support.waiting import wait
 
@@ -124,7 +125,7 @@ class Flips:
 
         pid = self.cluster.pid(node)
         os.kill(pid, signal.SIGTERM)
-        wait(lambda: not Path(f"/proc/{pid}").exists() or _zombie(pid), 40, f"node-{node} ends")
+        wait(lambda: not is_alive(pid), 40, f"node-{node} ends")
 
     # ------------------------------------------------------------ one flip
 
@@ -372,13 +373,6 @@ def _table(db: sqlite3.Connection, name: str) -> list[str]:
     columns = [column[1].decode() for column in db.execute(f"PRAGMA table_info('{name}')")]
     kept = [column for column in columns if column not in NOTES and (name, column) != ("life", "sum")]
     return sorted(map(repr, db.execute(f"SELECT {', '.join(kept)} FROM '{name}'")))
-
-
-def _zombie(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().split(")")[1].split()[0] == "Z"
-    except FileNotFoundError:
-        return True
 
 
 def run(count: int, seed: int, folder: Path, say: Any = None, rounds_max: int = 100_000) -> dict[str, Any]:

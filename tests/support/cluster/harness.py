@@ -35,6 +35,7 @@ from node.command.local.home import METRICS_ABOVE, SSH_ABOVE
 from tests.support.cluster.given_broker import GivenVhost
 from tests.support.cluster.sources import Source
 from tests.support.log_fields import flaws
+from tests.support.processes import command_line, is_alive
 from tests.support.waiting import wait
 
 DEADLINE_S = 2.0
@@ -360,7 +361,7 @@ class Cluster:
         for pid in pids:
             os.kill(pid, signal.SIGKILL)
         for pid in pids:
-            wait(lambda pid=pid: not _alive(pid), PATIENCE_S, f"pid {pid} ends")  # type: ignore[misc]
+            wait(lambda pid=pid: not is_alive(pid), PATIENCE_S, f"pid {pid} ends")  # type: ignore[misc]
 
     def start(self, *nodes: int) -> None:
         """Starts killed nodes in parallel, and returns when they are serving."""
@@ -429,7 +430,7 @@ class Cluster:
     def pid(self, node: int) -> int:
         """The pid of the node's process, which must be running."""
         config = str(self.home / f"node-{node}" / "node.toml")
-        found = [process for process in _processes() if config in _command(process)]
+        found = [process for process in psutil.process_iter() if config in command_line(process)]
         pids = {process.pid for process in found}
         # A forked child shows the node's command line until it executes git, and may already have exited.
         own = [process.pid for process in found if _parent(process) not in {0, *pids}]
@@ -441,8 +442,8 @@ class Cluster:
         home = str(self.home)
         return [
             process.pid
-            for process in _processes()
-            if any(home in word for word in _command(process)) or _cwd(process).startswith(home)
+            for process in psutil.process_iter()
+            if any(home in word for word in command_line(process)) or _cwd(process).startswith(home)
         ]
 
     # ------------------------------------------------------------ HTTP
@@ -650,17 +651,6 @@ def timed() -> Iterator[Callable[[], float]]:
     yield lambda: time.monotonic() - began
 
 
-def _processes() -> Iterator[psutil.Process]:
-    return psutil.process_iter()
-
-
-def _command(process: psutil.Process) -> list[str]:
-    with suppress(psutil.Error):
-        if process.status() != psutil.STATUS_ZOMBIE:
-            return process.cmdline()
-    return []
-
-
 def _parent(process: psutil.Process) -> int:
     with suppress(psutil.Error):
         return process.ppid()
@@ -671,14 +661,6 @@ def _cwd(process: psutil.Process) -> str:
     with suppress(psutil.Error):
         return process.cwd()
     return ""
-
-
-def _alive(pid: int) -> bool:
-    try:
-        process = psutil.Process(pid)
-        return process.status() != psutil.STATUS_ZOMBIE or process.num_threads() > 1
-    except psutil.NoSuchProcess:
-        return False
 
 
 def _signal(pid: int, number: signal.Signals) -> None:

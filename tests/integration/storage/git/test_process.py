@@ -6,10 +6,8 @@ import re
 import resource
 import shutil
 from collections.abc import AsyncIterator
-from contextlib import suppress
 from pathlib import Path
 
-import psutil
 import pytest
 from dulwich.protocol import pkt_line
 
@@ -20,6 +18,7 @@ from node.storage.git.read.upload_pack import HELD_BYTES, safe_protocol
 from node.storage.git.store import DiskObjects
 from node.storage.threads import Threads
 from tests.support.in_process.runtime import chunks_of
+from tests.support.processes import children_running, is_alive
 from tests.support.values.git import MAIN, NAME, created, filled, history, pack_of, pushed
 
 MIB = 1024**2
@@ -30,13 +29,6 @@ async def git(tmp_path: Path) -> AsyncIterator[Git]:
     threads = Threads(2)
     yield Git(tmp_path, GitLimits(memory_bytes_max=300 * MIB, cpu_s_max=7), threads)
     threads.close()
-
-
-def alive(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().split(") ")[1][0] != "Z"
-    except (FileNotFoundError, ProcessLookupError):  # ProcessLookupError if it exits between open and read
-        return False
 
 
 def shell(git: Git, script: str, folder: Path) -> Spawned:
@@ -92,13 +84,13 @@ async def test_ending_git_also_kills_children_that_ignore_sigterm(git: Git, tmp_
     pids: list[int] = []
     while len(pids) < 2:
         pids += [int(pid) for pid in (await process.read()).split()]
-    assert all(map(alive, pids))
+    assert all(map(is_alive, pids))
     await process.end()
     for _ in range(500):
-        if not any(map(alive, pids)):
+        if not any(map(is_alive, pids)):
             break
         await asyncio.sleep(0.02)
-    assert not any(map(alive, pids))
+    assert not any(map(is_alive, pids))
     await process.end()
 
 
@@ -227,11 +219,7 @@ async def test_git_is_terminated_when_the_client_stops_reading(objects: DiskObje
 
 
 def _children() -> list[int]:
-    found = []
-    for child in psutil.Process().children():
-        with suppress(psutil.Error):
-            found += [child.pid] * ("upload-pack" in child.cmdline())
-    return found
+    return [child.pid for child in children_running("upload-pack")]
 
 
 @pytest.mark.parametrize(

@@ -293,15 +293,16 @@ async def test_a_cancelled_push_stops_git_and_leaves_no_files(objects: DiskObjec
         stuck.set()
         await asyncio.sleep(3600)
 
+    before = _children()
     task = asyncio.create_task(objects.receive(NAME, TxnId("push"), b"", slow()))
     await stuck.wait()
     assert left_in_quarantine(objects) == ["push"]
-    children = _children()
+    (git,) = _children() - before
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
     assert left_in_quarantine(objects) == []
-    assert len(_children()) == len(children) - 1
+    assert git not in _children()
 
 
 async def test_only_large_packs_wait_for_a_slot_and_can_time_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -481,27 +482,27 @@ async def test_git_is_run_again_only_if_the_prestarted_process_missed_objects(tm
 
 async def test_prestarted_processes_are_limited_and_exit_when_idle(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0, warm_idle_s=100, warm_max=1))
-    before = len(_children())
+    before = _children()
     register = await created(store)
     things = history()
     await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
     await _until_warm(store)
-    assert len(_children()) == before + 1
+    assert len(_children() - before) == 1
     monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: time.monotonic() + 100)
     await until(lambda: not os.listdir(tmp_path / "data" / ".quarantine"), every_s=0.02)
-    assert len(_children()) == before
+    assert _children() <= before
     await store.close()
 
 
 async def test_closing_the_store_stops_the_prestarted_processes(tmp_path: Path) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
-    before = len(_children())
+    before = _children()
     register = await created(store)
     things = history()
     await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
     await _until_warm(store)
     await store.close()
-    assert len(_children()) == before
+    assert _children() <= before
     assert list((tmp_path / "data" / ".quarantine").iterdir()) == []
 
 
@@ -566,5 +567,6 @@ async def _until_warm(store: DiskObjects) -> None:
     await until(lambda: bool(warm_processes(store)), every_s=0.02)
 
 
-def _children() -> list[int]:
-    return [child.pid for child in psutil.Process().children()]
+def _children() -> set[int]:
+    """Compare results as sets, because a child left by an earlier test may exit at any time."""
+    return {child.pid for child in psutil.Process().children()}
