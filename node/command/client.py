@@ -44,7 +44,7 @@ class Secrets(Protocol):
 
 
 _wallet: list[Secrets] = []
-"""A stack of wallets. The last one is in use."""
+"""A stack of credential providers. Requests use the top one."""
 
 
 @contextmanager
@@ -58,7 +58,7 @@ def acting_with(wallet: Secrets) -> Iterator[None]:
 
 
 def authorization(url: str, *, own: bool = False) -> dict[str, str]:
-    """Returns the Authorization header for ``url``. If ``own`` is set, uses the user's token, never an operator's secret."""
+    """Returns the Authorization header for ``url``. ``own=True`` selects the user's token instead of an operator's secret."""
     if not _wallet:
         return {}
     secret = _wallet[-1].own(url) if own else _wallet[-1].secret(url)
@@ -112,8 +112,8 @@ def request(
     unknown: bool = False,
     verify: bool = True,
 ) -> NodeAnswer:
-    """Sends one request. No credential is sent if ``unknown`` is set or ``verify`` is false. ``verify=False`` accepts any
-    certificate, and is meant for messages that are signed and encrypted.
+    """Sends one request. ``unknown=True`` sends it anonymously. ``verify=False`` also sends no credential, and accepts any
+    certificate. Use that mode only for messages that are signed and encrypted.
 
     Raises:
         NodeSilent: there was no answer.
@@ -140,7 +140,7 @@ def connection_to(base_url: str, timeout_s: float, *, verify: bool = True) -> HT
         if verify:
             tls = trust.tls_context(base_url)
         else:
-            from node.crypto.tls import unverified_context  # importing it would slow down every command
+            from node.crypto.tls import unverified_context  # a top-level import would slow down every command
 
             tls = unverified_context()
         return HTTPSConnection(parts.hostname or "", parts.port or 443, timeout=timeout_s, context=tls)
@@ -183,8 +183,8 @@ def get(base_url: str, path: str, timeout_s: float = TIMEOUT_S, *, local: bool =
 
 
 def get_even_if_incomplete(base_url: str, path: str, *, local: bool = False) -> NodeAnswer:
-    """Like ``get``, but also lists the refs of a half-restored repository. ``path`` must have a query string. The extra query
-    parameter is sent only after a first refusal, because older nodes reject the parameter."""
+    """Like ``get``, but also works on a half-restored repository. ``path`` must have a query string. Older nodes reject
+    ``incomplete=true``, so that parameter is added only after a 409 response."""
     answer = get(base_url, path, local=local)
     return get(base_url, f"{path}&incomplete=true", local=local) if answer.status == 409 else answer
 
@@ -222,12 +222,12 @@ def not_a_node(url: str, answer: NodeAnswer) -> CommandError:
 
 
 def refuse(answer: NodeAnswer, what: str) -> CommandError:
-    """The error for an unsuccessful answer, with the exit code for its status."""
+    """Converts an error response to a ``CommandError``. The HTTP status determines the exit code."""
     codes = {404: Exit.NOT_FOUND, 410: Exit.NOT_FOUND, 422: Exit.USAGE, 400: Exit.USAGE}
     code = codes.get(answer.status, Exit.UNAVAILABLE if answer.status in (429, 503, 504) else Exit.FAILED)
     said = answer.reason
     if answer.status == 401:
         said = f"{said} {WHERE_TOKENS_ARE}"
     elif answer.status == 404 and answer.body.get("title", said) != said:
-        said = f"{answer.body['title']}. {said}"  # the title states the cause; the reason may only give advice
+        said = f"{answer.body['title']}. {said}"  # include the title, because the reason may not state the cause
     return CommandError(f"{what}: {said}", code)

@@ -148,7 +148,7 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
     },
     "Deploy and upgrade": {
         "init": "deploy.init:init",
-        "serve": None,  # ``node.__main__`` declares it, because this package may not import ``node.serve``
+        "serve": None,  # declared in ``node.__main__``, because this package may not import ``node.serve``
         "node": _NODE,
         "upgrade": _group(
             "Show the versions of the nodes, and finish a rolling upgrade.",

@@ -30,22 +30,22 @@ Address = tuple[str, str]
 
 
 class CredentialStore:
-    """Finds the credentials of the user who runs this command, including those in ``home``. It is thread-safe."""
+    """Finds the current user's credentials. The search includes the ``home`` folder. This class is thread-safe."""
 
     def __init__(self, home: Home) -> None:
         self._home = home
         self._lock = threading.Lock()
         self._signed: dict[str, tuple[float, str]] = {}
-        """The signing time and the operator's secret for each node."""
+        """Caches a pair (signing time, operator's secret) for each node."""
         self._own: dict[str, str] = {}
         self._peers: dict[str, str | None] = {}
 
     def add_peer(self, url: str, entry: str | None) -> None:
-        """Registers a node discovered through another node. If ``entry`` is a URL, its token is reused for the new node."""
+        """Registers a node that was discovered through the node at ``entry``. The token for ``entry``, if any, is reused."""
         self._peers[url] = entry
 
     def secret(self, url: str) -> str:
-        """Returns the secret for the node at ``url``. It is empty if there is none, or if the cluster needs none."""
+        """Returns the secret for the node at ``url``, or an empty string if no secret is available or needed."""
         if url in self._peers:
             return self.own(entry) if (entry := self._peers[url]) else ""
         cluster = self._cluster()
@@ -74,7 +74,7 @@ class CredentialStore:
             return self._own[url]
 
     def operator(self, to: str = "") -> str:
-        """Returns an operator's secret that is valid only on the given node, signed with the first readable node key."""
+        """Returns an operator's secret for use on node ``to`` only. The first readable node key signs the secret."""
         with self._lock:
             made_at, secret = self._signed.get(to, (float("-inf"), ""))
             if time.monotonic() - made_at > RENEWED_AFTER_S:
@@ -102,7 +102,7 @@ class CredentialStore:
         return ""
 
     def _node_at(self, cluster: Cluster, url: str) -> ClusterNode | None:
-        """Finds the node at ``url``. In a local cluster with regions, a node can also be found by its address on the link."""
+        """Finds the node at ``url``. In a local cluster with regions, ``url`` may also be the node's inter-region address."""
         linked = cluster.regions if cluster.regions and processes.running(LinkFiles.within(self._home.folder)) else ()
         for node in cluster.nodes:
             if _address(url) in map(_address, (node.url, *(regions.url_from(cluster, each, node) for each in linked))):

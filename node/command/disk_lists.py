@@ -1,4 +1,4 @@
-"""Builds a ``Lists`` object backed by a temporary file, for commands that read ``gitquorum/access`` without a node."""
+"""Builds a ``Lists`` object in a temporary file. Used by commands that read ``gitquorum/access`` outside a running node."""
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 from itertools import islice
@@ -27,6 +27,6 @@ class _Entries(DiskMap[str, Entry]):
         return super().get(key, default)
 
     def changed(self, changes: Mapping[str, Entry | None]) -> Self:
-        """Adds the entries in place, because ``lists_of`` keeps no earlier version and deletes nothing."""
+        """Adds the entries in place. This is safe because ``lists_of`` never reuses an old version or deletes an entry."""
         self.update((key, entry) for key, entry in changes.items() if entry is not None)
         return self

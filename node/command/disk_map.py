@@ -23,11 +23,11 @@ _TABLE = """
     PRAGMA cache_size = -512;
     CREATE TABLE map (key TEXT PRIMARY KEY, value BLOB) WITHOUT ROWID;
     BEGIN;"""
-"""The cache has 512 KiB. The transaction is never committed."""
+"""The SQL that sets up the table. It limits the cache to 512 KiB, and opens a transaction that is never committed."""
 
 
 class TemporaryFileFailed(NodeError):
-    """Aborts the command. It is not a ``CommandError``, because those may be blamed on a single node or repository."""
+    """Aborts the whole command. A ``CommandError`` would not do, as callers may blame it on one node or repository."""
 
     def __init__(self, error: Exception) -> None:
         super().__init__(f"a temporary file cannot be written: {error}; set TMPDIR to a folder with more room")

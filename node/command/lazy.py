@@ -38,7 +38,7 @@ class LazyGroup(TyperGroup):
 def resume_collection() -> None:
     """Re-enables garbage collection after the imports, and excludes all objects loaded so far from collection.
 
-    Modules live as long as the process. Scanning them takes a tenth of the startup time, and would later stall the event loop.
+    Modules are never freed. Scanning their objects would take a tenth of the startup time, and later stall the event loop.
     """
     if not gc.isenabled():
         gc.freeze()

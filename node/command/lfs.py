@@ -58,7 +58,8 @@ def prune(url: NodeUrl, output: Output, *, delete: Annotated[bool, typer.Option(
 def upload_all(
     url: str, name: str, files: Mapping[str, Path], output: Output, reached: Callable[[int], None] = lambda version: None
 ) -> None:
-    """Uploads the files, keyed by SHA-256. Passes each new version to ``reached``. Raises ``CommandError``, ``NodeSilent``."""
+    """Uploads ``files`` (keyed by SHA-256). After each upload, calls ``reached`` with the repository's new version.
+    Raises ``CommandError`` and ``NodeSilent``."""
     reported_at = time.monotonic()
     for done, (sha256, path) in enumerate(files.items()):
         if time.monotonic() - reported_at > PROGRESS_S:

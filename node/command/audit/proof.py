@@ -46,12 +46,12 @@ class Proofs:
     """Checks certificates with the public keys of a configuration, retired ones included."""
 
     def __init__(self, config: Config, earlier: Iterable[Sequence[str]] = ()) -> None:
-        """``earlier`` lists former member sets. No other voter set is trusted; otherwise one node could pose as a quorum."""
+        """Initially trusts only the current and ``earlier`` member sets, so that a single node cannot pose as a quorum."""
         sets = [config.voters, *(VoterSet.of(map(NodeId, names)) for names in earlier)]
         self.lists = Lists()
         self._founders = sets
         self._handed_to: DiskMap[str, VoterSet] = DiskMap(VoterSet)
-        """The voters of each repository after the last handover checked so far."""
+        """Maps each repository to the voters named by its most recently checked handover."""
         self._keys: dict[NodeId, list[VerifyKey]] = {
             NodeId(member.id): [read_public(key) for key in (*member.public_keys, *member.retired_keys)]
             for member in config.members
@@ -66,7 +66,7 @@ class Proofs:
             known += [key for key in map(read_public, (*record.public_keys, *record.retired_keys)) if key not in known]
 
     def read_lists(self, db: sqlite3.Connection, read: ReadBlobs) -> None:
-        """Reads the repository lists. Call it before ``changes``: the journal may record a repository before its list entry."""
+        """Reads the repository lists. Call this before ``changes``, as a repository's changes may precede its list entry."""
         _unpack(db)
         oids: DiskMap[RefName, Oid] = DiskMap(Oid)
         for row in self._checked(db, db.execute(_VERSIONS, (REGISTER.key,))):
@@ -95,7 +95,7 @@ class Proofs:
             yield Checked(repository, version, None if flaw else change, flaw)
 
     def _flaw(self, db: sqlite3.Connection, repository: str, version: int, change: Change, certificate: str | None) -> str:
-        """Checks the change against the nodes' signatures. Returns the reason for a mismatch, or an empty string."""
+        """Checks the change against the nodes' signatures. Returns why the check failed, or an empty string on success."""
         if (change.repository, change.position.version) != (repository, version):
             return "it is stored under the wrong repository or version"
         listing = self.lists.get(repository)
@@ -117,10 +117,10 @@ class Proofs:
         return certificate.flaw(voters, self._verify) or ""
 
     def _unproven_by_later(self, db: sqlite3.Connection, change: Change, believed: Sequence[VoterSet]) -> str:
-        """Proves a change that has no certificate, using the certificate of a later change that builds on it."""
+        """Verifies an uncertified change using a later change's certificate. Returns why that failed, or an empty string."""
         position, later = change.position, change
         for version in count(position.version + 1):
-            if handover := later.handover:  # the new voters count as proof only if their majority is at least as large
+            if handover := later.handover:  # trust the new voters only if the handover does not shrink the majority
                 if (
                     handover.old not in believed
                     or handover.objection(handover.old)

@@ -12,7 +12,7 @@ EVERYBODY = "everybody"
 
 
 class Rights:
-    """Accumulates all record changes. Unreadable ones are skipped, because the audit reports them separately."""
+    """Accumulates the changes to access records. Skips unreadable changes, because the audit reports them separately."""
 
     def __init__(self) -> None:
         self._records: dict[str, tuple[int, Record | None]] = {}

@@ -75,7 +75,7 @@ class Json:
 
 
 class Csv:
-    """Writes the changes as CSV. Accounts and tokens are omitted, because they would need another table."""
+    """Writes the changes as CSV. The lists of accounts and tokens are omitted, because they would need different columns."""
 
     def __init__(self) -> None:
         csv.writer(sys.stdout).writerow(FIELDS)

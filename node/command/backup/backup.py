@@ -1,7 +1,7 @@
 """``gitquorum backup``: saves a snapshot of each repository, along with the packs and large files that the folder lacks.
 
 Each repository is captured at its own point in time. The access records are read before and after the repositories. If a
-repository's record changed in between, the repository is read again, so its refs are never saved with a successor's rights.
+record changed in between, its repository is read again. Thus refs are never saved with another repository's access rights.
 
 Repositories are saved by id, with the names that they had in the last read of the access records. The trash is left out.
 An outpost is read before its home, so a push that is forwarded home in the meantime is in at least one of the two snapshots.
@@ -54,7 +54,7 @@ def backup(
     keep: Annotated[int | None, typer.Option(min=1, metavar="N", help="Then remove all but the last N backups.")],
     output: Output,
 ) -> dict[str, Any]:
-    """Make a backup while the cluster runs. Copies only what the folder lacks. You can omit the word "make"."""
+    """Back up a running cluster. Copies only data that is not yet in the folder. The word "make" is optional."""
     with closing(Source(url)) as source, writing(path) as folder:
         run = Run(source, folder, _latest(folder, output), output)
         made = run.everything()
@@ -105,7 +105,7 @@ def _latest(folder: Folder, output: Output) -> Mapping[RepoId, Saved]:
 
 
 class Run:
-    """One backup in progress. It keeps one snapshot in memory at a time, and its entry for each repository on disk."""
+    """One backup in progress. Only one snapshot is in memory at a time. The per-repository entries are stored on disk."""
 
     def __init__(self, source: Source, folder: Folder, before: Mapping[RepoId, Saved], output: Output) -> None:
         self.packs = self.files = self.size_bytes = 0
@@ -114,7 +114,7 @@ class Run:
         self.incomplete: dict[RepoId, Mapping[Digest, str | None]] = {}
         """For each saved repository, the listed large files that could not be downloaded. Their paths are not recorded."""
         self.never_uploaded: dict[RepoId, Mapping[Digest, str | None]] = {}
-        """For each saved repository, the large files that are referenced but were never uploaded, with one path per file."""
+        """Maps each saved repository to its large files that were never uploaded. One referring path is stored per file."""
         self.unsearched: set[RepoId] = set()
         """Repositories whose saved packs could not be searched for pointers."""
         self._source = source
@@ -182,7 +182,7 @@ class Run:
             try:
                 self._save(name)
             except CommandError as error:
-                in_a_row += not self._lists.outpost(name)  # outposts do not count: their region may be cut off
+                in_a_row += not self._lists.outpost(name)  # ignore failed outposts, because their region may be cut off
                 if in_a_row == MISSED_IN_A_ROW_MAX or error.code is Exit.USAGE:
                     raise
                 self._output.warning(f"missed {error}")
@@ -231,7 +231,7 @@ class Run:
         raise CommandError(f"cannot back up {name}: its packs are being replaced faster than they can be copied")
 
     def _search_pointers(self, register: Register, searched: Register | None) -> bool:
-        """Reports large files that were never uploaded. Skips packs searched earlier. Returns whether all were uploaded."""
+        """Searches new packs for LFS pointers, and warns of missing uploads. Returns True if every file was uploaded."""
         name = register.repository
         if name == REGISTER.key:
             return False

@@ -200,7 +200,7 @@ class Folder:
         return digest
 
     def add(self, backup: Backup, level: int = LOWEST) -> int:
-        """Makes a backup visible, after all its files are durable. Returns its number."""
+        """Syncs the backup's files to disk, and then publishes the backup. Returns the backup's number."""
         if belongs_on_disk(level, len(backup.repositories)):
             tables = self._put_table(backup.repositories), self._put_table(backup.names)
             backup = replace(backup, repositories={}, names={}, tables=tables)
@@ -208,7 +208,7 @@ class Folder:
             backup = replace(backup, repositories=dict(backup.repositories.items()), names=dict(backup.names.items()))
         for folder in (*self.path.glob("files/*"), self.path / "files", self.path):
             fsync(folder)
-        with suppress(PermissionError):  # this command cannot have created the folder in an unreadable parent
+        with suppress(PermissionError):  # an unreadable parent needs no sync: this command did not create the folder
             fsync(self.path.resolve().parent)
         number, content = max(self.numbers(), default=0) + 1, msgspec.json.encode(backup)
         self._write([msgspec.json.encode(_Sealed(sha256(content).hexdigest(), msgspec.Raw(content), level))])
@@ -222,7 +222,7 @@ class Folder:
 
     def _write(self, chunks: Iterable[bytes]) -> str:
         digest = sha256()
-        self._partial.unlink(missing_ok=True)  # it may be a link
+        self._partial.unlink(missing_ok=True)  # a leftover file may be a link
         with open(self._partial, "xb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
             for chunk in chunks:
                 digest.update(chunk)

@@ -40,7 +40,7 @@ class Identity:
         return any(change.position == saved for change in changes)
 
     def was_restored(self, saved_id: RepoId, creation_key: str) -> bool:
-        """Whether the repository with this creation key was restored from another backup of the saved repository."""
+        """Whether ``creation_key`` shows that a repository was restored from a different backup of ``saved_id``."""
         digest = creation_key.removeprefix(RESTORE_KEY_PREFIX).partition("-")[0]
         name = self._backup.key_of(saved_id)
         return creation_key.startswith(RESTORE_KEY_PREFIX) and any(
@@ -61,7 +61,7 @@ class Identity:
         return found
 
     def state(self, saved_id: RepoId) -> str:
-        """Returns the current state of the repository with this ID, or an empty string if this is a different cluster."""
+        """Returns the repository's current state. Returns an empty string if the backup came from a different cluster."""
         return self._states.get(saved_id, "")
 
     @cached_property

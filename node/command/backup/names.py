@@ -9,7 +9,7 @@ from node.protocol.model.register import Register
 
 
 def lists_in(folder: Folder, saved: Saved, access: Register) -> Lists:
-    """Reads the lists from a saved snapshot, whose verified register is ``access``. Raises ``Damaged``, ``CommandError``."""
+    """Reads the repository lists from a saved snapshot of ``gitquorum/access``. Raises ``Damaged`` and ``CommandError``."""
     if ENABLED_TAG not in access.refs:
         return Lists()
     with objects_of(folder, access) as objects, (folder.path / file_of(saved.snapshot, "snapshot")).open("rb") as lines:

@@ -15,8 +15,6 @@ from node.protocol.model.register import Register
 
 
 class Objects(LocalRepository):
-    """The temporary repository."""
-
     def blobs(self, oids: list[str]) -> list[bytes]:
         with temporary_writes(), self.reading("cat-file", "--buffer", "--batch=%(objectsize)", given=oids) as stream:
             output = stream.read()
@@ -46,7 +44,7 @@ def objects_of(folder: Folder, register: Register) -> Iterator[Objects]:
 
 @contextmanager
 def linked(folder: Folder, packs: Iterable[PackRef], object_format: ObjectFormat) -> Iterator[Objects]:
-    """Makes a repository of these packs, without checking them."""
+    """Creates a temporary repository that links to the packs. The packs are not verified."""
     with ExitStack() as stack:
         with temporary_writes():
             objects = Objects(Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gitquorum-restore-"))))

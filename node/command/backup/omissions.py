@@ -28,7 +28,7 @@ _FLAGS = {
 def omissions(
     saved: Mapping[str, Record], present: Mapping[str, Record], repositories: Collection[str], *, accounts: bool
 ) -> Iterator[str]:
-    """Checks the repositories and their webhooks. If ``accounts`` is set, also checks all accounts, groups and other hooks."""
+    """Yields the unrestored settings and webhooks of ``repositories``. ``accounts`` adds accounts, groups and all webhooks."""
     patterns = {pattern for name in repositories for pattern in patterns_of(name)}
     for name, record in sorted(saved.items()):
         if name.startswith(PREFIX):

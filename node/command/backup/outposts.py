@@ -1,7 +1,7 @@
 """Restores conflict refs, and outpost pushes that had not yet reached the home repository.
 
-A restore pushes as an ordinary client, which may not write conflict refs or an outpost's refs. So both go below
-``refs/recovered/``, for a person to merge. The outposts themselves are not restored.
+A restore pushes as an ordinary client, so it may not write conflict refs or an outpost's refs. These refs are restored under
+``refs/recovered/`` instead, and must be merged manually. The outposts themselves are not restored.
 """
 
 from collections.abc import Mapping
@@ -16,8 +16,9 @@ from node.protocol.model.register import Register
 
 
 def merged(home: Register, outposts: Mapping[str, Register]) -> Register:
-    """Adds the outposts' unsent refs to the home register. ``outposts`` is keyed by region. If an outpost's receipts differ
-    from the home's, the home snapshot may be outdated, so every ref that differs between the two is added."""
+    """Adds the outposts' unsent refs to the home register. ``outposts`` is keyed by region.
+
+    If an outpost and the home have different receipts, the home snapshot may be outdated. Then all differing refs are added."""
     refs: dict[RefName, Ref | None] = {ref: None for ref in home.refs if ref.startswith(NODE_PREFIXES) and not is_metadata(ref)}
     refs |= {recovered_ref(ref): home.refs[ref] for ref in refs if ref.startswith(CONFLICTS_PREFIX)}
     packs, files = home.packs, home.files

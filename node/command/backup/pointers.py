@@ -17,7 +17,7 @@ BLOBS_AT_ONCE = 10_000
 
 
 def unlisted_pointers(folder: Folder, register: Register, packs: Collection[PackRef]) -> dict[str, Digest]:
-    """Finds all pointers in the packs, reachable or not, that refer to unlisted large files. Maps each pointer to its file.
+    """Maps LFS pointers in the packs to their large files, unless the register lists the file. Includes unreachable pointers.
 
     Raises:
         CommandError: git cannot read the packs.

@@ -1,7 +1,7 @@
 """Verifies snapshots before they are used. A snapshot has one page per line, both in transit and in the folder.
 
-The list of repositories may not fit into memory. Its tags count towards the verified digest of ``gitquorum/access``, but are
-left out of the returned register. ``names.py`` reads them.
+The list of repositories may not fit into memory. The tags that store this list are therefore omitted from the returned
+register, although they are included when the digest of ``gitquorum/access`` is verified. ``names.py`` reads these tags.
 """
 
 from collections.abc import Iterable, Iterator

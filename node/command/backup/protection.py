@@ -15,7 +15,7 @@ IN_PROGRESS = "Restore in progress"
 
 
 class Protections:
-    """``saved`` and ``present`` map names to access records. Restored rules may refer only to roles and ``trusted`` names."""
+    """Restores branch protection and related settings. Restored rules may refer only to roles and ``trusted`` names."""
 
     def __init__(self, url: str, saved: Mapping[str, Record], present: Mapping[str, Record], trusted: Collection[str]) -> None:
         self._url = url

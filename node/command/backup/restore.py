@@ -159,7 +159,7 @@ class Run:
         """``command`` is the command line that restores from the same backup. Error messages suggest it."""
         named = ((backup.key_of(each), each) for each in backup.repositories if each not in backup.outposts)
         self.ids: Mapping[RepoId, RepoId] = DiskMap(RepoId, named)
-        """Maps each name, in sorted order, to its ID in the backup. The repository may get a different ID on this cluster."""
+        """Maps repository names, in sorted order, to their IDs in the backup. A restored repository may get a different ID."""
         self.restored: list[str] = []
         self.existing: list[str] = []
         self.failed: dict[str, str] = {}
@@ -188,7 +188,7 @@ class Run:
         return self._begun - self.failed.keys()
 
     def other(self) -> str:
-        """The name of the first repository in the cluster that is not from the backup, or an empty string."""
+        """Returns the name of the first repository that this restore did not create, or an empty string if there is none."""
         names = (
             (name, each) for each, name in self._source.names().items() if name not in self._begun and not _is_system(name)
         )
@@ -217,7 +217,7 @@ class Run:
         named: set[str] = set()
         if found is not None:
             changes = self._source.changes(found.repository, found.deleted_at_version, found.position.version)
-            creation = next(change for change in changes if change.kind is ChangeKind.CREATE)  # a handover may come first
+            creation = next(change for change in changes if change.kind is ChangeKind.CREATE)  # may follow a handover
             if not (key := creation.requests[0].key or "").startswith(mark):
                 self._keep(name, found, key)
                 return False
@@ -256,10 +256,10 @@ class Run:
                 self._create(wanted, mark)
             rights.protections.begin(name, created=found is None)
             sender = Sender(self._source.url, wanted.name, objects.path, self._output, purpose="restore")
-            sender.missing_files = True  # the large files follow the refs
+            sender.missing_files = True  # the large files are uploaded after the refs
             if refs and size >= LARGE_BYTES:
                 sender.mark()
-            # Restore statuses and releases first, so that a new status cannot be written to a ref before that ref is restored.
+            # Restore statuses and releases first. Otherwise a client could write a new status before the saved one is restored.
             sender.write({ref: refs.pop(ref) for ref in list(filter(is_metadata, refs))}, None)
             sender.write({ref: oid for ref, oid in refs.items() if ref not in sender.refs}, wanted.head, unfinished=bool(files))
         whole = {str(sha256): self._folder.path / file for sha256, file in files.items() if self._is_intact(name, file)}

@@ -30,12 +30,12 @@ from node.protocol.model.ids import RepoId
 
 
 class Rights:
-    """The saved records, and the cluster's records at the start of the restore. Raises ``Damaged`` and ``CommandError``."""
+    """Compares the saved access records with the cluster's, and restores them. Raises ``Damaged`` and ``CommandError``."""
 
     def __init__(
         self, source: Source, folder: Folder, backup: Backup, *, trust_names: bool = False, moved: tuple[str, str] | None = None
     ) -> None:
-        """If a single repository is restored under another name, ``moved`` holds its saved name and its new name."""
+        """``moved`` is the pair (saved name, new name) when a single repository is restored under a new name."""
         self._trust_names = trust_names
         self._source = source
         self._unsure = set(map(backup.key_of, backup.unsure))
@@ -65,7 +65,7 @@ class Rights:
             for name, record in self._present.items()
             if record != self._wanted.get(name) and not self.protections.wrote(name)
         }
-        """The cluster's own records, excluding any written by an earlier attempt at this restore."""
+        """The cluster's access records, except those that an earlier restore attempt wrote."""
 
     @property
     def _is_new(self) -> bool:
@@ -84,7 +84,7 @@ class Rights:
         return "" if harmless or self._trust_names else owner
 
     def restore(self, restored: AbstractSet[str], other: str) -> str:
-        """Restores the records and returns a summary. ``other`` names a repository that is not from the backup, if any."""
+        """Restores the records and returns a summary. Restores nothing if ``other`` names a repository outside the backup."""
         if not self._saved:
             return "the backup has no accounts"
         if not self._is_new or other:
@@ -106,7 +106,7 @@ class Rights:
         return "; ".join(said)
 
     def left_out(self, restored: AbstractSet[str], *, accounts: bool) -> Iterator[str]:
-        """Yields the items that were not restored. Call it last. ``accounts`` is true if the whole backup was requested."""
+        """Yields the items that were not restored. Call this method last. Set ``accounts`` when restoring a whole backup."""
         if accounts and self._listed and not self._same:
             yield "the trash, redirects from former names, the nodes, and the settings for replicas and trash days"
         if not self._saved:
@@ -139,7 +139,7 @@ class Rights:
     def _named(self) -> set[str]:
         """Returns the names of records to leave untouched, because an admin may have changed or removed them meanwhile.
 
-        This covers every record in the cluster's history, unless it was written only by ``Protections`` (at most twice).
+        All records in the cluster's history are included, except those that only ``Protections`` wrote (once or twice).
         """
         found = self._source.snapshot(REGISTER.key)
         changes = self._source.changes(REGISTER.key, found[0].deleted_at_version, found[0].position.version) if found else ()
@@ -158,7 +158,7 @@ def _saved(folder: Folder, backup: Backup) -> dict[str, Record]:
 
 
 def _is_same(source: Source, backup: Backup) -> bool:
-    """Whether the cluster's records descend from the saved records. After a disk loss, equal names and keys prove nothing."""
+    """Whether the cluster's history contains the saved access records. Names and keys can match even after a disk loss."""
     saved, found = backup.repositories.get(REGISTER.key), source.snapshot(REGISTER.key)
     if saved is None or found is None or found[0].position.version < (version := saved.position.version):
         return False

@@ -12,7 +12,7 @@ from node.protocol.model.register import Register
 
 
 class Survivors(Source):
-    """Reads each repository from the node at its URL. Every snapshot is verified as in any other backup."""
+    """Reads each repository from the surviving node that ``urls`` assigns to it. Snapshots are verified as usual."""
 
     def __init__(self, urls: Mapping[RepoId, str]) -> None:
         super().__init__(urls[REGISTER.key], local=True)

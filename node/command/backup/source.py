@@ -39,11 +39,11 @@ Got = TypeVar("Got")
 
 
 class Source:
-    """A client for the node used in a backup or restore. Raises ``CommandError`` if refused, ``NodeSilent`` if unanswered."""
+    """Talks to one node in a backup or restore. A refusal raises ``CommandError``; a missing answer raises ``NodeSilent``."""
 
     def __init__(self, url: str, *, local: bool = False, with_list: bool = False) -> None:
-        """If ``local`` is set, reads the node's own copies, even if stale. Unless ``with_list`` is set, the list of
-        repositories is omitted from the register of ``gitquorum/access`` (see ``proof.py``)."""
+        """With ``local``, reads use the node's own copies, which may be stale. With ``with_list``, the ``gitquorum/access``
+        register includes the repository list, which is otherwise omitted (see ``proof.py``)."""
         self._with_list = with_list
         self._received = SpooledTemporaryFile(IN_MEMORY_BYTES_MAX)  # noqa: SIM115
         self.url = url
@@ -84,11 +84,11 @@ class Source:
         raise CommandError(f"{said}\n{refusals.popitem()[1]}", Exit.UNAVAILABLE)
 
     def _known(self, member: NodeId) -> Iterator[RepoId]:
-        """Yields a member's repositories. A repository that changes during paging moves to the end, so none is skipped."""
+        """Yields a member's repositories. Paging skips none, because a repository that changes moves to the last page."""
         since, more = 0, True
         while more:
             page = msgspec.json.decode(self._get(f"/{member}?since={since}", member, self._all), type=SummaryPage)
-            if since and self._listed != (page.journal == LISTED):  # the lists have just been enabled
+            if since and self._listed != (page.journal == LISTED):  # repository lists were enabled during paging: restart
                 since = 0
                 continue
             self._listed = page.journal == LISTED
@@ -109,8 +109,8 @@ class Source:
         return found[0] if found else None
 
     def snapshot(self, repository: RepoId, unless: Register | None = None) -> tuple[Register, Iterable[bytes]] | None:
-        """Returns the verified register and the snapshot's lines, or ``None`` if the repository does not exist. The next call
-        overwrites the lines. No lines are returned if the register equals the ``unless`` argument."""
+        """Returns the verified register and the snapshot's lines, or ``None`` if the repository does not exist. The lines are
+        valid only until the next call. They are empty if the register equals the ``unless`` argument."""
         try:
             query = f"?unless={unless.position.digest}" if unless else ""
             size = self._get(f"/{repository}{query}", repository, self._receive)
@@ -147,7 +147,7 @@ class Source:
         return value_in(self._lines(), repository, self.signers, with_list=self._with_list)
 
     def changes(self, repository: RepoId, since: int, until: int) -> Iterator[Change]:
-        """Yields the changes from version ``since`` (exclusive) to ``until``. The node must already have reported ``until``."""
+        """Yields the changes after version ``since``, up to version ``until``. The node must have reported that version."""
         while since < until:
             lines = self._get(f"/{repository}/changes?since={since}&limit={min(16, until - since)}", repository, self._all)
             if not lines:
@@ -157,7 +157,7 @@ class Source:
                 since += 1
 
     def copy(self, repository: RepoId, pack: PackRef, folder: Folder) -> bool:
-        """Copies a pack and its index. Returns False if they were replaced or are damaged on this node."""
+        """Copies a pack and its index. Returns False if the node has replaced the pack, or if the node's copy is damaged."""
 
         def store(answer: HTTPResponse) -> bool:
             parts = (pack.size_bytes, "pack", pack.sha256), (pack.index_size_bytes, "idx", pack.index_sha256)

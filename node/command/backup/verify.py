@@ -57,7 +57,7 @@ class _Verification:
         """Caches the list of damaged files for each (repository, snapshot) pair."""
 
     def all_files(self) -> None:
-        """Checks all files, even unreferenced ones, because the next backup would reuse them."""
+        """Checks all files. Unreferenced files are included, because the next backup may reuse them."""
         for done, file in enumerate(self._folder.files()):
             self._progress.report(f"{done} files read, {megabytes(self.size_bytes)}")
             try:

@@ -21,7 +21,7 @@ from node.recovery.reports import Stored
 
 
 class Availability:
-    """Interprets the ``node_status`` of each node. It queries a working node for further details when they are needed."""
+    """Derives the cluster's availability from the node statuses. Fetches further details from a working node on demand."""
 
     def __init__(self, statuses: Mapping[ClusterNode, Mapping[str, Any]], *, every: bool = False) -> None:
         self._every = every
@@ -57,7 +57,7 @@ class Availability:
 
     @property
     def silent(self) -> list[str]:
-        """The members that are unreachable both from this command and from the other nodes."""
+        """The members that neither this command nor the other nodes can reach."""
         return [
             name
             for name, each in self.members.items()
@@ -96,7 +96,7 @@ class Availability:
         return [each for each in found if len(self.intact(each)) < majority(len(each.voters))]
 
     def intact(self, repository: Stored) -> list[str]:
-        """The repository's reachable voters that still have its data. The voter list may be stale and include removed nodes."""
+        """Returns the reachable voters that still store the repository. Ignores removed nodes in a stale voter list."""
         missing = {*self.silent, *self.rejoining, *repository.unrestored}
         return [node for node in repository.voters if node in self.members and node not in missing]
 

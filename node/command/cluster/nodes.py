@@ -22,7 +22,7 @@ from node.command.rotation.exposure import after_removal
 
 PATH = "/-/nodes"
 TIMEOUT_S = 600.0
-"""Adding the first node and removing a node can be slow, because both go through every repository."""
+"""The timeout is long because every repository is processed when the first node is added, or when any node is removed."""
 SURVEY_TIMEOUT_S = 30.0
 JOIN_TIMEOUT_S = 120.0
 POLL_S = 0.5
@@ -98,7 +98,7 @@ def drain(
 
 def remove(url: OtherNodeUrl, name: NodeName, home: Home, output: Output, confirm: Confirm) -> None:
     """Permanently remove a node that is drained or gone, or revoke an invitation."""
-    from node.command.local.grow import forget  # it imports this module
+    from node.command.local.grow import forget  # avoids a circular import
 
     name = resolve(url, name)
     confirm(f"A removed node cannot return under its name or key. Remove {name}?")
@@ -192,7 +192,7 @@ def set_read_replicas(
     number: Annotated[int, typer.Argument(metavar="N", min=0, help="With 0, all reads go to the home region.")],
     output: Output,
 ) -> None:
-    """Set how many nodes of each other region keep a copy of a repository."""
+    """Set how many copies of a repository are kept in each region other than the home region."""
     show(set_placement(url, {"read_replicas": number}), output)
 
 

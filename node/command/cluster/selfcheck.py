@@ -101,7 +101,7 @@ _IDENTITY = {"NAME": "gitquorum", "EMAIL": "selfcheck@gitquorum.invalid"}
 def run_git(
     folder: Path, *arguments: str, node: str = "", headers: Mapping[str, str] | None = None
 ) -> subprocess.CompletedProcess[str]:
-    """Runs git. ``node`` is the URL of the node that git connects to, and ``headers`` are sent to it."""
+    """Runs git. If git connects to a node, pass that node's URL as ``node``, and any extra HTTP headers as ``headers``."""
     sent = {**authorization(node), **(headers or {})} if node else {}
     given = [("http.extraHeader", f"{name}: {value}") for name, value in sent.items()] + trust.git_settings(node)
     try:

@@ -54,7 +54,7 @@ def status(home: PartialCluster, output: Output) -> dict[str, Any]:
 
 
 def node_statuses(home: Home) -> list[dict[str, Any]]:
-    """Returns each node's status. If a member is unreachable from a remote machine, ``seen_by`` names a peer that sees it."""
+    """Returns each node's status. If a remote node is unreachable from here, ``seen_by`` names a peer that can reach it."""
     nodes = at_once(node_status, home.load().nodes)
     if isinstance(home, RemoteHome):
         links = [(node["id"], peer) for node in nodes for peer in (node["health"] or {}).get("peers", ())]
@@ -131,7 +131,7 @@ def _repositories(urls: list[str]) -> tuple[list[dict[str, Any]], bool]:
     except CommandError as error:
         if error.code is not Exit.UNAVAILABLE:
             raise
-        return [], True  # the node's own row shows the reason, for example that it is rejoining
+        return [], True  # the status table already shows why the node is unavailable
     return [
         {**repo, "replicas": answer.body.get("replicas", []) if answer.ok else []}
         for repo, answer in zip(found, asked, strict=True)

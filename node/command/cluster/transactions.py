@@ -34,7 +34,7 @@ def show(
     ] = None,
 ) -> dict[str, Any]:
     """Show the outcome of a transaction, its votes, its timing, and the node that settled it."""
-    # Only the id, repository and base are taken from the URL. The URL's node may be gone, so it is never sent a token.
+    # Extract only the id, repository and base. The node in the URL may be gone, so never send a token to that address.
     txn, repo, base = _parts(transaction, repo, base) if "/transactions/" in transaction else (transaction, repo, base)
     try:
         check_txn_id(txn)

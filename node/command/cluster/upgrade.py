@@ -89,7 +89,7 @@ def _survey(urls: Sequence[str]) -> tuple[str, dict[str, Any]]:
 
 
 def _corrected(state: dict[str, Any]) -> dict[str, Any]:
-    """Corrects an old node's report. Old nodes report "finalized" even if other nodes support a higher level."""
+    """Corrects the upgrade state from an old node, which reports "finalized" even if other nodes support a higher level."""
     level = max(member["supported_level"] or LOWEST for member in state["members"])
     if state["state"] != "finalized" or level <= state["supported_level"]:
         return state

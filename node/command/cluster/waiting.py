@@ -10,17 +10,17 @@ from node.command.output import CommandError, Exit, Output
 
 POLL_S = 0.1
 NEWS_TIMEOUT_S = 30.0
-"""The wait fails if the node's reason for being unready stays the same this long. Progress in a rejoin changes the reason."""
+"""The wait fails if an unready node reports no new reason for this long. A rejoin reports new reasons as it progresses."""
 WAIT_S_MAX = 600.0
 PROGRESS_S = 15.0
-"""How often to print the reason for waiting during a long wait."""
+"""The interval between progress messages during a long wait."""
 EXAMINE_S = 3.0
 """How often the rest of the cluster is examined."""
 DOCTOR = "for a fix, run: gitquorum doctor"
 
 
 def wait_serving(node: ClusterNode, output: Output, obstacle: Callable[[], str] = str) -> None:
-    """Waits for the node. The ``obstacle`` callback returns why waiting is futile, or "". Raises ``CommandError``."""
+    """Waits until the node serves. Raises ``CommandError`` on failure, or as soon as ``obstacle`` returns an error message."""
     began_at = news_at = reported_at = examined_at = time.monotonic()
     reason, reasons = "", set[str]()
     while True:

@@ -80,7 +80,7 @@ def init_compose(project: Path, options: ComposeOptions, output: Output) -> dict
     """Creates the missing files in the folder of ``compose.yaml``. Prints and returns the files created or extended.
 
     Raises:
-        CommandError: USAGE for invalid options; FAILED if other files were derived from a source file that is missing.
+        CommandError: USAGE for invalid options; FAILED if a source file is missing although files derived from it exist.
     """
     if not (project / "compose.yaml").is_file():
         raise CommandError(f"no compose.yaml in {project}; run this command in gitquorum's source folder", Exit.USAGE)
@@ -147,7 +147,7 @@ class _Project:
         return self._made
 
     def kept(self) -> Iterator[str]:
-        """Yields one line for each option that differs from an existing setting. Options left at their default are ignored."""
+        """Yields a message for each option that conflicts with an existing setting. Ignores options with default values."""
         usual, there = ComposeOptions(), self._settings()
         asked = dict(self._options.images)
         if self._options.base_port != usual.base_port:
@@ -181,7 +181,7 @@ class _Project:
                 raise CommandError(f"{path} is a symbolic link; replace it with a regular file or folder")
 
     def _check_env(self) -> None:
-        """Rejects empty or invalid values in ``.env``. Compose would only advise rerunning this command, which cannot help."""
+        """Rejects empty or invalid values in ``.env``. Otherwise Compose would wrongly advise the user to rerun ``init``."""
         there = self._settings()
         uid, secrets_in = there.get("GITQUORUM_UID"), there.get("GITQUORUM_SECRETS")
         if uid is not None and not re.fullmatch(r"[0-9]{1,10}", uid):
@@ -204,7 +204,7 @@ class _Project:
                 raise CommandError(f"{source} is missing, but {made_from[0]} depends on it: restore the missing file")
 
     def _kind(self) -> Kind:
-        """Returns the queue kind in the existing configurations, or the requested kind if there are none yet."""
+        """Returns the queue type that the nodes are configured with. For a new setup, returns the requested type."""
         wanted: Kind = "quorum" if self._options.broker_cluster else "classic"
         for place in self._cluster.nodes:
             if place.config.exists():

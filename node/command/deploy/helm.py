@@ -43,11 +43,11 @@ class Values(BaseModel):
     removed_keys: dict[str, list[str]] = Field(default={}, alias="removedKeys")
 
     def added(self, name: str) -> str:
-        """Returns a user-added value by name, or an empty string."""
+        """Returns a value that the user added to ``values.json``, or an empty string if the value is not set."""
         return str((self.model_extra or {}).get(name) or "")
 
     def nodes_of(self, pod: str) -> list[str]:
-        """Returns the pod's past and current node names, derived as in the chart. The last name is the current one."""
+        """Returns all node names that the pod has had, ending with the current name. The Helm chart uses the same naming."""
         return [pod, *(f"{pod}-{number + 2}" for number in range(len(self.removed_keys.get(pod, ()))))]
 
 
@@ -141,7 +141,7 @@ def _vacated(values: Values, release: str, removed: Sequence[str]) -> list[int]:
 
 
 def _replace_node(values: Values, folder: Path, pod: str, ordinal: int) -> None:
-    """Gives the pod a new key and archives the old key. Safe to repeat if an earlier run stopped before saving the values."""
+    """Archives the pod's key and generates a new key. If a run stops before it saves the values, this is safe to repeat."""
     key, kept = folder / "keys" / f"{pod}.pem", folder / "removed" / f"{values.nodes_of(pod)[-1]}.pem"
     kept.parent.mkdir(exist_ok=True)
     if not kept.exists():

@@ -84,7 +84,7 @@ def init(
     if compose:
         if force:
             raise CommandError("--force cannot be used with --compose, which never overwrites files", Exit.USAGE)
-        # Users export GITQUORUM_HOME for a local cluster, so it does not indicate where compose.yaml is.
+        # Ignore GITQUORUM_HOME: that variable points to a local cluster, not to the folder of compose.yaml.
         source = context.parent and context.parent.get_parameter_source("directory")
         if source and source.name == "COMMANDLINE":
             raise CommandError("--compose writes to the current folder: omit --directory", Exit.USAGE)

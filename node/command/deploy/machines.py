@@ -33,7 +33,7 @@ PROGRAM = "/opt/gitquorum/bin/gitquorum"
 UNIT_FILE = "gitquorum.service"
 UNITS = "/etc/systemd/system"
 UNFINISHED = ".gitquorum-init-unfinished"
-"""A marker file that lists the folders while they are being written."""
+"""The name of a marker file. The file exists while the node folders are being written, and lists those folders."""
 
 
 def init_machines(parent: Path, urls: Sequence[str], name: str, output: Output) -> dict[str, list[str]]:
@@ -110,7 +110,7 @@ def _node_toml(me: Member, members: Sequence[Member], cluster: str) -> str:
 def listen_host(url: str) -> str:
     """Returns the address that a node listens on: all interfaces, unless its URL has a loopback address."""
     host = urlsplit(url).hostname or ""
-    with suppress(ValueError):  # it is a host name, not an address
+    with suppress(ValueError):  # raised if the host is not an IP address
         if ip_address(host).is_loopback:
             return host
     return "0.0.0.0"

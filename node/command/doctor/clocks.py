@@ -3,7 +3,7 @@
 from node.command.doctor.check import Check, Statuses
 
 SKEW_S_MAX = 5
-"""The same limit as in the alert ClockSkew."""
+"""The maximum clock skew. The ``ClockSkew`` alert uses the same limit."""
 
 
 def clocks_agree(statuses: Statuses) -> list[Check]:

@@ -31,7 +31,7 @@ def one_cluster(statuses: Statuses) -> list[Check]:
 
 
 def data_kept_aside(cluster: Cluster) -> list[Check]:
-    """Reports pushes accepted for the wrong cluster or history. Their data is kept until an operator deletes it."""
+    """Reports data that a node set aside because it belongs to the wrong cluster or history. Only an operator deletes it."""
     fix = f"fetch what you need, and then delete it ({MANUAL}, Data that was kept aside)"
     return [
         Check("kept aside", "note", f"{folder} holds repositories that {node.id} no longer serves", fix)
@@ -42,7 +42,7 @@ def data_kept_aside(cluster: Cluster) -> list[Check]:
 
 def _conflict(clusters: Mapping[str, list[str]], reports: _Reports) -> Check:
     def rank(cluster: str) -> tuple[int, float]:
-        """Prefers the larger cluster, and then the older one: a cluster founded by accident is small and recent."""
+        """Ranks clusters by size, then by age. An accidentally created cluster is small and recent, so it ranks low."""
         known = [reports[node] for node in clusters[cluster] if node in reports]
         size = max((1 + report["peer_count"] for report in known), default=len(clusters[cluster]))
         since = [report["standing_since"] for report in known if report["standing"] == "member" and report["standing_since"]]
@@ -67,7 +67,7 @@ def _conflict(clusters: Mapping[str, list[str]], reports: _Reports) -> Check:
 
 
 def _is_in_use(report: Mapping[str, Any]) -> bool:
-    """Whether the node accepts pushes, and stores more than ``gitquorum/access``."""
+    """Whether the node accepts pushes and stores any repository besides ``gitquorum/access``."""
     return bool(report.get("write_ready")) and report.get("repositories") not in (0, 1)
 
 

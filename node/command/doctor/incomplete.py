@@ -17,8 +17,8 @@ REPOSITORIES_SHOWN = 50
 
 
 def repositories_complete(statuses: Statuses, *, every: bool = False) -> list[Check]:
-    """Reports incomplete repositories as notes, since the restore or import may still be running. Needs all nodes ready.
-    Unless ``every`` is set, the search stops after ``LIST_MAX`` repositories or ``SEARCH_S`` seconds."""
+    """Reports incomplete repositories as notes, since the restore or import may still be running. Runs only if all nodes are
+    ready. Unless ``every`` is set, the search stops after ``LIST_MAX`` repositories or ``SEARCH_S`` seconds."""
     if not statuses or not all(state["ready"] for state in statuses.values()):
         return []
     url = next(iter(statuses)).url
@@ -40,7 +40,7 @@ def repositories_complete(statuses: Statuses, *, every: bool = False) -> list[Ch
 
 
 def _unfinished_command(url: str, deadline_at: float, name: str) -> str | None:
-    """Returns ``None`` if no answer came in time."""
+    """Returns the command that left the repository incomplete, if any. Returns ``None`` on a timeout."""
     with suppress(NodeSilent):
         if time.monotonic() < deadline_at:
             return str(get(url, path_of(repository_name(name)), REQUEST_S, local=True).body.get("unfinished", ""))

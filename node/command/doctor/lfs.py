@@ -37,8 +37,8 @@ def large_files(statuses: Statuses) -> list[Check]:
 
 
 def never_uploaded(statuses: Statuses) -> list[Check]:
-    """Names the repositories whose commits point to large files that were never uploaded (L4). The search is skipped
-    while a node is not ready, so that it neither delays the advice on an outage nor adds load to the other nodes."""
+    """Reports repositories whose commits point to large files that were never uploaded (L4). If any node is not ready, the
+    search is skipped, because it would delay the recovery advice and add load to the other nodes."""
     url = next((node.url for node, state in statuses.items() if state["ready"]), None)
     if url is None or not all(state["ready"] or state.get("seen_by") for state in statuses.values()):
         return []
@@ -68,8 +68,8 @@ def _missing_in(url: str, deadline_at: float, name: str) -> dict[str, Any]:
 
 
 def _never_uploaded(found: dict[str, Any]) -> Check:
-    """Reports missing uploads as a note, not a problem, because any client with push access can cause them. Also, if a
-    repository stores its large files on another server, new missing uploads appear even after the loss is accepted."""
+    """Reports missing uploads as a mere note, because any client with push access can cause them. They also keep appearing if
+    a repository stores its large files on another server, even after an operator has accepted the loss."""
     name = repository_name(found["repo_id"])
     detail = f"{name} lacks {counted(found['count'], 'large file')} that its commits point to"
     if found["obstacle"]:
@@ -88,7 +88,7 @@ def large_bodies(home: Home, cluster: Cluster) -> list[Check]:
     """Detects a proxy that refuses large requests, as nginx does above 1 MB. The probe looks for status 413."""
     urls: set[str | None] = {home.url} if isinstance(home, RemoteHome) else set()
     for node in cluster.nodes:
-        with suppress(ValueError, OSError):  # ``configurations`` reports these errors
+        with suppress(ValueError, OSError):  # the configuration check reports these errors
             urls.add(Config.from_file(node.config).public_url)
     fix = "raise the proxy's limit: docs/deployment.md, Behind a proxy"
     return [

@@ -19,9 +19,9 @@ def peers_connected(statuses: Statuses) -> list[Check]:
             continue
         standing = (statuses[target]["health"] or {}).get("standing", "member")
         if standing == "stopped" or (standing != "member" and peer["reason"].startswith("it is ")):
-            continue  # the network works, and the node is reported as not ready
+            continue  # not a network fault; the readiness check reports this node
         fix = f"check the firewall, DNS and certificates between them, and the log of {target.id}"
-        if peer["url"] != target.url and not target.region:  # the regions of a local cluster use the link's addresses
+        if peer["url"] != target.url and not target.region:  # URLs normally differ between the regions of a local cluster
             fix = f"if it has moved to {target.url}: correct members in the node.toml of {name}, and restart {name}"
         if standing == "member" and "this node is rejoining" in peer["reason"]:
             fix = f"{target.id} has only just rejoined: run doctor again in a few seconds"
@@ -32,7 +32,7 @@ def peers_connected(statuses: Statuses) -> list[Check]:
 
 
 def key_accepted(home: Home, statuses: Statuses) -> list[Check]:
-    """Detects whether this machine's node was removed from the cluster. The node may not know, as no peer contacts it."""
+    """Detects whether this machine's node was removed. The node itself may not know, because its peers no longer contact it."""
     own = next((node for node in statuses if node.folder == home.folder), None)
     peers = [node for node, state in statuses.items() if node != own and state["serving"]]
     if own is None or not peers or any("node_id" in (statuses[node]["health"] or {}) for node in peers):
@@ -46,7 +46,7 @@ def key_accepted(home: Home, statuses: Statuses) -> list[Check]:
 
 
 def identities(statuses: Statuses) -> list[Check]:
-    """Checks that each node has the expected identity and sends its full health report. Only cluster admins get that report."""
+    """Checks each node's identity. Also detects a reduced health report, which nodes send to callers who are not admins."""
     checks = []
     for node, state in statuses.items():
         health = state["health"] or {}

@@ -49,12 +49,12 @@ def _listed(node: ClusterNode) -> list[Shown]:
 
 
 def _weight(view: Shown) -> tuple[int, ...]:
-    """Ranks a node's report on an outpost by its findings, so that an outdated, clean report cannot hide a problem."""
+    """Ranks the nodes' reports about an outpost. Reports with problems rank higher, so an outdated report cannot hide them."""
     return view["reachable"], bool(view["problem"]), view["unsent_refs"], view["conflicts"]
 
 
 def _findings(outpost: Shown, state: str, nodes: Sequence[ClusterNode]) -> list[Check]:
-    """``nodes`` are the nodes that may reconcile this outpost."""
+    """Returns the findings for one outpost. Any of the ``nodes`` may be the outpost's reconciler."""
     name, problem = f"{outpost['repo_id']}@{outpost['region']}", outpost["problem"]
     unsent = f"; {counted(outpost['unsent_refs'], 'ref')} not home" if outpost["unsent_refs"] else ""
     found = _conflicts(outpost, name)
@@ -77,7 +77,7 @@ def _findings(outpost: Shown, state: str, nodes: Sequence[ClusterNode]) -> list[
 
 
 def _too_large(detail: str, region: str, needed_bytes: int, nodes: Sequence[ClusterNode]) -> Check:
-    """Advises raising the limit on every node in the region, since any may be the reconciler. Needed only for release 0.3.0."""
+    """Advises raising ``pack_bytes_max`` on all the region's nodes, as any may be the reconciler. Only 0.3.0 needs this."""
     fix = f"set pack_bytes_max = {needed_bytes} on the nodes of {region}, and restart them; it can be lowered again afterwards"
     if any(node.address for node in nodes):
         return _check("problem", detail, fix)
@@ -97,7 +97,7 @@ def _unreachable(outpost: Shown, name: str, state: str) -> Check:
 
 
 def _conflicts(outpost: Shown, name: str) -> list[Check]:
-    """Reports conflicts. Under the ``manual`` policy, the outpost refuses pushes to a conflicting branch until it is merged."""
+    """Reports conflicts. Under the ``manual`` policy, a conflict blocks pushes to its branch on the outpost until a merge."""
     if not outpost["conflicts"]:
         return []
     held = outpost["policy"] == "manual"

@@ -32,7 +32,7 @@ AGAIN = "then run doctor again"
 
 
 def way_out(cluster: Availability, *, blocked: bool) -> list[Check]:
-    """Suggests the next recovery step. If ``blocked`` is set, another fix may revive a node, so no lossy step is suggested."""
+    """Suggests the next recovery step. ``blocked`` suppresses steps that lose data, because another fix may revive a node."""
     if not cluster.members:
         return []
     lost = [name for name in cluster.silent if not _can_start(cluster, name)]
@@ -42,7 +42,7 @@ def way_out(cluster: Availability, *, blocked: bool) -> list[Check]:
         later = [*(f"{name} cannot rejoin: {why}" for name, why in stuck.items()), _lost(cluster, lost) if lost else ""]
         fix = f"solve the other problems first, or wait for the nodes that are rejoining; {AGAIN}"
         return [Check("recovery", "problem", detail, fix) for detail in (*later, stranded) if detail]
-    # Rejoining cannot restore a repository that has no copy left. Step 4 abandons such a repository.
+    # A rejoin cannot restore a repository if all its copies are lost. Recovery step 4 abandons such a repository.
     voters = {name for each in cluster.stranded if each.source and cluster.has_majority for name in each.unrestored}
     newest = [each.rolled_back for each in cluster.stranded if each.rolled_back in stuck and cluster.has_majority]
     if first := next((name for name in (*newest, *stuck) if name in (*newest, *cluster.rejoining, *voters)), None):
@@ -176,7 +176,7 @@ def _bring_back(cluster: Availability, names: Sequence[str]) -> str:
 
 
 def _node(cluster: Availability, *arguments: str) -> tuple[str, ...]:
-    """Builds ``gitquorum node`` commands. They contact a working node, preferably not a node that is being removed."""
+    """Builds ``gitquorum node`` commands that contact a working node. Avoids contacting a node that is being removed."""
     staying = [name for name in cluster.working if not any(name in each.split() for each in arguments)]
     return tuple(f"gitquorum node {each} --node {(staying or cluster.working)[0]}" for each in arguments)
 
@@ -193,7 +193,7 @@ def _stranded(cluster: Availability) -> str:
 
 
 def _lost_history(cluster: Availability) -> list[Check]:
-    """Reports lost history. Since all members are up, history that cannot be downloaded no longer exists on any disk."""
+    """Reports lost history. All members are up at this point, so any history that cannot be downloaded is permanently lost."""
     lacking: dict[str, dict[str, Copy]] = {}
     for name in cluster.lacking_history:
         with suppress(CommandError, NodeSilent):

@@ -51,7 +51,7 @@ def copies_of_messages(cluster: Cluster) -> list[Check]:
 
 
 def cached_rights(cluster: Cluster) -> list[Check]:
-    """Adds a note if ``access_max_age_s`` is long, because a cut-off region then keeps serving users who have lost access."""
+    """Adds a note if ``access_max_age_s`` is long, because a disconnected region honors revoked rights for that long."""
     checks = []
     for node in cluster.nodes:
         with suppress(ValueError, OSError):

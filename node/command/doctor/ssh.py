@@ -26,7 +26,7 @@ def _probe(node: ClusterNode) -> Check | None:
         return Check("ssh", "problem", str(error), "gitquorum status")
     if not (url := announced.get("url")):
         return None
-    if is_loopback(url) and not is_loopback(node.url):  # for example, a container's published port
+    if is_loopback(url) and not is_loopback(node.url):  # e.g. a container port that is published only on loopback
         return Check("ssh", "note", f"{node.id}: {url} cannot be tested from here")
     if problem := asyncio.run(_handshake(url, announced["known_hosts"])):
         return Check("ssh", "problem", f"{node.id}: {url}: {problem}", "check its log, public_ssh, ssh_host and the firewall")

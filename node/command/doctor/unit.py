@@ -1,4 +1,4 @@
-"""Checks the node's systemd unit. The 0.3.0 manual advised installing the unit as a link into the service's own folder."""
+"""Checks the node's systemd unit. A unit installed as the 0.3.0 manual advised is unsafe: it links to the service's folder."""
 
 import re
 import shlex

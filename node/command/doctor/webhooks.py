@@ -53,7 +53,7 @@ def secrets_readable(statuses: Statuses) -> list[Check]:
 
 
 def _resaved(key: bytes) -> dict[str, str]:
-    """Returns the fingerprints that the key would have if an editor had re-encoded its file. They help explain a mismatch."""
+    """Returns the key's fingerprints in other text encodings. They reveal whether an editor has re-encoded the key file."""
     text = decode(key, "hook.key", errors="ignore").strip()
     forms = {"utf-8": "with a byte order mark", "utf-16-le": "as UTF-16", "utf-16-be": "as UTF-16"}
     return {

@@ -73,7 +73,7 @@ class _Shared:
 
 
 class Doubts(threading.Thread):
-    """Polls ``watchers`` (the healthy nodes). ``forgotten`` names the killed node, which has lost its in-flight pushes."""
+    """Polls the healthy nodes (``watchers``) for the outcomes of pushes in doubt. ``forgotten`` is the killed node, if any."""
 
     def __init__(self, watchers: Iterable[Target], repository: str, forgotten: str = "") -> None:
         super().__init__(name="doubts", daemon=True)
@@ -119,8 +119,8 @@ class Doubts(threading.Thread):
         self._ended.set()
 
     def close(self, equal: bool) -> list[PushInDoubt]:
-        """Stops watching. ``equal`` means that all replicas agree and none is in doubt. A push that is missing from every
-        history has then never committed."""
+        """Stops watching. Set ``equal`` if all replicas agree and have no change in doubt. In that case, a push that appears
+        in no history counts as never committed."""
         self._ended.set()
         self.join(timeout=30)
         self.poll()

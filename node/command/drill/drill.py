@@ -79,7 +79,7 @@ def command(
     deadline: Annotated[float, typer.Option(help="prepare_timeout_s of the cluster. Time limits are multiples of it.")] = 2.0,
     recovery: Annotated[float, typer.Option(help="Seconds within which a node must be current again.")] = 30.0,
 ) -> None:
-    """Kill, pause and partition one node at a time while pushes continue, and restore it. For staging."""
+    """Kill, pause and partition one node at a time while pushes continue. Each fault is undone. For staging."""
     plan = Plan.of(rounds, only, hold, DrillLimits(deadline_s=deadline, current_s=recovery))
     result, code = drill(home, targets_of(home, url or (), token), plan, output, confirm)
     output.result(result, None if output.as_json else human(result))
@@ -167,7 +167,7 @@ def _run(
         with output.waiting("comparing the replicas with stock git …"):
             proof = prove(targets, repository, pushed)
     finally:
-        # Keep the repository if the proof found problems in it.
+        # If the final check found problems, keep the repository for inspection.
         removed = not proof["problems"] and _remove(targets, repository)
     ok = all(seen.ok for seen in done) and not proof["problems"]
     result = {
@@ -224,7 +224,7 @@ def _unhealthy(target: Target, nodes: int) -> str:
 
 
 def _possible(targets: Sequence[Target], wanted: tuple[str, ...]) -> tuple[list[str], dict[str, str]]:
-    """Returns the faults supported by all nodes, and a reason for each skipped fault. Raises if a requested one is skipped."""
+    """Returns the faults that all nodes support, and why the others are skipped. Raises if a ``wanted`` one is unsupported."""
     kinds, skipped = [], {}
     for kind in wanted or KINDS:
         reason = next((reason for target in targets if (reason := why_not(kind, target))), "")

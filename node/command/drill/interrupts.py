@@ -1,6 +1,6 @@
-"""Treats Ctrl-C, SIGTERM and SIGHUP alike during a drill, and holds them back while a fault is being undone.
+"""Treats Ctrl-C, SIGTERM and SIGHUP alike during a drill, and defers these signals while a fault is being undone.
 
-It uses handlers rather than masking or ignoring the signals, because a node started meanwhile would inherit that state.
+The module installs handlers. If it masked or ignored the signals instead, a node started meanwhile would inherit that setting.
 """
 
 import signal

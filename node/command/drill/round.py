@@ -39,7 +39,7 @@ class DrillLimits:
 
     @property
     def settled_s(self) -> float:
-        """Twice the deadline. It limits both the duration of the first push after a fault and the time a push is in doubt."""
+        """The time limit for the first push after a fault, and for settling a push in doubt. Equals twice the deadline."""
         return 2 * self.deadline_s
 
 
@@ -112,7 +112,7 @@ def run_round(
     say: Callable[[str], None],
     undoing: Callable[[], AbstractContextManager[None]] = nullcontext,
 ) -> Round:
-    """Runs one round, and always ends the fault, even on an error. ``undoing`` defers interrupts while the fault is undone."""
+    """Runs one round. The fault is always undone, even on an error. The ``undoing`` context defers interrupts meanwhile."""
     seen = Round(fault.kind, fault.target.id)
     hit = fault.target
     doubts = Doubts(others, repository, hit.id if fault.kind == "kill" else "")
@@ -190,7 +190,7 @@ def _judge(seen: Round, limits: DrillLimits, ended_at: float, equal: bool) -> Se
     if not equal:
         problems.append(f"the replicas are not equal {EQUAL_TIMEOUT_S:g} s after the last push")
     for doubt in seen.doubts:
-        # Pushes in flight on a paused or isolated node are invisible to its peers. Measure their doubt from the fault's end.
+        # Peers cannot see a push on a paused or isolated node, so its time in doubt starts only when the fault ends.
         alone = doubt.pushed.node == seen.node and seen.kind != "kill"
         since = max(doubt.pushed.ended_at, ended_at) if alone else doubt.pushed.ended_at
         if doubt.settled_at is None:
@@ -201,7 +201,7 @@ def _judge(seen: Round, limits: DrillLimits, ended_at: float, equal: bool) -> Se
 
 
 def _until_current(hit: Target, others: Sequence[Target], repository: str) -> float | None:
-    """Reads another node's current version, and returns the time when the faulted node reaches it, under load."""
+    """Waits until the faulted node catches up with the other nodes, under load. Returns that time, or ``None`` on a timeout."""
     give_up_at = time.monotonic() + CURRENT_TIMEOUT_S
     while time.monotonic() < give_up_at:
         wanted = max((version_of(other, repository) or 0 for other in others), default=0)

@@ -30,7 +30,7 @@ ISOLATION_SPARE_S = 10.0
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """One node. ``place`` is set if its process is on this machine and may be signalled."""
+    """A node under test. ``place`` is set if the node runs on this machine and the drill may send signals to it."""
 
     id: str
     url: str
@@ -40,7 +40,7 @@ class Target:
 
 
 class Fault(Protocol):
-    """A fault on one node. ``end`` may be called at any time, repeatedly, and after ``begin`` has failed half-way."""
+    """A fault on one node. It is always safe to call ``end``, even repeatedly or after ``begin`` has failed half-way."""
 
     kind: str
     target: Target

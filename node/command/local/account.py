@@ -17,7 +17,7 @@ from node.command.output import CommandError, Exit
 from node.protocol.model.names import NameRefused, check_owner
 
 OTHERWISE = "first"
-"""The account's name if the user's login name cannot be used."""
+"""The fallback account name, for when the user's login name cannot be used."""
 
 
 def first(home: Home, cluster: Cluster, wanted: str | None) -> Cluster:

@@ -130,7 +130,7 @@ def stop_unrecorded(home: Home, cluster: Cluster) -> None:
         return
     if any(home.broker_folder.iterdir()):
         PrivateRabbitmq(home.broker_folder).stop()
-    elif docker.engine():  # a container keeps no files in the folder
+    elif docker.engine():  # the folder is empty if the broker runs in a container
         docker.Container(home.broker_folder).remove()
 
 
@@ -172,7 +172,7 @@ def configure(home: Home, cluster: Cluster, choice: BrokerChoice) -> None:
     from node.command.local.init import set_transport
 
     if choice.kind == "url" and urlsplit(choice.wanted).username in {node.id for node in cluster.nodes}:
-        # A node logged in under its own name requires user_id to match each message's sender, so it would reject its peers.
+        # If the broker user has a node's name, that node requires user_id to match the sender, and rejects its peers' messages.
         raise CommandError(
             "the user in the broker URL must not have the name of a node, because all nodes share that user", Exit.USAGE
         )
@@ -296,7 +296,7 @@ class _Docker:
         try:
             self._container.wait(amqp)
         except BaseException:
-            self._container.remove()  # the container is not recorded yet, so later commands would not find it
+            self._container.remove()  # cluster.json does not list the container yet, so no later command could remove it
             raise
         return BrokerChoice("docker", self._wanted, amqp, management, container=self._container.name)
 

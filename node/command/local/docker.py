@@ -70,11 +70,11 @@ class Container:
             timeout_s=PULL_TIMEOUT_S,
         )
         try:
-            # Copy an archive, which also creates missing folders: not every image has conf.d.
+            # Some images lack conf.d. Copying the files as an archive creates any missing folders.
             _docker("cp", "-", f"{self.name}:/", stdin=_archive(definitions))
             _docker("start", self.name)
         except CommandError:
-            self.remove()  # the container is recorded only once it serves, so no later command would find it
+            self.remove()  # cluster.json does not list the container yet, so no later command could remove it
             raise
 
     def redefine(self, definitions: Mapping[str, Any]) -> None:

@@ -80,7 +80,7 @@ def _stop(home: Home, cluster: Cluster, output: Output) -> dict[str, Any]:
         return {"nodes": nodes, "broker": "not ours" if cluster.broker.kind == "url" else "none"}
     was_running = broker.running()
     with output.waiting("stopping the broker …"):
-        # Stop the broker even if it is not running, because helper processes or a stopped container may remain.
+        # Call stop() even if the broker is down, to clean up leftover helper processes or a stopped container.
         broker.stop()
     output.progress(f"broker: {'stopped' if was_running else 'was not running'}")
     return {"nodes": nodes, "broker": "stopped" if was_running else "was not running"}

@@ -20,7 +20,7 @@ TIMEOUT_S = 10.0
 
 
 def settings(home: Home) -> list[tuple[str, str]]:
-    """Returns git's settings as (name, value) pairs. The list is empty if this user has no account here."""
+    """Returns the git settings that locate the user's token, as (name, value) pairs. Returns none if there is no account."""
     cluster = home.load()
     if not cluster.account:
         return []

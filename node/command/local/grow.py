@@ -1,7 +1,7 @@
 """Adds nodes to a local cluster's folder, and removes them from it.
 
-A new node is recorded in ``cluster.json`` before it starts. So ``down`` finds its process, and the next ``up`` finishes an
-interrupted addition. If the command is killed while it creates a node's folder, the next run recreates the folder.
+A new node is recorded in ``cluster.json`` before it starts. This lets ``down`` find the node's process, and lets the next
+``up`` finish adding the node after an interruption. If a killed run leaves a partial node folder, the next run recreates it.
 """
 
 import shutil
@@ -84,7 +84,7 @@ def prepare(home: Home, cluster: Cluster, places: list[ClusterNode], image: str)
 
 
 def is_new(node: ClusterNode) -> bool:
-    """Whether the node may still have to join. Ignores version 0 of the node list; release 0.3.0 built it from ``members``."""
+    """Whether the node may still have to join. A node list at version 0 is ignored, as 0.3.0 just copied ``members`` to it."""
     try:
         if not read_toml(node.config).get("existing_cluster"):
             return False
@@ -95,7 +95,7 @@ def is_new(node: ClusterNode) -> bool:
 
 
 def admit(home: Home, cluster: Cluster, new: list[ClusterNode], url: str, output: Output) -> None:
-    """Adds running nodes to the list of nodes through ``url``. If the cluster refuses them, deletes their folders."""
+    """Asks the node at ``url`` to add the running nodes to the cluster. If the cluster refuses, their folders are deleted."""
     known = {each["node_id"] for each in nodes.survey(url)["nodes"]}
     unlisted = [node for node in new if node.id not in known]
     if unlisted and cluster.regions:
@@ -120,8 +120,8 @@ def admit(home: Home, cluster: Cluster, new: list[ClusterNode], url: str, output
 
 
 def _retried(cluster: Cluster, step: Callable[[], object]) -> None:
-    """Retries an idempotent step if it fails in a large cluster. All nodes share one machine, which may be too busy for a new
-    node to answer in time."""
+    """Runs an idempotent step, with retries if the cluster is large. All nodes share one machine, so a new node may be too
+    slow to answer in time."""
     for _ in range(len(cluster.nodes) // NODES_PER_TRY - 1):
         with suppress(CommandError):
             step()

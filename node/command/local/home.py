@@ -59,7 +59,7 @@ class ClusterNode:
     port: int
     folder: Path
     address: str = ""
-    """The node's URL, if the cluster is not local. In that case this command does not manage the node's process."""
+    """The node's URL. It is set only for a remote node, whose process this command does not manage."""
     region: str = ""
     """The node's region. Set only in a cluster created with ``up --regions``."""
 
@@ -211,7 +211,7 @@ class Home:
         Raises:
             CommandError: the folder may not belong to the current user.
         """
-        if not os.path.isdir(self.folder):  # also true if this user cannot enter the current directory, as after sudo -u
+        if not os.path.isdir(self.folder):  # isdir is also false if the current directory is inaccessible, e.g. after sudo -u
             return
         if self.folder.stat().st_mode & 0o077:
             raise CommandError(
@@ -294,8 +294,8 @@ class Home:
             self.unfinished.replace(self.file)
 
     def mark_unfinished(self) -> None:
-        """Atomically marks the nodes' folders as invalid until the next ``save``. If a command is killed while it creates or
-        deletes the folders, the mark prevents the partial cluster from being started."""
+        """Atomically marks the node folders as invalid until the next ``save``. The mark prevents a partial cluster from
+        starting after a command was killed while creating or deleting the folders."""
         if self.exists:
             self.file.replace(self.unfinished)
         else:
@@ -309,7 +309,7 @@ class Home:
 
     @contextmanager
     def locked(self, wait_s: float = LOCK_WAIT_S, *, make: bool = False) -> Iterator[None]:
-        """Lets only one command at a time change a cluster. The lock is released on exit. ``make`` creates the folder.
+        """Locks the cluster against changes by other commands, until exit. If ``make`` is set, creates the folder first.
 
         Raises:
             CommandError: NOT_FOUND if there is no folder; USAGE for a node's folder; UNAVAILABLE if another command does
