@@ -42,9 +42,9 @@ from node.replica.registry import Registry
 log = structlog.get_logger()
 
 HELLO_S = 1.0
-"""How long a starting node waits for each peer to report the last known epoch of the starting node."""
+"""How long a starting node waits for each peer to report which epoch of this node it last saw."""
 HELLOS_AT_ONCE = 6
-"""With more peers than this, a founder allows more time for its second round, because all founders query each other at once."""
+"""With more peers than this, the second round of founding queries gets a longer timeout, as all founders send them at once."""
 RELAY_S = 0.5
 """How long a peer waits for answers when it queries other nodes on behalf of a starting node."""
 AGAIN_S = 5.0
@@ -52,7 +52,7 @@ AGAIN_S = 5.0
 MARK_PAUSE_S = 1.0
 """The pause before retrying the write of a rejoin mark after a disk error. The node answers no request meanwhile."""
 MARK_WAIT_S = 0.1
-"""How long to wait for the rejoin mark to be written before answering a voucher."""
+"""After a voucher reveals a rollback, the reply is delayed this long so that the rejoin mark can be written."""
 CLUSTER_POLL_S = 0.1
 JOINING = "it has been added to the cluster"
 """The reason stored in a new node's rejoin mark. A new node gets its incarnation by rejoining, as if it had lost its disk."""
@@ -102,10 +102,10 @@ class Membership:
         self._losing = ""
         """The reason for the rejoin mark that is being written, or an empty string."""
         self._before_learning = False
-        """Whether the ``first`` callback of ``lose`` is still pending. Until it finishes, even a manual rejoin is refused."""
+        """Whether the callback passed to ``lose`` has yet to finish. While this is true, even a manual rejoin is refused."""
         self._stopped = ""
         self.wants = "a new journal"
-        """What this node is waiting for, if its journal is gone."""
+        """If the journal is gone, this text tells the operator what the node is waiting for."""
         self._deciding = False
         self._rejoined = False
         self._obstacle = ""
@@ -167,7 +167,7 @@ class Membership:
         if message.seen is not None:
             self._on_outdated(peer, self._epochs.epoch.behind(message.seen))
         if message.granted > self._epochs.epoch.incarnation:
-            # The granted incarnation may never have been used. Even so, this node's answers count again only after a rejoin.
+            # Peers now ignore this node's answers until it rejoins, even if no process ever used the newer incarnation.
             mine = self._epochs.epoch.incarnation
             self._on_outdated(peer, f"incarnation {message.granted} of it was granted, this one is {mine}")
         if isinstance(message, Pong) and message.others:
@@ -234,7 +234,7 @@ class Membership:
         return pong
 
     async def query_on_behalf(self, starting: NodeId, unreached: tuple[NodeId, ...]) -> None:
-        """Asks the ``unreached`` peers for their view of a starting node, because that node cannot reach them directly."""
+        """Asks the ``unreached`` peers what they know about a starting node that cannot reach them directly."""
         ping = self._cluster.peers.heartbeats.ping
         peers = (peer for peer in self._others if peer in unreached)
         await asyncio.gather(*(self._hello(peer, replace(ping(peer), about=starting), RELAY_S) for peer in peers))
@@ -246,7 +246,7 @@ class Membership:
         return self._seen.among((ping.about,) if ping.about else sorted(self._cluster.peers.heartbeats.unanswering)) or UNSET
 
     def _consider(self) -> None:
-        """Founds the cluster, or detects that the cluster was founded without this node's current journal."""
+        """Decides whether this node founds the cluster, or whether the cluster was already founded without this journal."""
         if self._epochs.member_record.state is not MemberState.NEW or self._deciding or self._losing or not self._peers_queried:
             return
         nodes = self._cluster.nodes
@@ -280,7 +280,7 @@ class Membership:
         self._open()
 
     async def _confirmed(self, verdict: Found) -> bool:
-        """Queries all members again, because a cluster may have been founded and lost since the first answers (I2)."""
+        """Confirms the verdict by querying all members again. Their first answers may come from journals lost since (I2)."""
         await self._grace()
         pongs = await self._hello_all(HELLO_S * max(1.0, len(self._others) / HELLOS_AT_ONCE))
         fresh = {peer: (pong.journal, pong.member_record) for peer, pong in pongs.items() if pong and pong.member_record}
@@ -290,7 +290,7 @@ class Membership:
         if not self.refusal:
             self._storage.fence.lift()
             for peer in self._others:
-                self._cluster.peers.doubt(peer)  # so that the peer learns at once that this node is a member
+                self._cluster.peers.doubt(peer)  # the ping tells the peer at once that this node is a member
 
     # ------------------------------------------------------------ loss
 
@@ -303,14 +303,14 @@ class Membership:
             self.lose(f"{peer} has seen more of it: {reason}")
 
     async def _rolled_back(self, reason: str) -> bool:
-        """Starts a rejoin, and returns whether the journal left the member state. If not, the next voucher causes a retry."""
+        """Starts a rejoin. Returns false if the rejoin mark is not saved yet, in which case the next voucher causes a retry."""
         if self._epochs.member_record.state is MemberState.MEMBER:
             self.lose(reason)
             await asyncio.sleep(MARK_WAIT_S)
         return self._epochs.member_record.state is not MemberState.MEMBER
 
     def _stop(self, peer: NodeId, reason: str) -> None:
-        """Stops permanently. If two processes share this identity, further rejoins would make them evict each other in turn."""
+        """Stops this node permanently. Otherwise two processes with the same identity would keep evicting each other."""
         self._stopped = (
             f"it has rejoined once since its start, and {peer} says again that {reason}: "
             f"another process uses the identity {self._env.config.me} (then stop one of them), "
@@ -380,7 +380,7 @@ class Membership:
             return self._plan_rest(sources, accept_loss=accept_loss)
         members = grantors(self._cluster.nodes)
         majority, voters = members.majority, len(members.nodes)
-        if len(sources) >= majority and not (accept_loss and self._cluster.nodes.listed):  # the sources might not be voters
+        if len(sources) >= majority and not (accept_loss and self._cluster.nodes.listed):  # a majority may include no voter
             raise RejoinRefused("the given nodes are a majority, so this node will rejoin automatically once they answer")
         if not accept_loss:
             raise RejoinRefused(
@@ -461,7 +461,7 @@ class Membership:
                 break
         self._rejoined, self.restorer.sources = not joining, sources
         self._rejoining = self._task = None
-        if self._cluster.nodes.current.grown:  # the earlier record may describe a lost journal
+        if self._cluster.nodes.current.grown:  # the saved epoch may belong to the lost journal
             self._tasks.spawn(self._identity.record_growth())
         if joining:
             log.info("joined the cluster")

@@ -1,7 +1,7 @@
 """Reads and writes the list of nodes in ``gitquorum/access``, and makes the automatic changes to that list.
 
-The first live, active node activates joining and returning nodes and marks silent ones as gone. These states are only hints
-about where copies should be, so it does no harm if two nodes act at once. Each node publishes its own keys.
+The first active node that is alive makes these changes. It activates nodes that join or return, and marks silent nodes as gone.
+Two nodes may safely do this at once, because the states are only hints for placing copies. Each node publishes its own keys.
 """
 
 import asyncio
@@ -39,8 +39,6 @@ class Writer(Protocol):
 
 
 class NodeListKeeper:
-    """Maintains the list of nodes on one node."""
-
     def __init__(self, env: Environment, fence: Fence, cluster: ClusterView, writer: Writer) -> None:
         self.pongs: dict[NodeId, Pong] = {}
         """The last answer of each peer."""
@@ -68,7 +66,7 @@ class NodeListKeeper:
         """Edits the list by compare-and-set, so ``edit`` may run several times. Raises ``NodeError`` or ``edit``'s errors."""
 
         def write(lists: Lists) -> Mapping[str, bytes]:
-            # Peers may know a later list than the repository does, if an operator has accepted the loss of some history.
+            # After an operator has accepted a loss of history, the stored list may be older than the list learned from peers.
             stored = decode_nodes(lists.cluster.get(NODES_KEY, b""))
             before = self._nodes.current if self._nodes.current.supersedes(stored) else stored
             if (after := edit(before)) == stored:
@@ -135,7 +133,7 @@ class NodeListKeeper:
     async def _check_peers(self) -> None:
         current, now = self._nodes.current, self._env.clock.now()
         heard = self._cluster.peers.heartbeats.heard
-        # If no peer answers, this node itself is cut off. A completely silent region is treated as partitioned, not as gone.
+        # No node is marked as gone if all peers, or all nodes in its region, are silent. That suggests a network partition.
         reached = {current.region_of(node) for node in (*heard, self._env.config.me)} if heard else ()
         silent = {node for node in self._nodes.others if node not in heard and current.region_of(node) in reached}
         self._silent_since = {node: self._silent_since.get(node, now) for node in silent}
@@ -153,7 +151,7 @@ class NodeListKeeper:
                     log.warning("node marked as gone", peer=node)
 
     async def _publish_keys(self) -> None:
-        """Publishes this node's rotated keys from its ``members`` setting, for peers that do not have this node configured."""
+        """Copies this node's rotated keys from ``members`` to the node list, because some peers' settings omit this node."""
         me = self._env.config.me
         listed, own = self._nodes.current.nodes.get(me), self._nodes.records[me]
         if listed is not None and listed.public_keys and listed != (wanted := replace(own, url=listed.url)):

@@ -17,7 +17,7 @@ from node.replica.replay import set_aside
 
 KEYS_PAGE = 256
 AGAIN_S = 1.0
-"""The pause before the next round, since whatever removed the files may still be running."""
+"""The pause before checking again. The process that removed the files may still be running."""
 
 log = structlog.get_logger()
 
@@ -59,7 +59,7 @@ async def _lack(config: Config, storage: Storage, repository: RepoId) -> str:
         loaded = await storage.journal.load(repository, config.voters)
         register = loaded.register
         if loaded.aside or not register.exists or loaded.synced < register.position.version:
-            return ""  # the scrub or the replica already handles this
+            return ""  # the scrub or the replica will handle any missing packs
         absent = await storage.store.checker.verify_presence(register.name, register.needs(0).packs)
     except (JournalDamaged, WrongKind) as error:
         return str(error)

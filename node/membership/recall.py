@@ -62,7 +62,7 @@ async def recall(
 
 
 def _merged(record: FoundingRecord | None, key_record: FoundingRecord | None) -> FoundingRecord:
-    """Merges the two founding records. If they differ, the key folder's record is newer, unless that folder is read-only."""
+    """Merges two founding records. The copy in the key folder is the newer one, unless that folder is read-only."""
     first, second = record or FoundingRecord(), key_record or FoundingRecord()
     grown_at = second.grown_at.later(first.grown_at) if second.grown_at else first.grown_at
     return FoundingRecord((), {**first.vouchers, **second.vouchers}, grown_at, first.wanted_id)
@@ -71,8 +71,8 @@ def _merged(record: FoundingRecord | None, key_record: FoundingRecord | None) ->
 def _lacks_growth(
     config: Config, epoch: JournalEpoch, grown_at: JournalEpoch | None, nodes: NodeList | None, key_nodes: NodeList | None
 ) -> bool:
-    """Whether the journal is from before the cluster grew. Earlier releases did not record ``grown_at``, so the node lists are
-    compared too. The list beside the key is written last, so it has more nodes only if the data directory was rolled back."""
+    """Whether the journal predates the cluster's growth. Also compares the node lists, as earlier releases lack ``grown_at``.
+    The key folder's list is written last, so extra nodes in that list prove that the data directory was rolled back."""
     if grown_at and epoch.behind(grown_at):
         return True
     if key_nodes and nodes:

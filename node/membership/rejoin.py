@@ -1,8 +1,8 @@
 """Drives the state machine of a rejoining node (``protocol/recovery/rejoin.py``), and executes the machine's effects.
 
-One attempt follows another until the machine is done or the task is cancelled. Meanwhile the node answers nothing for any
-repository; ``membership.py`` ensures that. In a cluster with lists this restores only ``gitquorum/access``, and
-``restorer.py`` does the rest.
+Attempts are repeated until the machine is done or the task is cancelled. Meanwhile ``membership.py`` refuses all requests for
+repositories. In a cluster that has the repository list, this module restores only ``gitquorum/access``, and ``restorer.py``
+restores the other repositories.
 """
 
 import asyncio
@@ -43,13 +43,13 @@ from node.replica.registry import Registry
 log = structlog.get_logger()
 
 INTERNAL_ERROR = "internal error, see this node's log"
-"""The problem reported after an internal error. Reporting a problem restarts the state machine, which would otherwise hang."""
+"""The failure reason passed to the state machine after an internal error. It makes the machine restart instead of hanging."""
 RESTORE_PAUSE_S = 0.5
 """The pause before retrying a repository that could not be restored."""
 
 
 class Rejoining:
-    """One run of the rejoin state machine. ``sources`` are the members chosen by an operator, and may be a minority."""
+    """One run of the rejoin state machine. An operator may choose the ``sources`` to rejoin from, even a minority."""
 
     def __init__(
         self,
@@ -153,7 +153,7 @@ class Rejoining:
             self._events.put_nowait(Answered(to, answer))
 
     def _other_members(self, sender: NodeId, page: AcceptorPage) -> str:
-        """Detects a wrong ``members`` setting. This node has no data yet, so the setting is compared with a peer's records."""
+        """Checks the ``members`` setting against a peer's records, because this node has no data of its own yet."""
         voters = self._env.config.voters
         stored = [record.voters for record in page.records if record.committed.version]
         if not stored or voters in stored or self._cluster.nodes.listed:
@@ -161,8 +161,8 @@ class Rejoining:
         return f"an operator: {MembersChanged(voters.nodes, stored[0].nodes, f'the data of {sender}')}"
 
     def _counts(self, sender: NodeId, answer: Enrolment | AcceptorPage) -> bool:
-        """Whether the answer counts. If the sender's epoch is outdated, the answer counts only after ``--accept-loss``. First
-        records the epochs reported by the sender, since the only other copy may have been in this node's lost journal."""
+        """Whether the answer counts. An answer from an outdated epoch counts only after ``--accept-loss``.
+        Also records the epochs that the sender reports, because their only other copy may have been in the lost journal."""
         if isinstance(answer, AcceptorPage):
             members = self._cluster.nodes.others
             self._seen.learn((node, epoch) for node, epoch in answer.seen if node in members)
@@ -224,7 +224,7 @@ class Rejoining:
                     await self._storage.journal.epochs.forget(damage.repository)
                     self._storage.journal.repaired(damage)
             await self._registry.replay_once()
-            await self._storage.journal.integrity.erase_deleted()  # restored history includes swept small packs (K3)
+            await self._storage.journal.integrity.erase_deleted()  # the restore may have brought back deleted small packs (K3)
             await check_packs(self._env.config, self._storage)
             await self._seen.keep_all()
             await self._storage.journal.epochs.clear_rejoining(

@@ -32,7 +32,7 @@ class RejoinSource:
         known = newest(self._epochs.incarnations, node)
         seen = self._cluster.peers.epochs.of(node)
         if self._cluster.nodes.listed and seen is not None and seen.incarnation > known:
-            await self._epochs.enrol(node, seen.incarnation, "")  # the nodes that granted this incarnation may be gone
+            await self._epochs.enrol(node, seen.incarnation, "")  # store it here, as the nodes that granted it may be gone
         enrolment = await self._epochs.enrol(node, incarnation, epoch)
         self._registry.enrolled(node, enrolment.newest)
         if enrolment.newest > known:
@@ -41,8 +41,8 @@ class RejoinSource:
         return replace(enrolment, life=self._epochs.epoch)
 
     async def records(self, node: NodeId, message: AcceptorRecords) -> AcceptorPage:
-        """Returns acceptor records, but only to an enrolled incarnation (R4, step 2). Enrolment is checked again, as another
-        process may have enrolled meanwhile. A node that asks for specific repositories is already enrolled by a majority."""
+        """Returns acceptor records if the caller's incarnation is enrolled (R4, step 2). The check is repeated here, as another
+        process may have enrolled since step 1. A caller that names specific repositories is already enrolled by a majority."""
         epochs = self._epochs
         enrolment = await self.enrol(node, message.incarnation, message.life)
         granted = enrolment.newest == message.incarnation if message.repositories else enrolment.granted
@@ -76,6 +76,6 @@ class RejoinSource:
         return replace(page, records=tuple(records), more=more)
 
     def _as_it_answers(self, record: HeldRecord) -> HeldRecord:
-        """Flags the record as set aside if the replica was set aside only in memory, because that state could not be stored."""
+        """Flags the record if its replica is set aside. The stored record lacks that flag if writing the flag failed."""
         replica = self._registry.peek(record.repository)
         return replace(record, set_aside=True) if replica is not None and replica.aside else record

@@ -83,13 +83,13 @@ class Restoring:
 
     @property
     def _has_replaced_voters(self) -> bool:
-        """Whether other nodes report a voter set that is missing from the local history. If the local history is also longer,
-        its authors had forgotten their handover. An example is a founder restored from before its cluster grew (I6)."""
+        """Whether peers report a voter set that the local history lacks. If the local history is also longer, it was written by
+        voters that forgot they had been replaced, such as a founder restored from a backup older than the other nodes (I6)."""
         own, wanted = self._register.voters, self._wanted.voters
         return own.number < wanted.number or (own.number == wanted.number and own.nodes != wanted.nodes)
 
     async def _load(self) -> Loaded:
-        """Loads the repository. If a row is damaged, the whole repository is dropped and learned again."""
+        """Loads the repository. If a journal row is damaged, drops the whole repository so that it is fetched again."""
         journal, members = self._storage.journal, self._first_voters
         try:
             return await journal.load(self._repository, members)
@@ -102,8 +102,8 @@ class Restoring:
             return await journal.load(self._repository, members)
 
     async def _keep_copy(self) -> None:
-        """Saves a copy of the folder, because it may contain the only copy of abandoned pushes. Their packs would
-        otherwise be removed as obsolete (K4)."""
+        """Backs up the folder, because it may contain the only copy of pushes that an operator has accepted as lost.
+        Maintenance would otherwise remove the packs of those pushes as obsolete (K4)."""
         store, label = self._storage.store, f"before-loss-{self._storage.journal.identity.incarnation}"
         for name in await store.cleanup.namesakes(self._repository):
             if kept := await store.cleanup.keep_copy(name, self._register.packs, label):
@@ -131,7 +131,7 @@ class Restoring:
                         await self._learn(part.steps)
             except SnapshotNeeded:
                 if version and not self._register.voters.number and self._has_replaced_voters:
-                    # A snapshot would overwrite the refs before it is known whether the old voters diverged.
+                    # Loading a snapshot would overwrite the local refs, which may have diverged from the peers' refs.
                     raise HistoryRefused(
                         "the local copy predates all handovers and is too old to compare with the peers", divergent=True
                     ) from None
@@ -144,21 +144,21 @@ class Restoring:
             await self._apply(synced)
 
     def _notify_maintenance(self) -> None:
-        """Notifies maintenance, because an old disk copy or early history may contain packs that are now obsolete (K3, K4)."""
+        """Notifies maintenance, because obsolete packs may remain from an old disk or from replayed history (K3, K4)."""
         if self._register.marked:
             self._storage.dirty.changed(self._register, None, mine=False)
         else:
             self._storage.dirty.checked(self._register)
 
     async def _unsorted(self, synced: int) -> bool:
-        """Whether the folder may mix packs from before and after a deletion. The final register decides which packs to keep."""
+        """Whether the folder may mix packs from before and after a deletion. If so, cleanup must wait for the full history."""
         return synced < self._register.deleted_at_version and bool(
             await self._storage.store.cleanup.namesakes(self._repository)
         )
 
     async def _apply(self, synced: int) -> int:
-        """Applies the learned changes, and returns the last durable version. A wrong file type or an object missing from all
-        nodes does not block the rejoin. The scrub and the replica's downloads handle these problems after the rejoin."""
+        """Applies the learned changes, and returns the last durable version. The rejoin continues even if a file has the wrong
+        type or no node has an object. The scrub and the replica's downloads handle these problems after the rejoin."""
         try:
             done = await replay_one(self._env.config, self._storage.journal, self._storage.store, self._repository, synced)
         except WrongKind as error:
@@ -183,7 +183,7 @@ class Restoring:
                 raise StorageError(f"version {step.change.position.version} was not written: {verdict.value}")
             if self._repository != REGISTER.key:
                 self._register = self._register.applied(step.change)
-        if self._repository == REGISTER.key:  # the journal does not load a long repository list into memory (N7)
+        if self._repository == REGISTER.key:  # reload from the journal, which keeps a long repository list on disk (N7)
             self._register = (await self._storage.journal.load(self._repository, self._first_voters)).register
 
     async def _skip(self, holders: tuple[NodeId, ...]) -> None:
@@ -211,7 +211,7 @@ class Restoring:
         self._register = register
 
     async def _adopt_record(self) -> str:
-        """Adopts the ``promised`` and ``accepted`` values with their ballots, without sending a vote."""
+        """Stores the peers' ``promised`` and ``accepted`` values, including ballots, as this node's own. Sends no vote."""
         wanted = self._wanted
         if self._env.config.me not in wanted.voters.nodes:
             return ""  # the restored history shows that this node is no longer a voter
@@ -230,7 +230,7 @@ class Restoring:
         return f"history ends before the base of the accepted change ({verdict.value})" if verdict is WriteVerdict.MOVED else ""
 
     async def _start_over(self, reason: str) -> str:
-        """Hides the local divergent copy from clients, and relearns the repository. A divergent copy never counts as newer."""
+        """Hides this node's divergent copy from clients, and fetches the repository again, even if the copy looks newer."""
         label = f"{self._env.config.me}-{self._env.clock.wall_ms()}"
         if (synced := (await self._load()).synced) < self._register.position.version:
             await self._apply(synced)  # the journal may have the only copy of the last packs
@@ -244,7 +244,7 @@ class Restoring:
         return f"{reason}; the local copy is kept in {kept}, and the repository is downloaded again"
 
     async def _set_aside(self, reason: str) -> str:
-        """Sets this replica aside, as divergent data never counts as newer. The node still rejoins with its other replicas."""
+        """Sets this divergent replica aside, even if it looks newer. The node still rejoins with its other replicas."""
         log.error("alarm", repository=self._repository, reason=reason, set_aside=True)
         self._activity.alarms.record(self._repository, reason)
         await self._storage.journal.set_aside(self._repository, SetAside(Cause.HISTORY, reason))

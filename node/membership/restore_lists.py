@@ -1,4 +1,4 @@
-"""The first step of a per-repository rejoin: restores ``gitquorum/access``, and records the repositories left to restore (P6).
+"""Restores ``gitquorum/access``, and records which repositories remain. This is the first step of a per-repository rejoin (P6).
 
 A repository is listed before any node votes on it (N1), so the lost journal held only listed repositories. A node that is still
 listed as ``joining`` has never been a voter, and has nothing to restore.
@@ -53,7 +53,7 @@ async def restore_lists(
 
 
 async def may_be_complete(journal: Journal, nodes: Nodes) -> bool:
-    """Whether the lists are marked complete in the local copy or in its in-doubt change. The sources may lack that change."""
+    """Whether the local copy, or its in-doubt change, marks the lists as complete. The peers may not have that change."""
     loaded = await journal.load(REGISTER.key, nodes.founders)
     return COMPLETE_TAG in loaded.register.refs or COMPLETE_TAG in _tags(loaded.record.in_doubt)
 

@@ -1,8 +1,8 @@
 """Restores a rejoined node's repositories one at a time (P6, P14). Used only in clusters that have the repository list.
 
-The node is already a member meanwhile. The fence prevents each repository from being loaded until it is restored. Requested
-repositories come first, and the others follow in batches. The journal records which ones remain, so a restart resumes the work.
-Most of a batch usually needs no work, because other nodes store it, and is marked as restored in one write.
+The node is already a member during this work, but the fence blocks each repository until it is restored. Requested repositories
+come first, and the others follow in batches. The journal records which repositories remain, so a restart resumes the work.
+Usually most repositories in a batch belong on other nodes and need no work. A single write marks all of those as restored.
 """
 
 import asyncio
@@ -86,7 +86,7 @@ class Restorer:
                 after = page[-1]
             if len(self.left) < count and not self._storage.fence.refusal:
                 pause_s, count = PAUSE_S, len(self.left)
-                self._storage.fence.lift()  # maintenance can now handle in-doubt changes, skipped history and large files
+                self._storage.fence.lift()  # lets maintenance resolve in-doubt changes and fetch history and large files
             if not self.left:
                 break
             log.info("still rejoining", reason=self.waits_for, repository=self._obstacle and self._obstacle[0])
@@ -94,7 +94,7 @@ class Restorer:
             pause_s = min(2 * pause_s, PAUSE_S_MAX)
         log.info("all repositories restored")
         try:
-            await self._storage.journal.integrity.erase_deleted()  # restored history includes small packs that were swept (K3)
+            await self._storage.journal.integrity.erase_deleted()  # the restore may have brought back deleted small packs (K3)
             await report_missing_packs(self._env.config, self._storage, self._cluster.nodes)
         except NodeError as error:
             log.debug("restored repositories are left to the scrub", error=str(error))
@@ -132,16 +132,16 @@ class Restorer:
                     group.create_task(self._restore_once(repository, listed[repository], verdict, slots))
 
     async def _first_voters(self, repositories: Sequence[RepoId]) -> dict[RepoId, VoterSet | None]:
-        """Like ``Catalog.first_voters`` for many repositories. A single majority query confirms all keys that are unlisted."""
+        """Batch version of ``Catalog.first_voters``. If any repositories seem unlisted, refreshes the catalog only once."""
         catalog = self._cluster.catalog
-        if not catalog.complete or not all(map(catalog.get, repositories)):  # the catalog may reflect the rolled-back disk
+        if not catalog.complete or not all(map(catalog.get, repositories)):  # a disk rollback may have left the catalog stale
             await catalog.refresh()
         unlisted = None if catalog.complete else catalog.founders
         return {each: listing.voters if (listing := catalog.get(each)) else unlisted for each in repositories}
 
     def _needs_no_write(self, verdict: Restore | Wait) -> bool:
-        """Whether the restore can be skipped, given that the journal has no row for the repository. After an accepted loss, a
-        voter never skips it: its folder may contain the only copy of some pushes, and must be saved (K4)."""
+        """Whether a repository that has no journal row can be skipped. After an operator has accepted a loss, a voter never
+        skips the repository, because the local folder may contain the only copy of some pushes and must be backed up (K4)."""
         if isinstance(verdict, Wait) or verdict.voters.number:
             return False
         blank = verdict.committed == ORIGIN and verdict.promised == NO_BALLOT and verdict.accepted is None
@@ -159,7 +159,7 @@ class Restorer:
                 marked.set()
 
     async def _drop_unlisted(self, repository: RepoId) -> None:
-        """Drops an unlisted key, usually a name rather than an ID. Any local copy under that key stems from lost history."""
+        """Drops a key that is not in the repository list, usually a name. Any local copy is left over from lost history."""
         founders = self._cluster.nodes.founders
         if await self._has_copy(repository, founders):
             nothing = Restore(repository, founders, NO_BALLOT, None, ORIGIN, ())
@@ -197,19 +197,19 @@ class Restorer:
                 self._env, self._storage, self._cluster, self._activity, verdict, first_voters, lossy=self.sources is not None
             ).restore()
             return problem and await self._unless_abandoned(repository, problem)
-        if verdict.voters.number:  # record the departure: this node may have voted in an earlier set (P7)
+        if verdict.voters.number:  # this node may be a former voter, so record that the repository has moved (P7)
             await self._storage.journal.depart(repository, Moved(verdict.committed, verdict.voters))
         return ""
 
     async def _unless_abandoned(self, repository: RepoId, problem: str) -> str:
-        """Returns ``problem``, unless an operator has abandoned the repository, whose history may be lost on all nodes."""
+        """Returns ``problem``, or "" if an operator has abandoned the repository. Its history may then be lost on all nodes."""
         catalog = self._cluster.catalog
         if catalog.is_abandoned(repository):
-            await catalog.refresh()  # a recovered repository's new ID is initially listed as abandoned
+            await catalog.refresh()  # check again, because a recovery briefly lists the repository's new ID as abandoned
         return "" if catalog.is_abandoned(repository) else problem
 
     async def _has_copy(self, repository: RepoId, first_voters: VoterSet) -> bool:
-        """Whether a copy remains from an old disk. Such a copy is updated, and later deleted as on a replaced voter (P13)."""
+        """Whether a copy remains from an old disk. A former voter updates such a copy, and deletes it later (P13)."""
         try:
             return (await self._storage.journal.load(repository, first_voters)).record.committed.version > 0
         except JournalDamaged:

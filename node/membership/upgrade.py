@@ -83,8 +83,8 @@ class Upgrade:
                 await self._reported.wait()
 
     async def found(self, *, first: bool) -> None:
-        """Set the level of a founding member. If ``first`` is true, all journals are empty, and the cluster starts at the
-        highest level that all programs support. If it is false, the cluster already has a level."""
+        """Sets a founding member's level. If ``first`` is true, all journals are empty, and the cluster starts at the highest
+        level that every member's software supports. Otherwise the cluster keeps its existing level."""
         own = self._store.current
         level = common([own, *self._reports.values()])
         await self._advance(own.merged(Levels(level, level, level, level)) if first else own)
@@ -120,7 +120,7 @@ class Upgrade:
         try:
             pong = await peers.request(peer, peers.heartbeats.ping(peer), timeout_s=ANSWER_S)
         except TransportError as error:
-            outdated = "wrong version" in str(error)  # every release uses this text to refuse an unreadable envelope
+            outdated = "wrong version" in str(error)  # all releases reply with this text when they cannot read an envelope
             return MemberLevels(peer, "", None, "its version is too old: upgrade it" if outdated else f"no answer ({error})")
         self.observe(peer, pong.levels)
         obstacle = ""

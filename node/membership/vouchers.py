@@ -1,10 +1,10 @@
 """Vouchers let a node prove its membership to a peer that has forgotten the node (I6).
 
-A founder that is restored from a copy older than the cluster's growth knows none of the later nodes, so it refuses their
-heartbeats and would serve alone. It still has its own key, though. Each node therefore signs a voucher for every member missing
-from its ``members`` setting. That member presents the voucher whenever the signer stops answering its heartbeats.
+If a founder is restored from a backup taken before other nodes joined, it refuses their heartbeats and would serve alone.
+However, it can still verify its own signature. Each node therefore signs a voucher for every member missing from its
+``members`` setting. That member presents the voucher whenever the signer stops answering its heartbeats.
 
-A voucher travels outside the envelopes and without mutual TLS, since both need the key that was forgotten. It holds no secret.
+Vouchers hold no secret. They are sent without envelopes or mutual TLS, because the signer has forgotten the member's key.
 """
 
 import asyncio
@@ -33,8 +33,8 @@ class Voucher(msgspec.Struct, frozen=True):
     url: str = ""
     public_keys: tuple[str, ...] = ()
     joining_in: int = 0
-    """If ``node`` was still joining, the version of the node list at that time. The admission may since have been cancelled
-    without a trace, so the voucher counts only if the issuer's list is older than this version."""
+    """The version of the node list when the voucher was issued, if ``node`` was still joining. A cancelled join leaves no
+    trace, so the voucher proves a rollback only if the issuer's list is now older than this version."""
 
 
 class Vouchers:
@@ -50,13 +50,13 @@ class Vouchers:
         self._signed: dict[NodeId, tuple[Voucher, bytes]] = {}
 
     def issue(self, peer: NodeId) -> bytes | Unset:
-        """Returns a voucher to include in the heartbeat reply, if a rollback could make this node forget the peer.
+        """Returns a voucher for the heartbeat reply. A peer needs one only if a disk rollback could make this node forget it.
 
         A joining node gets a voucher too, so that the voucher is in place before the node becomes active.
         """
         nodes = self._cluster.nodes
         founders = nodes.current.founders
-        # Being in ``members`` is not enough: an operator may have added the peer later, and settings can be rolled back too.
+        # A founder can also forget a peer that was added to ``members`` later, because settings can be rolled back too.
         remembered = nodes.configured(peer) and (peer in founders or self._env.config.me not in founders)
         if remembered or nodes.state(peer) in (None, "removed") or not self._identity.founders:
             return UNSET
@@ -78,7 +78,7 @@ class Vouchers:
         return self._seal(Voucher(self._identity.founders, me))
 
     async def run(self) -> None:
-        """Presents each voucher to its issuer while the issuer is not answering heartbeats. Also retries a failed save."""
+        """Presents a stored voucher to each issuer that stops answering heartbeats. Also retries saving the identity."""
         while self._show is not None:
             while not (self._identity.vouchers or self._identity.problem):
                 self._identity.changed.clear()

@@ -16,7 +16,7 @@ from node.service.write.revalidation import Revalidation
 
 
 class Authors:
-    """Checks that each author of a moved ref may update that ref from the home repository's value to the outpost's value."""
+    """Checks that everyone who moved a ref at the outpost is allowed to make the resulting update in the home repository."""
 
     def __init__(self, access: Access, protector: Protector, home: RepositoryName, credentials: Credentials) -> None:
         self.refusals: Refusals = {}
@@ -46,7 +46,7 @@ class Authors:
                 self._moved_by.setdefault(decision.who, set()).update(refs)
 
     async def _decide(self, admission: Admission) -> Decision:
-        """Checks one author. Rechecks after a refusal, as an expired token may have been removed from the newest records."""
+        """Checks one author's access. Retries once if the token is unknown, since it may just have expired and been removed."""
         credential = await self._credentials.of(admission)
         decision = await self._access.decide(credential, Right.WRITE, self._home.key)
         if decision.answer is Ruling.UNIDENTIFIED and not credential.flaw:

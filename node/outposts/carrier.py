@@ -85,15 +85,15 @@ class Carrier:
     async def push(
         self, push: Push, source: Register, target: Register, actor: str = SYSTEM, check: Check | None = None
     ) -> Outcome:
-        """Pushes from ``source`` to ``target``. Quotas and ``pack_bytes_max`` do not apply, because the clients' pushes are
-        already acknowledged."""
+        """Pushes from ``source`` to ``target``. Quotas and ``pack_bytes_max`` do not apply, because the data comes from client
+        pushes that were already acknowledged."""
         tips, known = await asyncio.to_thread(_lacking, push, source, target)
         if tips and source.pack_bytes > repack.PIECE_BYTES:
             known |= await self._send_pieces(source, target, tips, known)
         return await self._run(push, self._pack(push, source, target, tips, known), source, target, actor, check)
 
     async def _send_pieces(self, source: Register, target: Register, tips: set[Oid], known: set[Oid]) -> set[Oid]:
-        """Sends pieces until the remaining commits fit into one piece. Returns commits now fully present in the target."""
+        """Sends commits in pieces until the rest fits into one piece. Returns the commits that the target now has in full."""
         held, repacker, no_refs = set[Oid](), self._store.repacker, Push(())
         await self.write_out(source, target)
         while repacker:
@@ -129,7 +129,7 @@ class Carrier:
                 named = set((await quarantine.pointers()).values())
                 await self.upload([source.files[name].file for name in named if name in source.files], target)
                 if all(name in source.files for name in named):
-                    options.clear()  # keep the pointer check, in case a large file is dropped while the push waits (L4)
+                    options.clear()  # re-enable the pointer check: a large file may be dropped before the push commits (L4)
             return verdict
 
         commands = [Command(update.ref, update.old, update.new) for update in push.updates]
@@ -161,7 +161,7 @@ class Carrier:
                 raise ReadUnavailable(f"this node cannot write the files of {register.name} now")
 
     async def share_packs(self, source: Register, target: Register) -> None:
-        """Links the source's packs into the target, as for a fork. So a new outpost needs no transfer or extra disk space."""
+        """Links the source's packs into the target, as a fork does, so that a new outpost needs no transfer or extra space."""
         packs = tuple(pack for pack in source.needs(0).packs if pack.name not in target.packs)
         if not 0 < len(packs) <= PACKS_PER_REQUEST_MAX:
             return
@@ -201,7 +201,7 @@ class Carrier:
 
 
 def _lacking(push: Push, source: Register, target: Register) -> tuple[set[Oid], set[Oid]]:
-    """Returns the new ref values that may need objects sent to the target, and the target's current ref values."""
+    """Returns two sets: the pushed ref values whose objects the target may lack, and the target's current ref values."""
     if all(name in target.packs for name in source.packs):
         return set(), set()
     known = {ref.oid for ref in target.refs.values()}

@@ -1,4 +1,4 @@
-"""Uses the history of ``gitquorum/access`` to find what became of a credential after its use for a push to an outpost (H6).
+"""Finds the current status of a credential that was used to push to an outpost (H6). Reads ``gitquorum/access`` history.
 
 The credential still exists, has expired, or was revoked. ``access/succession.py`` determines which case applies after each
 change to the holder's record. Methods raise ``NodeError``.
@@ -30,8 +30,6 @@ class _RecordChange(NamedTuple):
 
 
 class Credentials:
-    """Traces the credentials used for pushes to one repository's outposts."""
-
     def __init__(
         self, config: Config, journal: Journal, peers: Peers, registry: Registry, access: Access, home: RepoId
     ) -> None:
@@ -41,12 +39,12 @@ class Credentials:
         self._home = home
 
     async def of(self, admission: Admission) -> Credential:
-        """Returns the push's credential for ``rules.decide``. If history has no label for it, returns the current one."""
+        """Returns the credential that made the push, in its current state, as input for ``rules.decide``."""
         recorded, _, label = admission.actor.rpartition("/")
         if self._access.open or recorded in ("", "operator"):
             return Credential(actor=admission.actor)
         snapshot = self._access.snapshot
-        holder = snapshot.lists.subject(self._home) if "/" in recorded else recorded  # another repository's token may not write
+        holder = snapshot.lists.subject(self._home) if "/" in recorded else recorded  # ignore other repositories' tokens
         credential: Held | None = None
         async with aclosing(self._changes(tag_of(recorded), admission)) as changes:
             async for before, after, at in changes:
@@ -63,7 +61,7 @@ class Credentials:
         return Credential(actor=f"{holder}/{credential.label if credential else label}")
 
     async def _changes(self, tag: RefName, admission: Admission) -> AsyncGenerator[_RecordChange, None]:
-        """Yields the changes to a record since the push was admitted, oldest first. Follows repository renames."""
+        """Yields each change made to a record after the push was admitted, oldest first. Tracks the record across renames."""
         register = (await self._registry.get(REGISTER.key)).applied_register
         since = admission.access_version or await self._version_at(register, admission.at_ms)
         while since < (last := register.position.version):
@@ -81,7 +79,7 @@ class Credentials:
                 tag = moved.ref
 
     async def _version_at(self, register: Register, at_ms: int) -> int:
-        """Returns the version of the access records at ``at_ms``. Needed below level 3, where pushes do not record it."""
+        """Returns the version of the access records at ``at_ms``. Below cluster level 3, pushes do not record this version."""
         low, high = 0, register.position.version
         while low < high:
             middle = (low + high + 1) // 2

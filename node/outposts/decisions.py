@@ -3,12 +3,12 @@
 A ref has three values: at home, at the outpost, and the *common* value, which is the last outpost value seen by home. A ref has
 moved at home or at the outpost if its value there differs from the common value.
 
-    send     home applies the outpost's moves, or keeps them as conflict refs. The push also writes a receipt that lists them
+    send     home applies the outpost's moves or stores them as conflict refs, and lists the moves in a receipt
     record   the outpost copies home's receipt, and stores the listed values as the new common values
     follow   the outpost adopts home's value for each ref that has not moved at the outpost
 
-Every push names the last receipt read by its job, and no receipt is written twice. So a job that has written a receipt at both
-ends has fenced all earlier jobs. A job writes such a receipt at its start (``claim``), and again after each unknown outcome.
+Every push requires the last receipt that its job read, and each receipt is unique. A job therefore fences all earlier jobs by
+writing a new receipt to both repositories. It does so when it starts (``claim``), and again after each unknown outcome.
 
 ``outposts/reconciler.py`` reads both ends, checks ancestry with git, and makes the pushes.
 """
@@ -88,7 +88,7 @@ class Processed(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Receipt:
-    """The outpost's ref values already processed by the home repository. Stored in the blob at ``receipt_ref``."""
+    """Lists the outpost's ref values that the home repository has processed. It is stored as a blob at ``receipt_ref``."""
 
     number: int = 0
     """Increases with every receipt, so a compare-and-set never mistakes a later receipt for an earlier one (H7)."""
@@ -144,7 +144,7 @@ class Ends:
 
     @property
     def recorded(self) -> bool:
-        """Whether the outpost has the home repository's receipt. If not, the common values are stale and unusable (H8)."""
+        """Whether the home repository's receipt has been copied to the outpost. Until then, common values are stale (H8)."""
         return oid_of(self.home.refs, self.receipt_ref) in (ZERO_OID, oid_of(self.outpost.refs, self.receipt_ref))
 
     def claimed_by(self, job: str) -> bool:
@@ -155,8 +155,8 @@ class Ends:
         return self._with_receipt((), Receipt(self.receipt.number + 1, job, self.receipt.files_version))
 
     def record(self) -> Push:
-        """Returns a push that copies home's receipt to the outpost. Branches may have moved, so the push leaves them alone. The
-        push checks all old common values, even unchanged ones, as the outpost may have followed home since being read."""
+        """Returns a push that copies home's receipt to the outpost. It does not touch branches, which may have moved. It checks
+        even unchanged common values, because a ``follow`` step may have updated them since the outpost was read."""
         refs, name = self.outpost.refs, self.receipt_ref
         updates = (RefUpdate(common_ref(ref), self.values(ref).common, oid) for ref, oid, _ in self.receipt.processed)
         return Push((*updates, RefUpdate(name, oid_of(refs, name), self.receipt.oid)), self.receipt)
@@ -164,9 +164,9 @@ class Ends:
     def send(
         self, pushed_ms: Mapping[RefName, int], home_ms: Mapping[RefName, int], refused: Collection[RefName], contains: Contains
     ) -> Push:
-        """Returns the push to the home repository. The keys of ``pushed_ms`` are the refs to send, and its values are the times
-        of their last moves at the outpost. ``home_ms`` has the corresponding times at home, for ``last-writer-wins`` conflicts.
-        ``refused`` lists the refs that may not be updated at home (H6)."""
+        """Returns the push to the home repository. ``pushed_ms`` maps each ref to send to the time of its last move at the
+        outpost. ``home_ms`` gives the time of each ref's last move at home, for ``last-writer-wins`` conflicts.
+        ``refused`` lists the refs that must not be updated at home (H6)."""
         draft = Draft(self.home.refs, self.home.head)
         updates: list[RefUpdate] = []
         for values in sorted(map(self.values, pushed_ms), key=lambda each: each.outpost != ZERO_OID):  # deletions first
@@ -214,7 +214,7 @@ class Ends:
         return Push((*updates, *fence)) if updates else None
 
     def holds(self, values: Values, contains: Contains) -> bool:
-        """Whether the outpost must keep its ref value. Merging the value at home or deleting its conflict ref releases it."""
+        """Whether the outpost must keep its ref value, until someone merges the value at home or deletes the conflict ref."""
         _, home, outpost, _ = values
         if self.policy != "manual" or home == outpost or not is_kept(self.home.refs, self.region, values.ref, outpost):
             return False

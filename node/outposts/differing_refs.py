@@ -9,7 +9,7 @@ from node.protocol.model.refs import EMPTY, RefTable
 
 
 class DifferingRefs:
-    """Tracks the refs that satisfy a condition. A ref also counts as changed when its common value changes."""
+    """Tracks the refs that satisfy a condition. Rechecks a ref only when its value or its common value changes."""
 
     def __init__(self, tables: int) -> None:
         self._refs: set[RefName] = set()

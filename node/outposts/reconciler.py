@@ -1,7 +1,7 @@
 """Reconciles an outpost with its home repository: reads both, and performs the pushes chosen by ``outposts/decisions.py``.
 
-It runs on a voter of the outpost, which also has a copy of home. All durable state is in the two repositories, so the job may
-stop at any point. The work depends on the number of refs that differ, not on the number of pushes.
+The job runs on a voter of the outpost, and that node also has a copy of the home repository. All durable state is in the two
+repositories, so the job may stop at any point. Its cost depends on the number of differing refs, not on the number of pushes.
 """
 
 import asyncio
@@ -43,7 +43,7 @@ from node.service.repositories.transitions import Transitions
 from node.service.write.protection import Protector
 
 PAGE = 1000
-"""The maximum number of refs per push. Even with a common value added for each ref, the push is small enough to batch (C1)."""
+"""The maximum number of refs per push. The push still fits into a batch if it also updates each ref's common value (C1)."""
 TRIES = 3
 
 log = structlog.get_logger()
@@ -96,7 +96,7 @@ class Reconciler:
 
     @property
     def refusal(self) -> PackRefused | None:
-        """Why one ref could not be sent in a round that succeeded for other refs."""
+        """Why the home repository refused the objects of a single ref, or ``None``. Other refs may still have been sent."""
         return next(iter(self._refused.values()), None)
 
     async def run(self) -> bool:
@@ -126,7 +126,7 @@ class Reconciler:
         self._require_home()
         home = await self._parts.reads.read(self._home, Consistency.LINEARIZABLE)
         ends = await self._ends(settings, outpost, home)
-        if home_was_recovered(outpost, home):  # save the pushes lost in the home repository's recovery (H12)
+        if home_was_recovered(outpost, home):  # salvage the pushes that home lost when it was recovered (H12)
             await Salvage(self._storage.store, self._carrier, settings.region, outpost, home).keep_forgotten()
             await self._claim(ends)
             return True
@@ -157,7 +157,7 @@ class Reconciler:
     # ------------------------------------------------------------ reading
 
     async def _open(self, settings: Outpost) -> Register:
-        """Reads the outpost, creating it if necessary. An outpost being removed is first labeled to reject pushes (H11, N5)."""
+        """Reads the outpost, creating it if necessary. If it is being removed, first makes it reject pushes (H11, N5)."""
         reads = self._parts.reads
         try:
             outpost = await reads.read(self._name, Consistency.LINEARIZABLE)
@@ -247,7 +247,7 @@ class Reconciler:
                 self._refused |= dict.fromkeys(moves if len(moves) == 1 else (), error)
                 raise
         self._failed.discard(actors)
-        if outcome.kind is not OutcomeKind.COMMITTED:  # home has moved meanwhile
+        if outcome.kind is not OutcomeKind.COMMITTED:  # the home repository has changed since it was read
             return ends
         for update in push.updates:
             if update.ref.startswith(CONFLICTS_PREFIX) and not update.deletes:
@@ -259,7 +259,7 @@ class Reconciler:
         return replace(ends, outpost=await self._local(self._name, recorded))
 
     async def _home_times(self, ends: Ends, refs: Collection[RefName]) -> Mapping[RefName, int]:
-        """Returns when each conflicting ref last moved at home. For a move from an outpost, prefers the receipt (H10)."""
+        """Returns when each conflicting ref last moved at home. If an outpost sent the move, uses the receipt's time (H10)."""
         if ends.policy != "last-writer-wins":
             return {}
         conflicts = [ref for ref in refs if compare(ends.values(ref), self._verdicts.contains) is Verdict.CONFLICT]
@@ -330,7 +330,7 @@ class Reconciler:
         if outcome.kind is OutcomeKind.COMMITTED:
             self._receipt, self._page = push.receipt or self._receipt, min(PAGE, 2 * self._page)
             return outcome
-        # A rejection by the coordinator has an overall reason. A rejection by the earlier checks has only per-ref reasons.
+        # Only the coordinator sets ``outcome.reason``. The checks that run before it give only a reason for each ref.
         unexplained = [each for each in outcome.rejections if not (authors and each[0] in authors.refusals)]
         if outcome.kind is not OutcomeKind.REJECTED or not outcome.rejections or (unexplained and not outcome.reason):
             raise ReadUnavailable(outcome.reason or ": ".join(unexplained[0]))

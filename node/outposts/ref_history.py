@@ -26,9 +26,9 @@ class Admission(NamedTuple):
 
     actor: str
     access_version: int
-    """The version of the access records that allowed the push, or 0 below level 3."""
+    """The version of the access records that allowed the push. It is 0 if the cluster level was below 3."""
     at_ms: int
-    """The time of the push. It is 0 if ``access_version`` is known."""
+    """The time of the push, as a fallback for ``access_version``. It is 0 if that version is known."""
 
 
 class Move(NamedTuple):
@@ -40,7 +40,7 @@ class Move(NamedTuple):
     first_ms: int
     last_ms: int
     admissions: tuple[Admission, ...]
-    """Each actor's last and first admission. Both are needed, because two credentials may have used the same actor name."""
+    """The credential data of each actor's last and first push. Two different credentials may share one actor name."""
 
 
 class Moves:
@@ -118,7 +118,7 @@ async def last_pushes(
 async def requests_of(
     config: Config, journal: Journal, peers: Peers, register: Register, last: int, since: int
 ) -> AsyncGenerator[Request, None]:
-    """Yields the requests of the versions after ``since`` up to ``last``, newest first."""
+    """Yields the requests in history, newest first, from version ``last`` down to version ``since + 1``."""
     size = PAGE_MIN
     while last > since:
         first, entries = max(since, last - size), list[HistoryEntry]()

@@ -1,7 +1,7 @@
 """Saves an outpost's ref values as conflict refs in the home repository, when a recovery would otherwise drop them.
 
-That is needed in two cases. If the outpost has lost its majority, its pushes can no longer be sent home. If home was recovered
-from an older copy, the outpost would revert with it (H4). Home's own refs never move here, so no rights are checked.
+There are two cases. An outpost that has lost its majority can no longer send its pushes home. And if home was recovered from an
+older copy, the outpost would revert to that copy too (H4). Only conflict refs are written, so no access rights are checked.
 """
 
 from collections.abc import Iterable, Sequence
@@ -23,7 +23,7 @@ PAGE = 1000
 
 
 def home_was_recovered(outpost: Register, home: Register) -> bool:
-    """Whether the home repository lacks the outpost's receipt. Recovery does not copy receipts, so this implies a recovery."""
+    """Whether the outpost has a receipt but the home repository has none. This happens because a recovery drops receipts."""
     receipt = receipt_ref(outpost.repository)
     return receipt in outpost.refs and receipt not in home.refs
 

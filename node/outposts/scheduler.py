@@ -1,7 +1,7 @@
-"""Schedules the reconciliation of outposts. An outpost's first live voter reconciles it whenever it or its home changes.
+"""Schedules the reconciliation of outposts. An outpost's first live voter runs the job when the outpost or its home changes.
 
-Two nodes may both consider themselves first for a while. That is safe (H5), and only costs time. A node without an outpost in
-its region does nothing here.
+Two nodes may briefly both act as the first live voter. That is safe (H5), and only costs time. A node has nothing to schedule
+if its region has no outpost.
 """
 
 import asyncio
@@ -47,7 +47,7 @@ class Scheduler:
         self._due: dict[RepoId, None] = {}
         self._running: set[RepoId] = set()
         self._pauses: dict[RepoId, tuple[float, float]] = {}
-        """For each failed outpost, when its pause ends, and the maximum length of the pause."""
+        """Maps each failed outpost to the time of its next retry and its current backoff limit."""
         self._reconcilers = BoundedDict[RepoId, Reconciler](KEPT_MAX)
         self._read = 0, 0
         """The journal's incarnation, and the sequence number up to which the journal has been read."""
@@ -92,7 +92,7 @@ class Scheduler:
             self._relisted.set()
 
     def _relist(self) -> None:
-        """Recomputes the outposts for which this node may be a voter. A region without active nodes uses the home region."""
+        """Recomputes which outposts this node may vote on. The home region hosts outposts whose region has no active node."""
         self._relisted.clear()
         catalog, region = self._cluster.catalog, self._cluster.nodes.region
         ids = [key for key in self.listed if region in (self.listed[key].region, catalog.home_of(key))]
@@ -126,7 +126,7 @@ class Scheduler:
                 return
 
     async def _work(self) -> None:
-        """Reconciles each due outpost once. A busy outpost must wait for the next tick, so its pushes are sent in batches."""
+        """Reconciles each due outpost once. Later pushes wait for the next tick, so that they are sent in batches."""
         done: set[RepoId] = set()
         while self._parts.registry.open:
             now = self._env.clock.now()
@@ -158,15 +158,15 @@ class Scheduler:
             self._running.discard(outpost)
 
     async def _leads(self, outpost: RepoId) -> bool:
-        """Whether this node is the first live voter. Pushes are forwarded to that voter, so they cannot race with the job."""
+        """Whether this node is the outpost's first live voter. That voter receives all pushes, so none races with the job."""
         replica = await self._parts.registry.get(outpost)
         if not replica.votes:
             await self._require_voter(outpost)
         return replica.votes and self._cluster.locator.first(outpost, replica.voters.nodes) == self._env.config.me
 
     async def _require_voter(self, outpost: RepoId) -> None:
-        """Raises if this node ranks first in placement but the outpost's actual voters do not answer. This happens after lost
-        voters are drained. Without an error from the newly ranked nodes, all pushes would appear to have reached home."""
+        """Raises if the outpost's voters do not answer and this node ranks first in placement, as happens after lost voters are
+        drained. If no node reported this error, all of the outpost's pushes would appear to have reached home."""
         wanted = self._cluster.catalog.wanted(outpost)
         reports = wanted and self._cluster.locator.first(outpost, wanted) == self._env.config.me
         if reports and not await self._cluster.locator.find_all((outpost,)):
@@ -188,7 +188,7 @@ class Scheduler:
             self._due[outpost] = None
 
     def _report(self, outpost: RepoId, error: Exception | None) -> None:
-        """Updates the outpost's report. Resets ``failing_since_ms`` if a partition is followed by another kind of failure."""
+        """Updates the outpost's report. Resets ``failing_since_ms`` when a partition gives way to another kind of failure."""
         own, problem = self._cluster.outposts.own, _problem(error) if error else ""
         before = own.pop(outpost, OutpostReport(outpost))
         continues = before.problem and (before.problem == HOME_UNREACHABLE) == (problem == HOME_UNREACHABLE)

@@ -32,11 +32,11 @@ FAILURES_MAX = 5
 """The number of consecutive failed requests that opens the circuit."""
 
 SLOW_S = 0.3
-"""The threshold for a slow answer. It is three times the grace period for late votes after a push is decided."""
+"""An answer is slow if it takes longer than this. The value is three times the grace period that a push allows late votes."""
 
 SLOW_MAX = 2
-"""The circuit opens after this many slow answers in a row, if another peer answered meanwhile. An unanswered request counts as
-one more slow answer every ``SLOW_S``."""
+"""The circuit opens after this many slow answers in a row, provided that some other peer answered during the wait.
+A pending request counts as one slow answer for every ``SLOW_S`` seconds that it remains unanswered."""
 
 PAUSE_S = 0.5
 PAUSE_S_MAX = 8.0
@@ -100,7 +100,7 @@ class Breakers:
 
     @property
     def open(self) -> frozenset[NodeId]:
-        """The peers with an open circuit, which are not waited for. Excludes slow peers that are needed for the quorum."""
+        """The peers to skip because their circuit is open. Slow peers are not skipped if the quorum needs them."""
         if not self._unclosed:
             return frozenset()
         slow = self.late
@@ -201,7 +201,7 @@ class Breakers:
             return
         others = [other for name, other in self._peers.items() if name != node]
         if not any(other.answered_at > began_at for other in others):
-            return  # all peers are slow, or no other peer was queried, so this node may be the cause
+            return  # no other peer has answered either, so the delay may be this node's own fault
         peer.slow += 1
         if (peer.slow >= SLOW_MAX or peer.circuit is Circuit.HALF_OPEN) and self._spared(node):
             self._open(node, peer, f"slower than {SLOW_S:g} s while others answer", now)

@@ -46,8 +46,8 @@ class Catalog:
     """This node's view of the lists."""
 
     def __init__(self, nodes: Nodes, source: Callable[[], Source], on_change: Callable[[Collection[RefName]], None]) -> None:
-        """``source`` is a function to break a cycle: reading the lists requires a replica, and a replica requires the lists.
-        ``on_change`` is called with the tags that have changed."""
+        """``on_change`` is called with the tags that have changed. ``source`` is lazy because of a circular dependency:
+        reading the lists requires a replica, and a replica requires the lists."""
         self.lists = Lists()
         self.version = 0
         """The version of ``gitquorum/access`` that the view reflects."""
@@ -145,7 +145,7 @@ class Catalog:
             await asyncio.sleep(0)
 
     async def having(self, kind: Kind, text: str) -> list[RepoId]:
-        """Returns all keys indexed under ``text``, such as an owner's trashed repositories or a repository's other names."""
+        """Returns all keys indexed under ``text``. For example, finds the trashed repositories of one owner."""
         found = self.index.having(kind, text, "", PAGE)
         while found and len(found) % PAGE == 0 and (page := self.index.having(kind, text, found[-1], PAGE)):
             found += page
@@ -192,7 +192,7 @@ class Catalog:
         await self.source.refresh()
 
     async def confirm(self, name: RepositoryName, label: int = 0) -> int:
-        """Validates ``name`` against the repository list, at version ``label`` or later. Returns the version used (N5).
+        """Validates ``name`` against the repository list, and returns the list version used, which is at least ``label`` (N5).
 
         Raises:
             RepositoryAbsent: the repository was deleted.
@@ -214,19 +214,19 @@ class Catalog:
         # An outpost must stop accepting pushes before it can be erased (H11).
         if repository != name.key and ((outpost := self.lists.outpost(name.key)) is None or outpost.state != "active"):
             raise ReadUnavailable(f"the outpost of {asked} in this region is being removed; try again")
-        return max(self.version, label)  # after an accepted loss, the label's version may no longer exist
+        return max(self.version, label)  # ``label`` may exceed the list's version if an operator has accepted a loss
 
     def _renamed_since(self, name: RepositoryName) -> bool:
-        """Whether the repository was renamed after ``name`` was resolved. If so, no label protects the old name any longer, and
-        a lagging node may not know yet that another repository has taken that name (N5)."""
+        """Whether the repository was renamed after ``name`` was resolved. If so, another repository may have taken the old name
+        without a lagging node noticing, because labels do not protect former names (N5)."""
         if not isinstance(name, Resolved) or str(name).lower() != name.asked.key:
             return False
         listing = self.get(self.lists.home_id(name.key))
         return listing is not None and listing.state == "live" and listing.key != name.asked.key
 
     def advance(self, lists: Lists, version: int, changed: Collection[RefName], index: Index | None = None) -> None:
-        """Switches to a newer version. The cost depends only on the size of ``changed``. For an on-disk list, the caller
-        supplies ``index``. When a list moves back into memory, ``changed`` must contain all of its tags."""
+        """Switches to a newer version of the lists, in time proportional to ``changed``. The caller must supply ``index`` for a
+        list that is stored on disk. When a list moves back into memory, ``changed`` must contain every tag of that list."""
         if index is None:
             keys, before = [key for key in map(key_of, changed) if key], self.lists if self._own_index else Lists()
             index = self._own_index = self._own_index or Index()

@@ -40,8 +40,8 @@ class ClockQuorum:
     async def committed_before(self, entry: HistoryEntry, cutoff_ms: float, voters: VoterSet) -> bool:
         """Whether a majority of the voters, including this node, recorded this history entry at or before the cutoff.
 
-        A node that backfills or repairs history copies a peer's timestamps. Equal timestamps may therefore come from a single
-        clock, so they count only once unless every voter agrees.
+        Equal timestamps may come from a single clock, because a node copies a peer's timestamps when it backfills or repairs
+        history. Equal timestamps therefore count only once, unless every voter agrees.
         """
         if entry.committed_at_ms > cutoff_ms:
             return False

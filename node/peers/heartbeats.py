@@ -50,8 +50,8 @@ IDLE_SLOWER = 10
 """The factor by which an idle node's heartbeat interval grows."""
 
 FULL_RATE_PEERS = 4
-"""A node with at most this many peers treats all of them as neighbors. In a larger cluster, this number caps the traffic:
-watched peers share the budget of this many full-rate peers, and the rotation has the budget of this many idle peers."""
+"""A node with at most this many peers treats all of them as neighbors. In a larger cluster, this number limits ping traffic.
+All watched peers together get as many pings as this many full-rate peers, and the rotation as many as this many idle peers."""
 NEIGHBORS = 2
 """The number of neighbors in a large cluster."""
 
@@ -96,16 +96,16 @@ class _Peer:
     """Whether the peer answers heartbeats. A non-member answers heartbeats, but no other requests."""
     reason: str = "not reached yet"
     booted_ms: float | None = None
-    """The peer's wall time at the zero point of this machine's monotonic clock. Unaffected by local wall clock jumps."""
+    """The peer's wall time when this machine's monotonic clock read zero. Local wall clock jumps do not affect this value."""
     round_trips_s: deque[float] = field(default_factory=lambda: deque(maxlen=ROUND_TRIPS))
     pinged_at: float = -math.inf
     asked_at: Instant = _NEVER
-    """The time of the last ping, like ``pinged_at``, but read from the clocks used for the age of confirmations (B2)."""
+    """The time of the last ping. Unlike ``pinged_at``, it uses the two clocks that measure a confirmation's age (B2)."""
     told: tuple[Levels, int] | None = None
     """The levels and node list version that were last sent to this peer."""
     watched_until: float = -math.inf
     resting: bool = False
-    """Whether the peer's next heartbeat waits for its turn in the rotation."""
+    """Whether the peer is pinged only when its turn comes in the round-robin rotation."""
     lost: frozenset[NodeId] = frozenset()
     """The nodes reported as lost in this peer's last ping."""
     reported_at: float = -math.inf
@@ -133,10 +133,10 @@ class Heartbeats:
         nodes: Nodes | None = None,
         since: Callable[[NodeId], int | Unset] = lambda peer: UNSET,
     ) -> None:
-        """The ``well`` callback returns whether other components allow heartbeats to slow down. The ``troubled`` callback
-        returns the peers that those components expect to recover."""
+        """``well()`` returns whether other components allow heartbeats to slow down.
+        ``troubled()`` returns the peers that must be pinged until they recover."""
         self.since = since
-        """Supplies ``Ping.since``. Used only once the cluster has a list of nodes, because earlier releases lack that field."""
+        """Returns the value for ``Ping.since``. Older releases lack that field, so it is sent only once a node list exists."""
         self.sent = 0
         self._well = well
         self._troubled = troubled
@@ -214,7 +214,7 @@ class Heartbeats:
         return self._table[node].asked_at
 
     def unheard_s(self, count: int, among: Container[NodeId]) -> float:
-        """Returns the seconds since at least ``count`` of the given peers were answering queries, or 0 if they still are."""
+        """Returns for how many seconds fewer than ``count`` of the given peers have been answering queries. 0 if enough do."""
         now, peers = self._clock.now(), (peer for node, peer in self._table.items() if node in among)
         ages = sorted(0.0 if peer.answers else now - (peer.answered_at or self._started_at) for peer in peers)
         return max(ages[:count], default=0.0)
@@ -285,7 +285,7 @@ class Heartbeats:
                 self._hurry[node].set()
 
     def reconsider(self) -> None:
-        """Immediately pings any peer that has become a neighbor or troubled while waiting for its turn in the rotation."""
+        """Pings a peer ahead of its turn in the rotation if the peer has become a neighbor or is now in trouble."""
         for node in (*self.neighbors, *self._troubled()):
             if (peer := self._table.get(node)) is not None and peer.resting:
                 self._hurry[node].set()
@@ -298,7 +298,7 @@ class Heartbeats:
             self._hurry[node].set()
 
     def announce(self) -> None:
-        """In a large cluster, pings all peers once. Rate-limited, because an overloaded node constantly loses contact."""
+        """In a large cluster, pings all peers once. It is rate-limited, since an overloaded node would trigger it nonstop."""
         if self.large and self._clock.now() - self._announced_at >= IDLE_SLOWER * self._interval_s:
             self._announced_at = self._clock.now()
             for hurry in self._hurry.values():
@@ -374,7 +374,7 @@ class Heartbeats:
             except Exception as error:  # an internal error: whether the peer is alive is unknown
                 self._unheard(self._table[node], f"it could not be queried: {error!r}")
                 raise
-            if node not in self._table:  # the peer's answer carried a node list without that peer
+            if node not in self._table:  # the peer's own reply announced its removal from the node list
                 return
             self._hurry[node].clear()
             self._idle.discard(node)
@@ -413,7 +413,7 @@ class Heartbeats:
             return
         if not peer.heard:
             for other in self._table.values():
-                other.lost -= {node}  # treat the next report of this peer's loss as new
+                other.lost -= {node}  # the peer is back, so a later report that it is lost must count as new
         peer.last_seen_at = self._clock.now()
         peer.answers = peer.heard = True
         peer.round_trips_s.append(peer.last_seen_at - began_at)
@@ -448,7 +448,7 @@ class Heartbeats:
         self._suspect(peer, reason)
 
     def _stop_querying(self, peer: _Peer) -> None:
-        """Records that the peer no longer answers queries. The wait for its turn in the rotation does not count as silence."""
+        """Records that the peer no longer answers queries. Time spent waiting for its turn to be pinged is not downtime."""
         if self.large and not peer.suspected and peer.answered_at is not None:
             peer.answered_at = max(peer.answered_at, peer.pinged_at - IDLE_SLOWER * self._heartbeat_s)
         peer.answers = False

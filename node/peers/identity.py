@@ -15,7 +15,7 @@ from node.protocol.recovery.epochs import MemberState
 from node.protocol.recovery.founding import Founders, cluster_id, foreign
 
 CONFLICT_S = 15.0
-"""How long a cluster conflict is still reported after the peer's last conflicting heartbeat."""
+"""A cluster ID conflict is reported until this long after the last heartbeat that showed the conflict."""
 
 log = structlog.get_logger()
 
@@ -34,7 +34,7 @@ class ClusterIdentity:
         self.problem = ""
         """Why a copy of the identity could not be updated."""
         self.changed = asyncio.Event()
-        """Set by each save, since a voucher may have arrived or the save may have failed."""
+        """Set on every save. It wakes the task that presents vouchers and retries failed saves."""
         self._grown_at = known.grown_at
         self._wanted_id = known.wanted_id
         self._epochs = epochs
@@ -73,14 +73,14 @@ class ClusterIdentity:
         return foreign(self.founders, founders)
 
     async def join(self, founders: Founders) -> None:
-        """Joins the founders' cluster, unless this node belongs to another. Raises ``StorageError``."""
+        """Joins the cluster of these founders, unless this node belongs to a different cluster. Raises ``StorageError``."""
         async with self._joining:
             if not foreign(self.founders, founders):
                 await self._epochs.add_founders(founders)
         await self.save()
 
     async def record_growth(self) -> None:
-        """Saves the journal's epoch outside the journal, to detect a rollback to a copy from before the cluster grew (I5)."""
+        """Saves the current epoch outside the journal when the cluster has grown. It reveals a later disk rollback (I5)."""
         if self._epochs.member_record.state is MemberState.MEMBER:
             self._grown_at = self._epochs.epoch
             await self.save()

@@ -1,7 +1,7 @@
 """Finds the current voters of a repository (N3).
 
-The list of repositories names only the first voters. So a node queries the last known voters, then the nodes that placement
-would choose, then all other nodes. Any answer may name a newer set, whose voters are queried next.
+The repository list names only the original voters. A node therefore queries the last known voters, then the nodes chosen by
+placement, then all other nodes. If an answer names a newer voter set, the node queries those voters next.
 """
 
 import asyncio
@@ -84,7 +84,7 @@ class Locator:
                         known = self.known[repository] = location.voters
                     if node in location.voters.nodes and node in known.nodes:
                         found[repository] = location
-                        if fresh or location.position.version:  # at version 0, this voter may have missed the creation
+                        if fresh or location.position.version:  # a voter at version 0 may have missed the repository's creation
                             del asked[repository]
         return found
 
@@ -100,7 +100,7 @@ class Locator:
 
     def _candidates(self, repository: RepoId, *, everywhere: bool) -> Iterator[NodeId]:
         yield self._config.me
-        if self._catalog.enabled:  # without lists, every node stores everything, and older releases lack this query
+        if self._catalog.enabled:  # otherwise this node stores every repository, and peers may be too old for this query
             if voters := self.known.get(repository):
                 yield from self.ranked(repository, self._peers.others.intersection(voters.nodes))
             if everywhere:

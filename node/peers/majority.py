@@ -28,7 +28,7 @@ LATE_MAX = 256
 
 
 class VotersChanged(ReadUnavailable):
-    """A voter answered for a different voter set (P1). If that set is newer, it is in ``later``. Otherwise the voter lags."""
+    """A voter reported a different voter set (P1). ``later`` contains that set if it is newer. Otherwise the voter is stale."""
 
     def __init__(self, later: Moved | None = None) -> None:
         super().__init__("the repository is moving to other nodes; try again")

@@ -60,7 +60,7 @@ class Nodes:
         self.others = tuple(node for node in self.members if node != self._config.me)
         merged = {node: _merged(record, self._configured.get(node)) for node, record in current.nodes.items()}
         self.records = self._vouched | self._configured | merged
-        """All nodes, including removed ones, with their addresses and keys as used by this node."""
+        """The addresses and keys that this node uses for each node, including removed nodes."""
         self.urls = {node: self.records[node].url for node in self.members}
         self.public_keys = {node: record.public_keys for node, record in self.records.items() if record.public_keys}
         self.retired_keys = {node: record.retired_keys for node, record in self.records.items()}

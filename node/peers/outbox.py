@@ -46,7 +46,7 @@ WAITING_MAX = 4096
 OWED_MAX = 1024
 """The maximum number of incoming requests awaiting a reply from this node. Further requests are ignored."""
 OWED_S = 60.0
-"""A request that is older than this will never be answered."""
+"""An incoming request is forgotten if this node has not answered it within this time."""
 DOUBT_S = 0.15
 """If a reply takes longer than this, the peer is pinged at once, instead of at the next heartbeat."""
 POLL_S = 0.05
@@ -235,14 +235,14 @@ class Outbox:
         del self._waiting[number]
         if not request.failed:
             self._breakers.ended(sender)
-        self._breakers.answered(sender, 0.0, self._clock.now())  # a vote may be late for good reasons (C7, objects, history)
+        self._breakers.answered(sender, 0.0, self._clock.now())  # never slow: a voter may be waiting for data or a turn (C7)
         if self._handler is not None:
             self._handler.on_reply(sender, message)
 
     # ------------------------------------------------------------ silence
 
     def undeliverable(self, to: NodeId, reason: str, after_s: float = 0.0) -> None:
-        """Records a delivery failure. Requests keep waiting, because other messages to that peer may have arrived."""
+        """Records a delivery failure. Pending requests are not cancelled, because the peer may have received some of them."""
         self._failed(to, reason, self._clock.now() - after_s)
         for request in self._waiting.values():
             if request.to == to and not request.failed:
@@ -273,5 +273,5 @@ class Outbox:
         self._watch()
 
     def _failed(self, node: NodeId, reason: str, began_at: float) -> None:
-        if node not in self._router.unroutable:  # otherwise this node itself is cut off
+        if node not in self._router.unroutable:  # do not blame the peer if this node has lost its own connection
             self._breakers.failed(node, reason, began_at, self._clock.now())

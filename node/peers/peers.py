@@ -155,7 +155,7 @@ class Peers:
         return frozenset(peer for peer in self.others if not nodes.region == nodes.region_of(peer) == nodes.home)
 
     def _troubled(self) -> frozenset[NodeId]:
-        """Returns the peers to ping until they recover. Includes peers without a broker only if this node has a broker."""
+        """Returns the peers to ping until they recover. A peer that lost the broker counts only if this node is connected."""
         return self._breakers.troubled | (self.router.without_broker if self.transport.up else frozenset())
 
     def _urls(self) -> list[tuple[NodeId, str]]:
@@ -175,7 +175,7 @@ class Peers:
 
     @property
     def on_fallback(self) -> tuple[NodeId, ...]:
-        """The peers that are sent messages over HTTP, because either the peer or this node has lost its broker connection."""
+        """The peers that this node reaches over HTTP, because one of the two ends has lost its broker connection."""
         return tuple(sorted(self.router.without_broker - self.suspected))
 
     @property
@@ -203,7 +203,7 @@ class Peers:
         return self._budget.try_spend()
 
     def states(self) -> tuple[PeerState, ...]:
-        """Returns the peers' states for /health. A peer may be skipped even though it answers heartbeats."""
+        """Returns the peers' states for /health. A peer with an open circuit is suspected even if it answers heartbeats."""
         return tuple(
             replace(peer, state="suspected", reason=self._breakers.reason(peer.node))
             if peer.node in self._breakers.open and peer.state == "alive"
@@ -212,7 +212,7 @@ class Peers:
         )
 
     def explain(self, refusal: str) -> str:
-        """Adds the real cause to a refusal message that describes a peer as unreachable while its heartbeats still succeed."""
+        """If a refusal message calls a peer unreachable although the peer answers heartbeats, adds the real cause."""
         heartbeats = self.heartbeats
         for node in self.suspected.intersection(heartbeats.heard):
             if node in heartbeats.unanswering:
@@ -230,7 +230,7 @@ class Peers:
         if self.router.unroutable != unroutable:
             self._changed()
         if pong.outposts and (self.heartbeats.suspected or any(each.unsent for each in pong.outposts)):
-            self.heartbeats.watch(peer)  # the peer's reports determine when clients switch back from an outpost
+            self.heartbeats.watch(peer)  # this node needs fresh reports to decide when its clients stop using an outpost
         self.on_pong(peer, pong)
 
     def _changed(self) -> None:
@@ -307,7 +307,7 @@ class Peers:
         except StorageError as error:
             if not self.identity.founders:
                 return f"the cluster ID cannot be stored: {error}"
-            same = True  # the failed write would only have added further founders
+            same = True  # this node already knows its cluster, so the failed write is harmless
         # Nodes of earlier releases rejoin before they know their cluster, so they are admitted without founders.
         self.epochs.set_admitted(peer, heartbeat.life, same and (bool(founders) or heartbeat.levels.supported < IDENTITY_LEVEL))
         if not same:

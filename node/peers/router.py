@@ -28,7 +28,7 @@ from node.protocol.model.ids import NodeId
 HEDGE_S = 0.25
 """How long to wait for a reply through the broker before resending over HTTP. A frozen broker delays a push by this much."""
 COPY_S = 1.0
-"""For this long, an unresponsive broker is still sent copies of all requests. After that it is sent only one envelope per
+"""How long this node keeps copying all requests to an unresponsive broker. Afterwards it sends only one envelope per
 ``COPY_S``, because the broker delivers its whole backlog when it recovers."""
 TRACKED_MAX = 4096
 """The router tracks the path of this many unanswered requests per peer. Replies to older requests take the default path."""
