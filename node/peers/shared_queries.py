@@ -42,7 +42,7 @@ class SharedQueries:
         self._tasks: set[asyncio.Task[Any]] = set()
 
     async def query(self, query: Query) -> DirectReply:
-        """Queries the peer. A query that is left out of a shared answer is resent alone, within its remaining timeout."""
+        """Queries the peer. If the peer's combined answer omits this query, resends it alone within the remaining timeout."""
         if not self._under_way:
             return await self._query_alone(query, self._timeout_s)
         loop = asyncio.get_running_loop()

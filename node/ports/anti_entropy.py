@@ -31,7 +31,7 @@ class Followed(Protocol):
         ...
 
     async def lacking(self, summaries: Sequence[Summary]) -> Sequence[Summary]:
-        """Returns the summaries that are ahead of this journal. One query covers a whole page."""
+        """Returns the summaries whose positions this journal has not reached. A whole page is checked in one database query."""
         ...
 
 
@@ -39,7 +39,7 @@ class Tree(Protocol):
     """The hash tree over all committed positions (``hash_tree.py``). Every method may raise ``StorageError``."""
 
     per_peer: bool
-    """Whether each peer has a separate tree, covering the repositories shared by both voters. ``peer`` selects the tree."""
+    """Whether there is one tree per peer, covering the repositories on which both nodes vote. ``peer`` selects the tree."""
 
     async def roots(self) -> Mapping[str, str]:
         """Returns the root of each peer's tree."""
@@ -55,5 +55,5 @@ class Tree(Protocol):
         ...
 
     async def compare(self, theirs: Sequence[Subtree], peer: str = "") -> Sequence[tuple[list[str], list[Difference]]]:
-        """``HashTree.compare`` for each of a peer's answers."""
+        """Compares each of a peer's subtrees with the local tree, using ``HashTree.compare``."""
         ...

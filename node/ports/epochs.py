@@ -34,7 +34,7 @@ class Epochs(Protocol):
         ...
 
     async def found(self, founders: Sequence[str], at_ms: int) -> None:
-        """Marks a new journal as belonging to a cluster member."""
+        """Records in a new journal that this node is a member of the cluster with the given founders."""
         ...
 
     async def add_founders(self, founders: Sequence[str]) -> None:
@@ -42,8 +42,8 @@ class Epochs(Protocol):
         ...
 
     async def mark_rejoining(self, reason: str, at_ms: int) -> None:
-        """Marks this journal as rejoining. An existing mark is rewritten with its original reason, because a cancelled
-        ``clear_rejoining`` call may still clear it."""
+        """Marks this journal as rejoining. If the mark is already set, it keeps its original reason but is written again,
+        because a cancelled ``clear_rejoining`` call may still remove it."""
         ...
 
     async def keep_attempt(self, incarnation: int) -> None:
@@ -71,7 +71,7 @@ class Epochs(Protocol):
         ...
 
     async def records_of(self, repositories: Sequence[RepoId], members: VoterSet) -> Mapping[RepoId, HeldRecord | None]:
-        """Returns the records, with ``None`` for a missing row. Omits records that are damaged or do not fit into one page."""
+        """Maps repositories to records, or to ``None`` if there is no row. Omits damaged records, and stops after one page."""
         ...
 
     @property
@@ -80,7 +80,7 @@ class Epochs(Protocol):
         ...
 
     async def set_unrestored(self, repositories: Collection[RepoId]) -> None:
-        """Records the repositories to restore. It is allowed only at level 2, while the rejoin mark is set."""
+        """Records which repositories must be restored. Requires cluster level 2, and a journal marked as rejoining."""
         ...
 
     async def add_unrestored(self, repositories: Collection[RepoId]) -> None:
@@ -96,7 +96,7 @@ class Epochs(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """The sender's state in an envelope. It is captured when the envelope is sealed, so it covers all enclosed messages."""
+    """The sender's state at the time when an envelope was sealed. The state applies to all messages in the envelope."""
 
     epoch: JournalEpoch
     """The epoch of the sender's journal."""
@@ -115,7 +115,7 @@ class Origins(Protocol):
         ...
 
     def counts(self, node: NodeId, origin: Origin) -> bool:
-        """Records the epoch and granted incarnations of ``node``. Returns false if a newer epoch of that node was seen."""
+        """Records the epoch of ``node`` and the incarnations that it has granted. Returns false if the epoch is outdated."""
         ...
 
     def next_id(self) -> str:

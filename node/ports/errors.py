@@ -98,23 +98,23 @@ class DamagedPart(Enum):
     """The damaged part of a journal, which determines how the damage is repaired."""
 
     RECORD = "record"
-    """An acceptor record. This node has lost track of its promises and votes, so it must rejoin (R4)."""
+    """An acceptor record is damaged. This node no longer knows its own promises and votes, so it must rejoin (R4)."""
     VALUE = "value"
-    """A register's name, HEAD, voters, last deletion or marks. They are rebuilt from history."""
+    """A register's name, HEAD, voters, last deletion or marks are damaged. These fields are rebuilt from history."""
     REFS = "refs"
-    """A register's refs. They are rebuilt from history."""
+    """A register's refs are damaged. They are rebuilt from history."""
     HISTORY = "history"
-    """A committed change. It is downloaded again from a peer, and verified by the digest chain."""
+    """A committed change is damaged. It is downloaded again from a peer, and verified against the digest chain."""
     CERTIFICATE = "certificate"
-    """A certificate. It is downloaded again from a peer, and verified by its signatures."""
+    """A certificate is damaged. It is downloaded again from a peer, and its signatures are verified."""
     PACK = "pack"
-    """A small pack. It is copied from the repository or downloaded again, and verified by its checksum."""
+    """A small pack is damaged. It is copied from the repository or downloaded again, and its checksum is verified."""
     INDEX = "index"
-    """The index of transactions and needed packs. It is rebuilt from history and the acceptor record."""
+    """The index that lists transactions and needed packs is damaged. It is rebuilt from history and the acceptor record."""
     TRANSACTION = "transaction"
-    """An informational transaction record. It is dropped, since history also records the outcome."""
+    """An informational transaction record is damaged. It is dropped, since history also records the outcome."""
     DATABASE = "database"
-    """SQLite cannot read its pages. Nothing in the journal can be trusted, so the node must rejoin (R4)."""
+    """SQLite cannot read the database pages. Nothing in the journal can be trusted, so the node must rejoin (R4)."""
 
 
 class JournalDamaged(JournalRefused):
@@ -152,8 +152,7 @@ class PermissionDenied(DiskRefused):
 
 
 class WrongKind(DiskRefused):
-    """A path is missing, or has the wrong type (folder, file or symbolic link). Another program caused this, and no synced data
-    is lost as a result."""
+    """Another program removed a path or changed its type (folder, file or symbolic link). No synced data is lost."""
 
 
 PACK_TOO_LARGE = "pack exceeds maximum allowed size"

@@ -27,7 +27,7 @@ class Receivers(Protocol):
     """The HTTP client that sends events to receivers."""
 
     async def post(self, url: str, headers: Mapping[str, str], body: bytes) -> Reception:
-        """Sends one request, only to this URL. The request has a timeout. Never raises."""
+        """Sends one request with a timeout, and contacts no other URL. Never raises an exception."""
         ...
 
     async def close(self) -> None: ...
@@ -37,7 +37,7 @@ class MarkFile(Protocol):
     """Persists marks across restarts. A lost mark only causes an event to be resent. Methods raise ``StorageError``."""
 
     async def load(self, hooks: Collection[str]) -> Sequence[HookMark]:
-        """Returns the marks of these hooks, and removes the marks of all other hooks."""
+        """Returns the stored marks for the given webhooks, and deletes all other marks."""
         ...
 
     async def save(self, marks: Sequence[HookMark]) -> None: ...

@@ -1,4 +1,4 @@
-"""Cluster data stored outside the journal, and the interface for contacting a peer that has forgotten this node."""
+"""Interfaces for storing cluster data outside the journal, and for contacting a peer that has forgotten this node."""
 
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol
@@ -15,13 +15,13 @@ class FoundingRecord(msgspec.Struct, frozen=True):
     """Proof that a node has belonged to a cluster. A node with this record must not found another cluster (I3)."""
 
     founders: Founders = ()
-    """The cluster's founders. Empty after ``gitquorum node reset``: the node then joins the cluster of its peers."""
+    """The cluster's founders. ``gitquorum node reset`` clears them, so that the node joins the cluster of its peers."""
     vouchers: Mapping[NodeId, bytes] = {}
     """The vouchers that peers have signed for this node (I6)."""
     grown_at: JournalEpoch | None = None
-    """The journal's epoch at the time when this node last learned of a newly admitted node (I5)."""
+    """The journal's epoch when this node last learned that another node had been admitted (I5)."""
     wanted_id: str = ""
-    """After a reset, the only cluster that the node may join."""
+    """The ID of the only cluster that this node may join after a reset."""
 
 
 class NodeFolder(Protocol):

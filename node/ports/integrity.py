@@ -21,8 +21,8 @@ class NamedFiles(NamedTuple):
 
 
 class JournalIntegrity(Protocol):
-    """Gives the scrub and repairs access to the journal's rows. Reads go to the disk, not to memory. Writes are durable when
-    the call returns, and never touch an acceptor record."""
+    """The journal operations that the scrub and the repair code use. Reads come from the disk, not from memory. Writes are
+    durable when the call returns, and never modify an acceptor record."""
 
     @property
     def untouched(self) -> bool:
@@ -46,11 +46,11 @@ class JournalIntegrity(Protocol):
         ...
 
     async def aside(self, cause: Cause | None = None) -> Sequence[RepoId]:
-        """Repositories whose replicas are set aside, optionally only those with the given cause."""
+        """Lists the repositories whose replicas are set aside. ``cause`` optionally filters the list."""
         ...
 
     async def committed(self, repository: RepoId) -> Position:
-        """Returns the committed position, even if other rows are damaged. A bad acceptor record raises ``JournalDamaged``."""
+        """Returns the committed position. Raises ``JournalDamaged`` for a damaged acceptor record, but ignores other rows."""
         ...
 
     async def verify(self, repository: RepoId, since: int) -> tuple[Sequence[JournalDamaged], int | None]:
@@ -62,7 +62,7 @@ class JournalIntegrity(Protocol):
         ...
 
     async def compressible(self, after: str, limit: int) -> Sequence[RepoId]:
-        """Lists repositories with at least one block of uncompressed history of any age, starting after the given key (K7)."""
+        """Lists repositories after the given key that have at least one uncompressed history block, however recent (K7)."""
         ...
 
     async def compress(self, repository: RepoId, before_ms: int) -> int | None:
@@ -78,9 +78,9 @@ class JournalIntegrity(Protocol):
         ...
 
     async def rebuild(self) -> None:
-        """Rewrites the whole file, with no other access meanwhile. It is allowed only while the rejoin mark is set, because
-        rows may be missing afterwards. Raises ``StorageError`` if the rewrite fails or leaves damage. In that case the journal
-        has failed, and the next start moves the file aside."""
+        """Rewrites the whole file while nothing else accesses it. Rows may be lost, so the journal must be marked as
+        rejoining. Raises ``StorageError`` if the rewrite fails or leaves damage. The journal then counts as failed, and its
+        file is moved aside at the next startup."""
         ...
 
     async def repair_history(self, entry: HistoryEntry) -> None:
@@ -92,7 +92,7 @@ class JournalIntegrity(Protocol):
         ...
 
     async def repair_index(self, repository: RepoId) -> None:
-        """Rebuild the index of transactions and needed packs, from history and the acceptor record."""
+        """Uses history and the acceptor record to rebuild the index that lists transactions and needed packs."""
         ...
 
     async def waited_for(self, repository: RepoId) -> Sequence[PackRef]:
@@ -104,5 +104,5 @@ class JournalIntegrity(Protocol):
     async def drop_pack(self, sha256: Digest) -> None: ...
 
     async def clear_set_aside(self, repository: RepoId, aside: SetAside | None) -> SetAside | None:
-        """Undoes ``Journal.set_aside`` for the given reason. If another reason is now stored, keeps and returns that reason."""
+        """Undoes ``Journal.set_aside`` if the stored reason equals ``aside``. Otherwise only returns the stored reason."""
         ...

@@ -41,7 +41,7 @@ class Committed(NamedTuple):
 
 
 class Held(NamedTuple):
-    """A repository's journal row, for planning only: its checksum is not verified. Version 0 means that there is no copy."""
+    """A repository's journal row. Its checksum is not verified, so use it only for planning. Version 0 means "no copy"."""
 
     repository: RepoId
     position: Position
@@ -69,7 +69,7 @@ class Loaded:
     record: AcceptorRecord
     register: Register
     aside: SetAside | None = None
-    """Why this replica casts no votes and serves no reads."""
+    """The reason why this replica is set aside, if it is. Such a replica casts no votes and serves no reads."""
     synced: int = 0
     """Version up to which the repository is known to be on stable storage."""
     departure: Moved | None = None
@@ -136,8 +136,8 @@ class Journal(Protocol):
 
     @property
     def gone(self) -> str:
-        """Why this journal is permanently unreadable (its files were removed, renamed or replaced), or an empty string. In that
-        case ``failed`` is also set permanently, and the node continues with another journal."""
+        """Why this journal is permanently unreadable (its files were removed, renamed or replaced), or an empty string. Once
+        the journal is gone, ``failed`` also stays set, and the node switches to another journal."""
         ...
 
     async def check_gone(self) -> None:
@@ -152,7 +152,7 @@ class Journal(Protocol):
 
     @property
     def files_removed(self) -> Mapping[str, int]:
-        """The number of large files that were dropped since startup, keyed by the first two digits of the file name."""
+        """Counts the large files dropped since startup. The counts are grouped by the first two digits of the file name."""
         ...
 
     @property
@@ -189,8 +189,8 @@ class Journal(Protocol):
         ...
 
     async def depart(self, repository: RepoId, moved: Moved) -> bool:
-        """Durably drops the repository after it has moved to other nodes. Keeps only ``moved`` and a promise above all earlier
-        voter sets (P7). Returns false, and drops nothing, if the journal has a later set. The replica must not be loaded."""
+        """Durably drops a repository that has moved away. Its replica must not be loaded. Keeps only ``moved``, and a promise
+        that outranks all earlier voter sets (P7). If the journal has a later voter set, drops nothing and returns false."""
         ...
 
     async def set_aside(self, repository: RepoId, aside: SetAside) -> None:
@@ -219,8 +219,8 @@ class Journal(Protocol):
         ...
 
     async def history(self, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
-        """Returns the committed changes after version ``since``, oldest first. Returns fewer than ``limit`` if they are large,
-        or if a snapshot skipped one of them. Raises ``HistorySkipped`` if the first one was skipped."""
+        """Returns up to ``limit`` committed changes after version ``since``, oldest first. Stops early if the changes are
+        large, or at a change that a snapshot skipped. Raises ``HistorySkipped`` if the very first change was skipped."""
         ...
 
     async def skipped(self, repository: RepoId) -> range:
@@ -232,7 +232,7 @@ class Journal(Protocol):
         ...
 
     async def fill_history(self, repository: RepoId, entries: Sequence[HistoryEntry]) -> None:
-        """Stores the newest skipped changes, already verified by the caller. Does nothing if a later snapshot skipped more."""
+        """Backfills the end of a gap in history. The caller verifies ``entries``. Does nothing if the gap has since grown."""
         ...
 
     async def find(self, txn: TxnId, *, retries: bool = False) -> tuple[RepoId, HistoryEntry] | None:
@@ -260,11 +260,11 @@ class Journal(Protocol):
         ...
 
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
-        """Returns a page of summaries for repositories changed after ``since``, along with the page's last sequence number."""
+        """Summarizes a page of repositories that changed after ``since``. Also returns the page's last sequence number."""
         ...
 
     async def changed(self, since: int, limit: int) -> tuple[int, Sequence[Held]]:
-        """Like ``summaries``, but also includes each repository's voters and any departure from this node."""
+        """Like ``summaries``, but also reports each repository's voters, and whether the repository has left this node."""
         ...
 
     async def held(self, after: str, limit: int) -> Sequence[Held]:

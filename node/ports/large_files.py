@@ -8,7 +8,7 @@ from node.ports.errors import NodeError
 from node.protocol.model.lfs import LargeFile
 
 SYNC_BYTES = 64 * 1024**2
-"""The number of bytes written between two syncs of a file. An upload is never further ahead of a quorum's disks (L2)."""
+"""A file is synced each time this many bytes were written. An upload may run at most this far ahead of a quorum (L2)."""
 
 
 class IncomingFile(Protocol):
@@ -38,17 +38,18 @@ class FileStore(Protocol):
     """The large files on this node's disk. Methods raise ``StorageError``."""
 
     async def lacking(self, files: Collection[LargeFile], *, durably: bool = False) -> Sequence[LargeFile]:
-        """Returns the files that are absent or incomplete. With ``durably``, the files that are present are made durable."""
+        """Returns the files that are absent or incomplete. With ``durably``, also syncs the files if all are present."""
         ...
 
     def kept(self, files: Collection[LargeFile]) -> AbstractContextManager[None]:
-        """Protects files from removal once ``lacking`` has found them in this context, so the journal has time to list them."""
+        """Inside this context, files found by ``lacking`` cannot be removed. This gives the journal time to list them."""
         ...
 
     async def begin(self, file: LargeFile) -> IncomingFile: ...
 
     def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
-        """Streams a file. A read from offset 0 removes a damaged file, and raises ``FileRefused`` before the last chunk."""
+        """Streams a file. If a read from offset 0 finds damage, it removes the file and raises ``FileRefused`` before the last
+        chunk."""
         ...
 
     async def prefixes(self) -> set[str]:
@@ -67,7 +68,7 @@ class FileStore(Protocol):
         ...
 
     async def own(self, journal: str) -> None:
-        """Records that this journal owns the folder, which means that the journal lists every file that is needed."""
+        """Records the given journal as the folder's owner. The owner is trusted to list every file that is needed."""
         ...
 
 
@@ -92,7 +93,7 @@ class Bucket(Protocol):
     async def has(self, file: LargeFile) -> bool: ...
 
     def older(self, prefix: str, before_ms: int) -> AsyncGenerator[LargeFile, None]:
-        """Yields the files whose names have this prefix, and that were uploaded before that time."""
+        """Yields the files that were uploaded before ``before_ms`` and whose names start with ``prefix``."""
         ...
 
     async def delete(self, file: LargeFile) -> None: ...
@@ -101,7 +102,7 @@ class Bucket(Protocol):
 
 
 async def truncated_on_error(pieces: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:
-    """Streams a large file, ending early on an error. The reader detects this from the size. Damage is logged elsewhere."""
+    """Streams a large file, and stops silently on an error. The reader notices the missing bytes; other code logs damage."""
     with suppress(NodeError):
         async with aclosing(pieces):
             async for piece in pieces:

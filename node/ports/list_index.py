@@ -1,4 +1,4 @@
-"""Index files that let a long repository list stay on disk instead of in memory (N7). They contain only redundant data."""
+"""Index files keep a long repository list on disk instead of in memory (N7). All data in these files is redundant."""
 
 from collections.abc import Mapping, Sequence
 from typing import Protocol
@@ -49,7 +49,7 @@ class IncomingList(Protocol):
     """The tags of the repository list in an incoming snapshot."""
 
     async def add(self, tags: Sequence[tuple[RefName, Oid, Oid | None]]) -> None:
-        """Raises ``ValueError`` for an invalid or repeated tag, and ``ListUnreadable``."""
+        """Adds tags. Raises ``ValueError`` if a tag is invalid or repeated. May also raise ``ListUnreadable``."""
 
     def with_rest(self, resident: Mapping[RefName, Ref]) -> RefTable:
-        """Returns all of the snapshot's refs, by combining the list's tags with the ``resident`` refs."""
+        """Combines the received tags with the ``resident`` refs, and returns the snapshot's complete ref table."""

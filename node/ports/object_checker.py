@@ -28,7 +28,7 @@ INDEX_OVER_PACKS = f"objects/pack/{PART_INDEX}"
 
 @dataclass(frozen=True, slots=True)
 class Suspicion:
-    """A repository's files that were modified by another program or were never checked."""
+    """The files of a repository that need checking, because another program modified them or they were never checked."""
 
     first: bool
     """Whether this process is seeing the repository for the first time. If so, none of its files has been checked yet."""
@@ -75,7 +75,7 @@ class IntegrityChecker(Protocol):
         ...
 
     async def intact_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
-        """Returns those of the given small packs that match their checksums. Use ``verify_pack`` for details on the rest."""
+        """Checks small packs against their checksums, and returns the intact ones. ``verify_pack`` explains a failure."""
         ...
 
     async def verify_index(self, name: str) -> Finding | None:

@@ -42,5 +42,5 @@ class Cleanup(Protocol):
         ...
 
     async def keep_copy(self, name: str, listed: Collection[str], label: str) -> str:
-        """Copies the folder, at most once per label, if it contains a pack missing from ``listed``. Returns the copy's path."""
+        """Backs up the folder, once per label, if any of its packs is not ``listed``. Returns the new backup's path, or ""."""
         ...

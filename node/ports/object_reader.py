@@ -13,7 +13,7 @@ class ObjectReader(Protocol):
     """Reads packs, blobs and exports from repositories. It is available as ``ObjectStore.reader``."""
 
     async def read_small(self, name: str, packs: Sequence[PackRef]) -> tuple[InlinePack, ...]:
-        """Reads the given small packs from memory or from repository ``name`` in one batch, for a peer that is behind."""
+        """Reads a batch of small packs for a lagging peer. The packs come from memory or from repository ``name``."""
         ...
 
     async def read_blobs(self, name: str, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
@@ -41,11 +41,12 @@ class ObjectReader(Protocol):
     def pack_between(
         self, source: str, target: str, tips: Collection[Oid], known: Collection[Oid]
     ) -> AsyncGenerator[bytes, None]:
-        """Packs the objects reachable from ``tips`` but not from ``known``, using both repositories. Raises like ``export``."""
+        """Packs the objects reachable from ``tips`` but not from ``known``. Looks for objects in both repositories, and
+        raises the same errors as ``export``."""
         ...
 
     async def contains(self, first: str, second: str, commit: Oid, ancestor: Oid) -> bool:
-        """Whether ``ancestor`` is in the history of ``commit``, using both repositories. Returns false if git cannot tell."""
+        """Whether ``commit`` descends from ``ancestor``. Searches both repositories, and returns false if git cannot tell."""
         ...
 
     async def size_bytes(self, name: str) -> int:
@@ -55,7 +56,7 @@ class ObjectReader(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Export:
-    """A download: a file's content, a commit as a patch, or a commit's tree as an archive with paths under ``prefix``."""
+    """Describes a download: a file's content, a commit's patch, or an archive of a commit. Archive paths get ``prefix``."""
 
     form: Literal["blob", "patch", "tar", "tar.gz", "zip"]
     oid: str

@@ -65,8 +65,8 @@ class Quarantine(Protocol):
         ...
 
     async def complete(self, tips: Collection[Oid], refs: RefTable) -> None:
-        """Replaces the packs with one pack of the objects reachable from ``tips`` but not from ``refs``, if any (K3). Objects
-        omitted by the client are copied from the repository. This method also works after ``promote``.
+        """Replaces the packs with at most one pack, containing the objects reachable from ``tips`` but not from ``refs`` (K3).
+        Objects that the client omitted are copied from the repository. This method also works after ``promote``.
 
         Raises:
             PackRefused: an object is missing.
@@ -74,8 +74,8 @@ class Quarantine(Protocol):
         ...
 
     async def pointers(self, *, with_git: bool = True) -> Mapping[Oid, Digest]:
-        """Maps each LFS pointer in the packs to its large file (L4). Call this method only before ``promote``. If
-        ``with_git`` is false, a pack that is too large to be read in memory is skipped."""
+        """Finds the LFS pointers in the packs, and maps each pointer to its large file (L4). Call this method only before
+        ``promote``. If ``with_git`` is false, packs that are too large to read in memory are skipped."""
         ...
 
     async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:
@@ -98,7 +98,7 @@ class Quarantine(Protocol):
 
 
 class ObjectStore(Protocol):
-    """Stores bare Git repositories, quarantines, and the staging area, where unapplied changes' packs are keyed by checksum."""
+    """Stores bare Git repositories and quarantines. Also stages packs, by checksum, until their changes are applied."""
 
     @property
     def repacker(self) -> Repacker | None:
@@ -107,7 +107,7 @@ class ObjectStore(Protocol):
 
     @property
     def obsolete_packs(self) -> ObsoletePacks | None:
-        """The remover of obsolete packs, or ``None`` if this store cannot remove packs. The node then does not repack."""
+        """The object that removes obsolete packs. If it is ``None``, packs cannot be removed, so the node does not repack."""
         ...
 
     @property
@@ -161,9 +161,9 @@ class ObjectStore(Protocol):
         ...
 
     async def stage_inline(self, packs: Iterable[tuple[PackRef, InlinePack]], *, own: bool = False) -> None:
-        """Checks small packs, and keeps them in a bounded cache until the journal stores them. A pack that is not tiny may be
-        staged like a large pack instead. Raises ``PackRefused``, ``Busy`` or ``StorageError``. ``own`` means that the
-        packs come from this node's quarantine, which computed their checksums from the same bytes in memory."""
+        """Checks small packs, and keeps them in a bounded cache until the journal stores them. Bigger ones may go to the
+        staging area instead. Set ``own`` for packs from this node's quarantine, whose checksums were already computed from the
+        same bytes in memory. Raises ``PackRefused``, ``Busy`` or ``StorageError``."""
         ...
 
     def inline(self, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
@@ -171,8 +171,8 @@ class ObjectStore(Protocol):
         ...
 
     def at_hand(self, change: Change, along: Sequence[InlinePack] = ()) -> tuple[InlinePack, ...] | None:
-        """A non-blocking ``stage_inline(along)`` followed by ``missing(change)``. Returns all packs of ``change`` if they are
-        in memory now, or ``None`` if the caller must take the slow path. Raises the same errors as ``stage_inline``."""
+        """A non-blocking fast path for calling ``stage_inline(along)`` and then ``missing(change)``. Returns the packs of
+        ``change`` if all are in memory, and ``None`` otherwise. Raises the same errors as ``stage_inline``."""
         ...
 
     async def stage_downloaded(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
@@ -189,8 +189,8 @@ class ObjectStore(Protocol):
         ...
 
     async def apply(self, changes: Sequence[Change], after: Register, packs: Sequence[InlinePack]) -> None:
-        """Writes consecutive changes together (V6): first all their objects, then the refs and HEAD from ``after``. It is
-        idempotent. ``packs`` are the small packs from the journal. A deletion must be the only change in its call."""
+        """Writes the objects of consecutive changes, and then the refs and HEAD from ``after`` (V6). The call is idempotent.
+        ``packs`` are the small packs from the journal. A deletion must not be combined with other changes."""
         ...
 
     async def write_objects(self, register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
@@ -198,7 +198,7 @@ class ObjectStore(Protocol):
         ...
 
     async def clear(self, register: Register) -> None:
-        """Removes packs not in ``register``: they may be left from a deleted repository with the same name (ignoring case)."""
+        """Removes packs not in ``register``, such as those of a deleted repository with the same name (ignoring case)."""
         ...
 
     async def write_small_packs(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
@@ -206,7 +206,7 @@ class ObjectStore(Protocol):
         ...
 
     async def rewrite_torn(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
-        """Rewrites the ``packs`` that are in the repository but torn (F4). Absent packs stay absent (F1)."""
+        """Rewrites each given pack whose copy in the repository is torn (F4). Missing packs are not created (F1)."""
         ...
 
     async def materialise(self, register: Register) -> None:

@@ -1,4 +1,4 @@
-"""Repacking (K2) and sweeping (K3) packs on this node's disk, and removing those that were replaced (K4)."""
+"""Interfaces for repacking (K2), sweeping (K3) and removing replaced packs (K4) on this node's disk."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from collections.abc import Set as AbstractSet
@@ -18,7 +18,7 @@ class NextPiece:
     """The next step in sending a large history to another repository."""
 
     commit: Oid | None
-    """The commit to send with its history, or ``None`` if the remaining history can be sent in one piece."""
+    """The next commit to send, along with its history. It is ``None`` if all remaining history fits in one piece."""
     held: set[Oid]
     """Commits that the other repository already has, for example from an interrupted transfer."""
     left_bytes: int
@@ -28,7 +28,7 @@ class Repacker(Protocol):
     """Runs at most one job and one bitmap build at a time, at lowest priority (K8). Raises ``PackRefused``/``StorageError``."""
 
     async def join(self, name: str, packs: Sequence[PackRef]) -> PackRef:
-        """Stages one pack with the objects of these packs of repository ``name``. The new pack is not checked yet."""
+        """Merges the given packs of repository ``name`` into one staged pack. The new pack is not checked yet."""
         ...
 
     async def check(self, name: str, joined: PackRef, replaced: Sequence[PackRef]) -> None:
@@ -46,7 +46,7 @@ class Repacker(Protocol):
         ...
 
     async def check_piece(self, name: str, piece: PackRef, beside: Sequence[PackRef], roots: Collection[Oid]) -> None:
-        """Like ``check_swept``, but a reachable object may be in one of the ``beside`` packs instead of the staged one (K3)."""
+        """Like ``check_swept``, but also accepts reachable objects that are stored only in the ``beside`` packs (K3)."""
         ...
 
     async def is_reusable(self, name: str, pack: PackRef, stored: Sequence[PackRef], roots: Collection[Oid]) -> bool:
@@ -77,8 +77,8 @@ class Repacker(Protocol):
         ...
 
     async def make_bitmap(self, register: Register) -> None:
-        """Builds a bitmap for the packs and refs of ``register``, replacing the old bitmap. This may take minutes, so it runs
-        concurrently with other jobs, because a peer may be waiting for those jobs."""
+        """Replaces the bitmap with a new one for the packs and refs of ``register``. The build may take minutes. It does not
+        block other jobs, because a peer may be waiting for them."""
         ...
 
 
@@ -109,10 +109,10 @@ class ObsoletePacks(Protocol):
         self, on_disk: Register, hide: AbstractSet[str], delete: AbstractSet[str], needed: Callable[[], Collection[str] | None]
     ) -> tuple[int, int]:
         """Hides the packs dropped by ``leave_out``, and deletes hidden packs. Returns the number of packs and bytes deleted.
-        A pack is kept if a change newer than ``on_disk`` uses it, or if it is in the result of a last-moment ``needed()`` call.
-        If that call returns ``None``, all packs are kept."""
+        A pack is kept if a change newer than ``on_disk`` uses it. ``needed()`` is called at the last moment, and returns
+        further packs to keep, or ``None`` to keep all packs."""
         ...
 
     async def drop_torn(self, name: str, listed: Collection[str]) -> None:
-        """Drops torn packs during replay. A pack can be torn if it was replaced before being synced; it is never rewritten."""
+        """Deletes torn, unlisted packs during replay. Packs replaced before a sync may be torn, and are never rewritten."""
         ...

@@ -25,7 +25,7 @@ class Mailbox(Protocol):
         ...
 
     def undeliverable(self, to: NodeId, reason: str, after_s: float = 0.0) -> None:
-        """Reports that the messages sent to this peer ``after_s`` seconds ago did not arrive."""
+        """Reports that messages to this peer did not arrive. They were sent ``after_s`` seconds ago."""
         ...
 
 
@@ -58,8 +58,8 @@ class Transport(Protocol):
         ...
 
     async def renew_copies(self, *, empty: bool) -> None:
-        """Renews the copies of messages stored on the broker for inspection (K3). With ``empty``, all copies are removed, and
-        copying resumes for each node only when that node calls this method.
+        """Renews the message copies that the broker keeps for inspection (K3). With ``empty``, all copies are removed. The
+        broker then keeps no copies for a node until that node calls this method.
 
         Raises:
             PeerUnreachable: the copies were not renewed.

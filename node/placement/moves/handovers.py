@@ -25,7 +25,7 @@ from node.replica.registry import Registry
 
 REQUEST_TIMEOUT_S = ANSWER_S + 10.0
 NEAR, ROUNDS_MAX = 8, 8
-"""The handover is proposed once a new voter is fewer than ``NEAR`` changes behind, or after ``ROUNDS_MAX`` attempts."""
+"""Copying ends when the new voter is fewer than ``NEAR`` changes behind, or after ``ROUNDS_MAX`` attempts."""
 KEEP_S = 5.0
 """How long a copy is kept after being prepared for a handover. The handover must be proposed within this time."""
 
@@ -47,7 +47,7 @@ class Handovers:
         self._reader = Reader(env, cluster)
 
     async def current(self, repository: RepoId) -> ReplicaHost:
-        """Returns the replica, after updating its voter set. All of the previously known voters may have been replaced."""
+        """Returns the replica with an up-to-date voter set, which may share no node with the set that was known before."""
         replica = await self._registry.get(repository)
         try:
             await self._reader.linearizable(replica)
@@ -63,7 +63,7 @@ class Handovers:
     async def hand_over(self, repository: RepoId, old: VoterSet, new: VoterSet, *, urgent: bool = False) -> None:
         """Copies the repository and hands it over. A move is ``urgent`` if the old copy is lost or its node is draining."""
         config = self._env.config
-        if not self._cluster.catalog.complete:  # a complete list implies level 2
+        if not self._cluster.catalog.complete:  # the list can be complete only from cluster level 2 on
             raise NotMoved("the list of repositories is not complete")
         for node in sorted(set(new.nodes) - set(old.nodes)):
             await self._copy_to(node, repository, new, urgent)
@@ -110,7 +110,7 @@ class Handovers:
     async def release(self, repository: RepoId) -> bool:
         """Deletes a non-voting copy if every voter has a complete copy (P13). Returns false if the copy is still needed.
 
-        ``gitquorum/access`` is never deleted: the method only confirms that a majority no longer needs this node's copy (P8).
+        For ``gitquorum/access``, nothing is deleted. The method only confirms that a majority no longer needs this copy (P8).
         """
         replica = await self.current(repository)
         register = replica.register

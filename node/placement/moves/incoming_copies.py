@@ -1,7 +1,7 @@
 """The receiving side of a move: copies a repository before this node votes on it, and reports whether a copy is complete.
 
-A copy is an ordinary catch-up (R2, K9), followed by skipped history (K10), large files (L1) and webhook marks. The sender
-repeats its request until the copy is done, so a restart of either node needs no further state.
+Copying starts with an ordinary catch-up (R2, K9). It then fetches skipped history (K10), large files (L1) and webhook marks.
+The sender repeats its request until the copy is done, so neither node needs extra state to survive a restart.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ POLL_S, POLL_S_MAX = 0.02, 2.0
 
 
 class IncomingCopies:
-    """Receives copies. The ``copy_marks`` callback fetches webhook marks, and returns whether any given node answered."""
+    """Copies repositories to this node. ``copy_marks`` fetches webhook marks from nodes, and returns false if none answers."""
 
     def __init__(
         self,
@@ -73,7 +73,7 @@ class IncomingCopies:
         return _state(replica, missing)
 
     async def _check_thoroughly(self, replica: ReplicaHost, lost: Lost) -> str:
-        """Also checks old history and the files on disk, because this answer allows another node to delete its copy (P13)."""
+        """Also checks old history and the files on disk, because another node may delete its copy if the check passes (P13)."""
         if (skipped := await self._storage.journal.skipped(replica.repository)) and skipped.start < lost.versions[0]:
             return "it lacks old history that the replaced copy has"
         if not await replica.write_out():

@@ -29,7 +29,7 @@ _URGENCIES = {"gone": Urgency.REPAIR, "removed": Urgency.REPAIR, "draining": Urg
 def next_step(
     voters: Sequence[NodeId], wanted: Sequence[NodeId], live: AbstractSet[NodeId], states: Mapping[NodeId, str], least: int
 ) -> Step | None:
-    """Returns ``None`` if no step is needed, or none is possible now. The set never shrinks below ``least`` voters."""
+    """Returns the next handover, or ``None`` if none is needed or possible now. Never goes below ``least`` voters."""
 
     def urgency(node: NodeId) -> Urgency:
         return _URGENCIES.get(states.get(node, "removed"), Urgency.BALANCE)

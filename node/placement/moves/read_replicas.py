@@ -28,13 +28,13 @@ class ReadReplicas:
         self, config: Config, cluster: ClusterView, transfers: Transfers, registry: Registry, copies: IncomingCopies
     ) -> None:
         self.uncreated = BoundedDict[RepoId, None](UNCREATED_MAX)
-        """Listed repositories that do not exist on their voters yet. Copying starts when a peer announces the repository."""
+        """Listed repositories that their voters have not created yet. Each one is copied when a peer announces it."""
         self._config, self._cluster, self._transfers = config, cluster, transfers
         self._registry = registry
         self._copies = copies
 
     def defers(self, replica: ReplicaHost) -> bool:
-        """Whether the rebalancer should copy this announced repository instead. The rebalancer rate-limits initial copies."""
+        """Whether to leave the first copy of an announced repository to the rebalancer, which rate-limits such copies."""
         if (
             replica.voter.abstains is None
             or replica.has_copy
@@ -47,7 +47,7 @@ class ReadReplicas:
 
     async def copy(self, repository: RepoId) -> None:
         """Makes the first copy. Raises ``NodeError``."""
-        self.uncreated[repository] = None  # set before the query, so that an announcement in between removes the entry
+        self.uncreated[repository] = None  # add the entry first, so that an announcement during the query removes it
         try:
             found = (await self._cluster.locator.find_all((repository,), sizes=True)).get(repository)
             if found is None:
@@ -64,11 +64,11 @@ class ReadReplicas:
             pass
         if state.missing:
             raise NotMoved(f"{self._config.me}: {state.missing}")
-        await self.compare([Held(repository, state.committed, state.voters, found.exists)])  # announcements were deferred
+        await self.compare([Held(repository, state.committed, state.voters, found.exists)])  # fetch changes made meanwhile
 
     async def compare(self, copies: Sequence[Held]) -> bool:
-        """Catches up on unannounced changes. A peer announces a repository's changes only if it knows about this node's copy.
-        Returns whether a voter has answered for each of the copies."""
+        """Fetches the changes that these copies have missed. Peers announce changes only to the copies that they know about.
+        Returns true if at least one voter of every repository answered."""
         found = await self._cluster.locator.find_all([each.repository for each in copies])
         for each in copies:
             if (location := found.get(each.repository)) and location.position.version > each.position.version:

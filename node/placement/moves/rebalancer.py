@@ -1,8 +1,8 @@
 """Moves repositories to their target voters, adds and drops read replicas, and counts the remaining work.
 
-A pass over the journal finds the work. It runs when the list, the live nodes or any voters have changed. The first live voter
-moves a repository, and the other voters step in after a timeout. Two nodes may safely try the same move, because a handover
-names the voter set that it replaces. Nothing is stored, so a restart continues with the next pass.
+A pass over the journal finds the work. A pass runs when the repository list, the live nodes or any voters change. The first
+live voter moves a repository, and the other voters take over after a timeout. Two nodes may safely try the same move, because
+a handover names the voter set that it replaces. No state is stored: after a restart, the next pass finds the remaining work.
 """
 
 import asyncio
@@ -40,11 +40,11 @@ PASS_S, IDLE_PASS_S = 1.0, 3600.0
 REST_SHARE = 20
 """After a pass, the rebalancer pauses for this multiple of the event loop time used by the pass."""
 UNPACED_S = 0.5
-"""If a pass finds no work within this time, it starts pausing after each page, so that a long list does not slow clients."""
+"""A pass that has found no work after this long pauses after each page, so that scanning a long list does not slow clients."""
 BALANCE_REST_SHARE, BALANCE_REST_S_MAX = 10, 5.0
-"""While clients are writing, the pause after an optional move is this multiple of the move's duration, up to this cap."""
+"""While clients write, an optional move is followed by a pause this many times as long, but at most this many seconds."""
 STEP_IN_S, OPTIONAL_STEP_IN_S = 60.0, 600.0
-"""How long a voter waits before taking over a move. The higher-ranked voter may merely be pausing between moves."""
+"""How long a voter waits before taking over a move from a higher-ranked voter, which may just be pausing between moves."""
 RETRY_S, RETRY_S_MAX = 1.0, 60.0
 COPIES_MIN = 3
 """The minimum size of a voter set while a node is marked as gone. The ``replicas`` setting overrides this minimum."""
@@ -83,7 +83,7 @@ class _View:
         self._home_of = cluster.catalog.home_of
 
     def least(self, repository: RepoId, wanted: int) -> int:
-        """Returns how many voters the repository needs. Nodes marked as gone lower the number only if enough voters remain."""
+        """Returns the repository's minimum number of voters. Marking nodes as gone cannot push this number below a floor."""
         floor = COPIES_MIN if repository == REGISTER.key else self._replicas or COPIES_MIN
         return max(1, wanted, min(floor, wanted + self._gone[self._home_of(repository)]))
 
@@ -163,7 +163,7 @@ class Rebalancer:
                 if self._registry.open and self._cluster.catalog.complete and self._cluster.nodes.listed:
                     try:
                         again_at = await self._pass()
-                    except NodeError:  # /health and the scrub report the journal's problems
+                    except NodeError:  # /health and the scrub already report journal errors
                         again_at = self._env.clock.now() + RETRY_S_MAX
                 with suppress(TimeoutError):
                     async with asyncio.timeout(min(IDLE_PASS_S, again_at - self._env.clock.now())):
@@ -209,13 +209,13 @@ class Rebalancer:
         return 0.0 if restoring else tally.again_at
 
     async def _pages(self, view: _View) -> AsyncIterator[list[Held]]:
-        """Yields this node's copies and its missing read replicas. Also yields listed but not yet created repositories that
-        have this node as a first voter. Those may still be created, so they too must be moved off a leaving node.
+        """Yields this node's copies and its missing read replicas. Also yields repositories that are listed with this node as
+        an initial voter, but do not exist yet. They may still be created, so they must also be moved off a leaving node.
 
-        Only a cluster with several regions reads the whole list, because any repository may need a read replica here."""
+        The whole list is read only if the cluster has several regions: any repository may then need a read replica here."""
         journal, catalog, me = self._storage.journal, self._cluster.catalog, self._env.config.me
         after, one_region = "", len(self._cluster.nodes.regions) == 1
-        if one_region:  # list these before the copies, so as not to miss a repository created in between
+        if one_region:  # list uncreated repositories first, so that one created during the scan is not missed
             async for first, ids in catalog.by_first_voters(lambda each: me in each.nodes and view.are_at_risk(each)):
                 yield [Held(repository, ORIGIN, first, False) for repository in await journal.without_history(ids)]
         while True:

@@ -32,8 +32,8 @@ class Accepted:
 class AcceptorRecord:
     """The durable voting state of one repository.
 
-    Invariants: ``accepted.base.version <= committed.version``; ``accepted.ballot <= promised``; ``promised``, the
-    accepted ballot and ``committed`` never decrease (V5: an accepted ballot is never erased, only replaced by a higher).
+    Invariants: ``accepted.base.version <= committed.version`` and ``accepted.ballot <= promised``. Also, ``promised``, the
+    accepted ballot and ``committed`` never decrease. An accepted ballot is never erased, only replaced by a higher one (V5).
     """
 
     promised: Ballot = NO_BALLOT
@@ -59,7 +59,7 @@ class AcceptorRecord:
         return self.accepted.change
 
     def at(self, committed: Position) -> "AcceptorRecord":
-        """Returns this record after a commit, which may not be in the journal yet (J1)."""
+        """Returns a copy of this record with a new committed position. The commit may not be in the journal yet (J1)."""
         return AcceptorRecord(self.promised, self.accepted, committed)
 
     def updated(self, written: "AcceptorRecord") -> "AcceptorRecord":
@@ -78,12 +78,12 @@ class WriteVerdict(Enum):
     REPEATED = "repeated"
     """The record already had this value. Nothing was written, and the same answer may be sent again."""
     REFUSED = "refused"
-    """A higher ballot was promised. If the returned record shows no higher promise, the cause is a disk failure, and the
-    stored record is unknown until the node restarts."""
+    """The write was refused because a higher ballot was promised, or because the disk failed. After a disk failure, the
+    returned record shows no higher promise, and the stored record is unknown until the node restarts."""
     MOVED = "moved"
     """The base is not the committed position, so the caller must check the request again."""
     DIVERGENT = "divergent"
-    """One ballot has two values, or one version has two digests. Raises an alarm, and stops voting on the repository."""
+    """A ballot has two values, or a version has two digests. The node raises an alarm and stops voting on the repository."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +126,7 @@ class AcceptOp:
 
 @dataclass(frozen=True, slots=True)
 class CommitOp:
-    """Commits the decided ``change`` as the next version (C4, V3, R2). The ``promised`` and ``accepted`` fields stay as is."""
+    """Commits the decided ``change`` as the next version (C4, V3, R2). Leaves ``promised`` and ``accepted`` unchanged."""
 
     repository: RepoId
     change: Change
@@ -151,14 +151,14 @@ class SnapshotOp:
     register: Register
 
     def on(self, record: AcceptorRecord) -> tuple[AcceptorRecord, WriteVerdict]:
-        if self.change.base.version <= record.committed.version:  # nothing is skipped
+        if self.change.base.version <= record.committed.version:  # the snapshot skips no version
             return CommitOp(self.repository, self.change).on(record)
         return record.at(self.change.position), WriteVerdict.DONE
 
 
 @dataclass(frozen=True, slots=True)
 class RejoinOp:
-    """Adopts the record reported by a majority, after history is restored (R4). No ballot is lowered, and no vote is sent."""
+    """After history is restored, adopts the record that a majority reported (R4). Lowers no ballot, and sends no vote."""
 
     repository: RepoId
     promised: Ballot

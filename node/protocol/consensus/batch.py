@@ -148,7 +148,7 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
 
 
 def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Request | None:
-    """Returns the part of a push accepted by the draft. A fully rejected push is added to ``batch.rejected`` instead."""
+    """Returns the part of a push that can be applied to the draft. If no part can, adds the push to ``batch.rejected``."""
     asked = pending.submitted
     if not register.exists:
         batch.rejected.append((pending, "repository does not exist"))
@@ -178,7 +178,7 @@ def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Re
 
 
 def _sift(draft: Draft, request: Request, judged_head: RefName | None) -> tuple[list[RefUpdate], list[tuple[RefName, str]]]:
-    """Splits a push into accepted and refused updates. Deletions go first, so ``a/b`` can replace ``a``, and HEAD goes last."""
+    """Splits a push into accepted and refused updates. Checks deletions first (so ``a/b`` can replace ``a``) and HEAD last."""
     trial = draft.copy()
     fitting: list[RefUpdate] = []
     refused: list[tuple[RefName, str]] = []

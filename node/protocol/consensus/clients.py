@@ -84,7 +84,7 @@ class Clients:
 
     @property
     def shared(self) -> bool:
-        """Whether any undecided request is eligible for a hand-off, or was handed to this node by another voter (C9)."""
+        """Whether any undecided request may be handed to another voter, or was received from another voter (C9)."""
         pendings = chain(self._queue, self.doubt.pendings if self.doubt else ())
         return any(each.submitted.may_hand_off or each.handed_in for each in pendings)
 
@@ -165,8 +165,8 @@ class Clients:
             self.doubt.fruitless = True
 
     def on_committed(self, event: Committed, counted: Proposal | None, now: float) -> list[Answer]:
-        """Settles the doubt using the change at ``history[base.version + 1]`` (C6). If this node has just decided the change,
-        ``counted`` is its proposal, and the answer waits for more votes."""
+        """Resolves the change in doubt by comparing it with the change committed at ``base.version + 1`` (C6). If this node
+        has just decided the committed change, ``counted`` is the winning proposal, and the answer waits for more votes."""
         doubt = self.doubt
         self.grant_time(self._queue, now)
         if doubt is None or event.change.base.version < doubt.change.base.version:
@@ -183,14 +183,14 @@ class Clients:
         return []
 
     def _skipped(self, doubt: Doubt) -> list[Answer]:
-        """Answers ``unknown`` because a snapshot skipped the deciding version (K9). Even "no change" cannot settle this now."""
+        """Answers ``unknown``, because a snapshot skipped the deciding version (K9). No proposal can settle the doubt now."""
         self.doubt = None
         reason = f"this node has skipped version {doubt.change.position.version}, which determines the outcome"
         return [self._answer(OutcomeKind.UNKNOWN, each, doubt.proposal, reason) for each in doubt.pendings if not each.answered]
 
     def grant_time(self, pendings: list[Pending], now: float) -> None:
-        """Restarts the deadlines, up to each client's limit. A change was decided, so the quorum works and these requests are
-        only waiting for their turn (C1)."""
+        """Extends the requests' deadlines, but not beyond each client's own limit. A change was just decided, which shows that
+        the quorum works and that these requests are only waiting for their turn (C1)."""
         for pending in pendings:
             submitted = pending.submitted
             deadline_at = min(now + self._timing.of(submitted.request).prepare_s, submitted.patient_until)
@@ -252,7 +252,7 @@ class Clients:
         return [self.refuse(pending, why_queued()) for pending in late]
 
     def _admit_doubt(self, now: float) -> list[Answer]:
-        """Answers ``unknown`` to waiting clients if their change is still in doubt when the abort deadline has passed."""
+        """Answers ``unknown`` to each client whose change is still in doubt after the abort deadline."""
         answers: list[Answer] = []
         if self.doubt is not None:
             for pending in self.doubt.pendings:
@@ -260,7 +260,7 @@ class Clients:
                     pending.answered = True
                     reason = self.doubt.reason or shortfall(self.doubt.proposal, self._reach)
                     answers.append(self._answer(OutcomeKind.UNKNOWN, pending, self.doubt.proposal, reason))
-            # The node that handed off a request resolves an unknown outcome itself, so it needs no second answer.
+            # A handed-off request needs no second answer: its sender resolves an unknown outcome by itself.
             self.doubt.pendings = [each for each in self.doubt.pendings if not (each.answered and each.handed_in)]
         return answers
 

@@ -104,9 +104,9 @@ class Coordinator:
         self._readiness: Readiness | None = None
         self._settling = False
         self._ending: int | None = None
-        """The last round claimed before a transaction lookup asked to end all rounds. Set only while they are ending (C12)."""
+        """While a transaction lookup is ending all rounds (C12), the last round that this node claimed before the lookup."""
         self._ballot = record.promised
-        """The highest attempt so far in this node's round, or the last promised ballot."""
+        """The ballot of the latest attempt in this node's round, or else the last promised ballot."""
         self._seen_round = record.promised.round
         self._promises = Promises()
         self._claim_deadline_at = 0.0
@@ -166,7 +166,7 @@ class Coordinator:
 
     @property
     def last_round(self) -> int:
-        """An upper bound on this node's past rounds. All its future claims use higher rounds."""
+        """No round that this node has claimed is higher than this one. All its future claims use higher rounds."""
         return self._ballot.round
 
     def __repr__(self) -> str:
@@ -192,8 +192,8 @@ class Coordinator:
         self._out += clients.fail_fast()
 
     def _admit(self, pending: Pending, in_round: int) -> bool:
-        """Whether a request handed to this node may enter the queue. If not, this method answers the request (C10). The answer
-        is ``aborted`` only if this node has certainly not acted on a duplicate of the message."""
+        """Returns whether a handed-off request may enter the queue, and otherwise refuses the request (C10). The refusal says
+        ``aborted`` only if this node has certainly not processed a duplicate of the request."""
         intake = self._intake
         if intake is None or not intake.first_round <= in_round <= self._ballot.round or pending.txn in intake.taken:
             reason = "this node may have received the request before"
@@ -206,8 +206,7 @@ class Coordinator:
         return False
 
     def _work(self, now: float) -> None:
-        """Proposes pending work in this node's round. If another node owns the round, hands the work to that node or claims a
-        new round."""
+        """Proposes pending work if this node owns the round. Otherwise hands the work to the owner, or claims a new round."""
         if self.state is State.OWNING and self._ending == self.last_round:
             self._pause(now)  # another voter's hand-off for this round may still be in transit
         if self.state is State.OWNING and self._ending is not None:
@@ -234,8 +233,8 @@ class Coordinator:
             self._resume_at = now + self._timing.resend_s
 
     def _hand_off(self, now: float) -> None:
-        """Hands the queued requests to the owner of the round (C9), but only after accepting a proposal from that round. A
-        promise alone shows neither that the claim succeeded nor on which version, so until then this node just pauses."""
+        """Hands the queued requests to the owner of the round (C9). Pauses instead if this node has accepted no proposal from
+        that round yet. A promise alone does not show that the owner's claim succeeded, or on which version."""
         owner = self.record.promised
         if owner.node not in self._reach.peers or owner.set_number != self.register.voters.number:
             return
@@ -245,8 +244,8 @@ class Coordinator:
             self._pause(now)
 
     def _claim(self, now: float) -> None:
-        """Start a claim by promising a new highest round locally (C2, V1). One round is skipped for each claim lost so far,
-        so when two nodes claim at once, the node that has lost more often wins (C7)."""
+        """Start a claim by promising a new highest round locally (C2, V1). The round number grows by one more for each lost
+        claim. So if two nodes claim at once, the node that has lost more often wins (C7)."""
         if self.state is State.IDLE or self.state is State.WAITING:
             self._move(Trigger.WORK)
         self._seen_round = max(self._seen_round, self.register.voters.first_round)  # each voter set has its own rounds (P11)
@@ -271,7 +270,7 @@ class Coordinator:
             self._clients.on_proposed(batch.change, batch.included, proposal)
 
     def _ready(self, pending: Pending, new: VoterSet, now: float) -> bool:
-        """Whether a majority of the new voters has caught up to the base (P3). If not, the queue is briefly blocked."""
+        """Whether a majority of the new voters has caught up to the base version (P3). The queue waits briefly for that."""
         readiness, base = self._readiness, self.register.position
         if readiness is None or (readiness.txn, readiness.base) != (pending.txn, base):
             readiness = self._readiness = Readiness(pending.txn, base, new, now + self._timing.ready_s)
@@ -314,7 +313,7 @@ class Coordinator:
                 self._learn(now)
 
     def _learn(self, now: float) -> None:
-        """Catch up to the highest committed version in the promises, then examine the accepted records in them (C3)."""
+        """Catch up to the highest version that the promises report as committed. Then examine their accepted records (C3)."""
         highest, here = self._promises.highest(), self.register.position
         if clash := self._promises.clash(here):
             self._alarm(f"a voter stands at {clash}, this node at {here}")
@@ -326,7 +325,7 @@ class Coordinator:
             self._examine(now)
 
     def _examine(self, now: float) -> None:
-        """Finish the highest accepted change, if any. Otherwise propose "no change" if there is a doubt to settle (C3)."""
+        """Finish the accepted change with the highest ballot. If there is none, propose "no change" to settle a doubt (C3)."""
         here = self.register.position
         top = self._promises.top(here)
         if top is not None and top.change is not None:
@@ -415,7 +414,7 @@ class Coordinator:
                 self._out.append(CatchUp(vote.committed.version, (sender,), known_committed=vote.committed))
 
     def _count(self, now: float) -> None:
-        """Count the votes. Decide or complete an abort if there are enough; abandon a new change that cannot win (C4, C5)."""
+        """Count the votes. If they suffice, commit or finish the abort. If a new change cannot win, abandon it (C4, C5)."""
         proposal = self._proposal
         if proposal is None or self.state not in (State.PREPARING, State.ABORTING):
             return
@@ -430,12 +429,12 @@ class Coordinator:
             self._give_up(proposal, now)
 
     def _give_up(self, proposal: Proposal, now: float) -> None:
-        """Abort by proposing "no change". This is allowed only if this process first proposed the change in this round (C5)."""
+        """Abort a change by proposing "no change". The change must have originated in this process and in this round (C5)."""
         self._clients.on_given_up(proposal)
         self._issue(ProposalKind.NONE, proposal.base, None, now + self._timing.prepare_s, now)
 
     def _blocked(self, now: float) -> None:
-        """Handles a blocking set of "no change" votes: every change on this base with a lower ballot is certainly aborted."""
+        """Called when a blocking set accepts "no change". Every lower-ballot change on this base is now certainly aborted."""
         self._move(Trigger.BLOCKED)
         self._proposal = None
         self._settling = False
@@ -457,7 +456,7 @@ class Coordinator:
             holders = tuple(dict.fromkeys((*moved.voters.others(self.me), sender)))
             self._out.append(CatchUp(moved.committed.version, holders, known_committed=moved.committed))
         elif refused.promised.set_number > self.register.voters.number:
-            self._note(f"{sender} has promised for a later set")  # never outbid a newer voter set; a resend gets "moved" (P11)
+            self._note(f"{sender} has promised for a later set")  # do not outbid it: a resend will be answered "moved" (P11)
         elif refused.promised > self._ballot and not refused.promised.owned_by_same(self._ballot):
             self._seen_round = max(self._seen_round, refused.promised.round)
             self._pause(now)
@@ -518,7 +517,7 @@ class Coordinator:
 
     def _send_claim(self, now: float) -> None:
         """Send the claim to peers that have not promised. A repeated claim gets the same promise (V1)."""
-        timing = self._timing.of(self.record.in_doubt)  # promises may carry that change
+        timing = self._timing.of(self.record.in_doubt)  # the promises may include the change in doubt
         self._claim_resend_at = now + timing.resend_s
         register = self.register
         committed = register.position if register.voters.number else UNSET
@@ -527,10 +526,10 @@ class Coordinator:
 
     def _on_own_acceptance(self, event: Written, proposal: Proposal, now: float) -> None:
         if event.verdict is WriteVerdict.MOVED:
-            return  # a commit has changed the base, and ``_on_committed`` is about to handle it
+            return  # a commit has moved the base; ``_on_committed`` will handle that commit next
         if event.verdict is WriteVerdict.REFUSED:
-            # If a higher promise caused the refusal, the change was never sent or accepted, even locally, so its requests can
-            # wait for the next change. If a disk error caused it, the disk may still hold the change, so the doubt remains.
+            # After a higher promise, no node has received or accepted the change, so its requests can join the next change.
+            # After a disk error, the change may still be on this node's disk, so it stays in doubt.
             if event.record.promised > proposal.ballot and proposal.kind is ProposalKind.NEW:
                 self._clients.on_not_accepted()
             self._pause(now)
@@ -571,7 +570,7 @@ class Coordinator:
             else:
                 self._pause(now)
         elif self.state is State.OWNING:
-            self._pause(now)  # another node decided a change, so that node owns a higher round
+            self._pause(now)  # another node decided a change, which proves that it owns a higher round
         self._out += self._clients.on_committed(event, counted, now)
         if event.register.voters != before:
             self._on_other_voters(now)
@@ -622,9 +621,9 @@ class Coordinator:
             self._resend(proposal, now)
 
     def _resend(self, proposal: Proposal, now: float) -> None:
-        """Resends the message to peers that have not voted. A no vote on a new change is final. However, an abort or a change
-        found by a claim is never abandoned while this node owns the round. In those cases, peers that voted no (because of
-        unreachable objects, for example) are asked again."""
+        """Resends the proposal to peers that have not voted. A "no" vote on a new change is final. Aborts and changes found by
+        a claim are different: this node never abandons them while it owns the round. So they are also resent to peers that
+        voted "no", for example because the objects were unreachable."""
         if now >= proposal.resend_at:
             if now >= proposal.deadline_at:
                 proposal.deadline_at = now + self._timing.of(proposal.change).prepare_s
@@ -672,8 +671,8 @@ class Coordinator:
         self._resume_at = now + longest_s * (0.25 + 0.5 * draw if first else 0.5 + draw)
 
     def _pause_end(self) -> float:
-        """Return when the pause ends. A live rival is given time for its turn, and extra time if a large change is in doubt.
-        Without this delay, two nodes could preempt each other forever (C7)."""
+        """Return the time at which the pause ends. A live rival node gets time to finish its turn, and extra time if a large
+        change is in doubt. Without this delay, two nodes could preempt each other forever (C7)."""
         timing, reach, rival = self._timing, self._reach, self.record.promised.node
         if rival == self.me or rival in reach.suspected or reach.alive < self.register.voters.majority:
             return self._resume_at
@@ -683,9 +682,9 @@ class Coordinator:
         return self._resume_at + timing.turn_s + extra_s
 
     def _turn_is_over(self) -> bool:
-        """Whether this node has accepted a client change from the owner of the highest round (C7). A new claim would then
-        finish that change instead of undoing it. If the quorum is larger than a majority, the vote may take longer than a
-        claim, so the owner's turn lasts until the change is decided."""
+        """Whether the owner of the highest round has had its turn (C7). The turn ends when this node accepts a client change
+        from the owner, because a new claim would then finish that change instead of undoing it. If the quorum is larger than
+        a majority, the turn lasts until the change is decided, because voting may then take longer than a claim."""
         accepted, promised = self.record.accepted, self.record.promised
         if self._reach.quorum > self.register.voters.majority and self.record.in_doubt is not None:
             return False

@@ -40,11 +40,11 @@ class Handed:
     """The upper limit for ``recall_at``, which is postponed whenever the owner makes progress."""
     recalled: bool = False
     committed: Outcome | None = None
-    """The outcome according to history. The owner's answer is preferred, because it also has the votes and the reasons."""
+    """The outcome found in history. It is only a fallback, because the owner's answer also includes the votes and reasons."""
 
     @property
     def due_at(self) -> float:
-        """The time of the recall, unless the owner answers first."""
+        """The time at which the request is recalled if the owner has not answered."""
         return min(self.recall_at, self.pending.submitted.deadline_at)
 
 
@@ -77,13 +77,13 @@ class HandOffs:
         return [HandOff(owner.node, owner.round, each.txn, replace(each.submitted, tries=each.tries)) for each in taken]
 
     def on_progress(self, now: float) -> None:
-        """Postpones the recalls, because another node is still proposing changes."""
+        """Postpones recalling the handed-off requests, because another node is still proposing changes."""
         for each in self._handed:
             if not each.committed:
                 each.recall_at = min(now + self._timing.recall_s, each.recall_by)
 
     def on_returned(self, event: Returned) -> list[Answer]:
-        """Handles the owner's answer. The request is recalled unless the answer has a final outcome for the current attempt."""
+        """Handles the owner's answer. Recalls the request unless the answer reports a final outcome for the current attempt."""
         handed = next((each for each in self._handed if each.pending.txn == event.txn), None)
         if handed is None:
             return []
@@ -107,7 +107,7 @@ class HandOffs:
                     each.committed = self._from_history(each.pending, request, event)
 
     def on_skipped(self) -> list[Answer]:
-        """Gives up on the requests, because a snapshot has skipped versions that may contain them (K9)."""
+        """Stops waiting for the handed-off requests, because a snapshot skipped versions that may contain them (K9)."""
         handed, self._handed = self._handed, []
         reason = "this node has skipped the versions that determine the outcome"
         return [

@@ -10,7 +10,7 @@ from node.protocol.model.ids import NodeId, Position, RefName, RepoId, TxnId
 
 
 class OutcomeKind(Enum):
-    """The three outcomes, and the refusal that comes before any vote."""
+    """How a request ended: with one of the three outcomes of a vote, or with a rejection before any vote."""
 
     COMMITTED = "committed"
     """The change is on a quorum of disks, and will not be lost."""
@@ -43,15 +43,15 @@ class VoterReport:
 
 
 HANDED = 10**15
-"""Added to the sender's version to form the base of a handed-off request. It flags that the request may commit at any later
-version (C12). The flag is part of the number, so a client cannot drop it without changing the base. The sum is exact in JSON,
-and fits the 16-digit limit of ``tx show``."""
+"""A flag that marks a handed-off request, which may commit at any later version (C12). The request's base is the sender's
+version plus this flag. The flag is part of the number, so a client cannot drop it without changing the base. The sum is exact
+in JSON, and fits the 16-digit limit of ``tx show``."""
 
 
 @dataclass(frozen=True, slots=True)
 class Base:
-    """The repository version on which a transaction was proposed. The next committed change determines the outcome (C6),
-    unless the version includes ``HANDED``."""
+    """The repository version on which a transaction was proposed. The next committed change determines the outcome (C6). That
+    rule does not apply if the ``HANDED`` flag was added to the version."""
 
     repository: RepoId
     version: int

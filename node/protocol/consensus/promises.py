@@ -54,7 +54,7 @@ class Promises:
         return tuple(node for node, promise in self._of.items() if promise.committed.version >= version)
 
     def top(self, base: Position) -> Accepted | None:
-        """Return the record accepted on ``base`` with the highest ballot (P5). The coordinator must finish it first (C3)."""
+        """Return the highest-ballot record accepted on ``base`` (P5). The coordinator must finish that proposal first (C3)."""
         records = (promise.accepted for promise in self._of.values())
         accepted = (record for record in records if record is not None and record.base == base)
         return max(accepted, key=lambda record: record.ballot, default=None)
@@ -65,7 +65,7 @@ class Promises:
         return tuple(dict.fromkeys(a.change for a in accepted if a.change is not None and a.base == base))
 
     def objects_of(self, digest: Digest) -> tuple[tuple[NodeId, ...], tuple[InlinePack, ...]]:
-        """For the accepted change leading to ``digest``, return the nodes that have staged it, and its small packs."""
+        """Find the accepted change that leads to ``digest``. Return the nodes that staged the change, and its small packs."""
         carriers = [(node, promise) for node, promise in self._of.items() if _carries(promise, digest)]
         holders = tuple(node for node, promise in carriers if promise.staged)
         packs = {pack.sha256: pack for _, promise in carriers for pack in promise.packs}

@@ -22,7 +22,7 @@ class ProposalKind(Enum):
     """What is proposed at a ballot, and why."""
 
     NEW = "new"
-    """A change first proposed in this round by this process: it may be aborted at its deadline (C5)."""
+    """A change that this process first proposed in the current round. It may be aborted at its deadline (C5)."""
     FOUND = "found"
     """A change found by a claim. It is never aborted, and never replaced by "no change" (C3)."""
     NONE = "none"
@@ -42,7 +42,7 @@ class Proposal:
     resend_at: float
     position: Position
     yes: dict[NodeId, Vote | None] = field(default_factory=dict)
-    """Voters that accepted durably. This node's own vote is ``None``: it is signed together with the decision."""
+    """The voters that accepted durably. This node's own entry is ``None``, because its vote is signed with the decision."""
     noes: dict[NodeId, str] = field(default_factory=dict)
     others: dict[NodeId, str] = field(default_factory=dict)
     """Replies that are neither yes nor no: lagging, behind-coordinator or already-committed."""
@@ -50,7 +50,7 @@ class Proposal:
     """The voters that were asked. The set is stored here because clients may be answered after a handover has replaced it."""
 
     def verdict(self, reach: Reach) -> Verdict:
-        """Tally the votes. An abort needs a blocking set, whatever the configured quorum (docs/rules.md, Terms)."""
+        """Tally the votes. An abort needs votes from a blocking set, not from the configured quorum (docs/rules.md, Terms)."""
         needed = reach.voters.blocking if self.kind is ProposalKind.NONE else self.quorum
         return tally(reach.voters, needed, self.yes, self.noes, reach.suspected)
 
@@ -105,7 +105,7 @@ def outcome(
     reason: str = "",
     certificate: Certificate | None = None,
 ) -> Outcome:
-    """The outcome of a request that was part of ``proposal``'s change."""
+    """Builds the outcome for one of the requests in the proposed change."""
     committed = kind is OutcomeKind.COMMITTED
     change = proposal.change
     return Outcome(
