@@ -50,7 +50,7 @@ def _http_url(value: str) -> str:
 
 
 LONG_ACCESS_AGE_S = 60.0
-"""An ``access_max_age_s`` above this value is taken as a sign that the region should keep working during a partition."""
+"""If ``access_max_age_s`` exceeds this value, the node assumes that its region is meant to keep working during a partition."""
 
 _BOUNDED = r"bounded=[0-9]{1,6}(\.[0-9]{1,3})?"
 CONSISTENCY_SCHEMAS: list[JsonValue] = [
@@ -266,7 +266,7 @@ class Config(BaseSettings):
     )
     amqp_url: str | None = Field(
         default=None,
-        repr=False,  # it holds the password
+        repr=False,  # the URL contains the password
         description="Broker URL of this node: amqp://user:password@host:port/vhost. For a RabbitMQ cluster, the URLs of its "
         "brokers, separated by commas; the node tries them in turn. Write a comma in a password as %2C.",
     )
@@ -683,7 +683,7 @@ class Config(BaseSettings):
 
     @property
     def timing(self) -> Timing:
-        """A higher ``prepare_timeout_s`` implies slow links, so a round's owner also gets more time for each proposal (C11)."""
+        """Returns the protocol timeouts. A high ``prepare_timeout_s`` implies slow links, so ``recall_s`` grows too (C11)."""
         default = Timing()
         recall_s = default.recall_s * max(1.0, self.prepare_timeout_s / default.prepare_s)
         return Timing(prepare_s=self.prepare_timeout_s, abort_s=self.abort_timeout_s, recall_s=recall_s)

@@ -69,7 +69,7 @@ def configure(level: str = "info", file: Path | None = None) -> None:
 
 
 def _render(logger: object, method: str, line: EventDict) -> str:
-    """Renders a log line. A renamed event is logged under both names. For a merged event, ``alias`` is its old name."""
+    """Renders a log line. A renamed event is logged under both names. If events were merged, ``alias`` gives the old name."""
     alias = line.pop("alias", None) or former_name(str(line["event"]))
     lines = [line, {**line, "event": alias, "alias_of": line["event"]}] if alias else [line]
     return "\n".join(str(_json(logger, method, each)) for each in lines)

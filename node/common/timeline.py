@@ -23,7 +23,7 @@ Row = tuple[str, str, str, str]
 
 
 class Step(NamedTuple):
-    """A transaction phase that starts at ``at_ms``. If ``vote`` is set, the step is one voter's part of the prepare phase."""
+    """One phase of a transaction, starting at ``at_ms``. If ``vote`` is set, the step covers one voter in the prepare phase."""
 
     name: str
     at_ms: float
@@ -33,7 +33,6 @@ class Step(NamedTuple):
 
 
 def steps(body: Body) -> Iterator[Step]:
-    """Yields a step for each phase. ``prepare`` is followed by a step for each voter that answered."""
     at_ms = 0.0
     for phase, ms in body["phases_ms"].items():
         yield Step(phase, at_ms, ms)
@@ -60,7 +59,7 @@ def picture(body: Body) -> Iterator[Row]:
 
 
 def _own_and_peers(body: Body) -> tuple[list[Body], list[Body]]:
-    """Returns the coordinator's votes and the peers' votes that have timings. The peers' votes are in order of arrival."""
+    """Splits the timed votes into the coordinator's votes and the peers' votes. Each list is in order of arrival."""
     timed = sorted((vote for vote in body.get("votes", ()) if vote.get("after_ms") is not None), key=lambda v: v["after_ms"])
     coordinator = _coordinator(body)
     return [v for v in timed if v["node_id"] == coordinator], [v for v in timed if v["node_id"] != coordinator]
@@ -128,7 +127,7 @@ def _slow_voters(body: Body) -> Iterator[tuple[float, str]]:
     own, peers = _own_and_peers(body)
     left_ms = sum(body["phases_ms"].get(phase, 0.0) for phase in ("prepare", "decide", "answer"))
     for vote in (*own, *_waited_for(body)):
-        ms = min(vote["after_ms"], left_ms)  # a vote may come after the answer
+        ms = min(vote["after_ms"], left_ms)  # a vote may arrive after the client has received its response
         yield ms, f"It waited {ms:.0f} ms for {vote['node_id']}{_cause(vote, body)}."
         left_ms -= ms if vote in own else 0.0
     silent = [vote["node_id"] for vote in body.get("votes", ()) if vote["vote"] == "no answer" and not vote["reason"]]

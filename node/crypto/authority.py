@@ -34,7 +34,7 @@ class Authority:
     """An authority's certificate, and its private key if that is known."""
 
     def __init__(self, certificate: x509.Certificate, keys: bytes) -> None:
-        """``keys`` is PEM, and may include the keys of other authorities."""
+        """``keys`` contains private keys in PEM format. Keys that do not match the certificate are ignored."""
         self.certificate = certificate
         self.key = next((key for key in _keys_in(keys) if key.public_key() == certificate.public_key()), None)
 
@@ -89,10 +89,10 @@ def read_authorities(folder: Path) -> list[Authority]:
 
 
 def write_authorities(authorities: Sequence[Authority], certificate_file: Path, key_file: Path, *, switch: bool) -> None:
-    """Installs these authorities on a node. Renews the node's certificate unless one of these authorities issued it.
+    """Installs the CAs on a node. Renews the node's certificate if none of these CAs issued it.
 
-    With ``switch``, only the last authority counts as a valid issuer. ``ca.pem`` is written after all files that
-    depend on it, so an interrupted call is detected as incomplete. Raises ``KeyRefused`` and ``OSError``.
+    If ``switch`` is true, only the last CA counts as a valid issuer. ``ca.pem`` is written after all files that
+    depend on it, so an interrupted installation can be detected. Raises ``KeyRefused`` and ``OSError``.
     """
     folder = certificate_file.parent
     stored = _read_keys(folder)

@@ -1,7 +1,7 @@
 """The cluster's SSH host keys: one file that is the same on all nodes.
 
-It holds a pair of private keys in OpenSSH's format: Ed25519, and ECDSA for Java clients that lack Ed25519. During a rotation a
-second pair follows. The first pair signs; the second is announced, so that clients can store it.
+The file contains two private keys in OpenSSH's format: an Ed25519 key, and an ECDSA key for Java clients that lack Ed25519.
+A rotation appends two new keys. The old keys still sign, and the new keys are announced so that clients can store them.
 """
 
 import re

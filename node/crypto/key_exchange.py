@@ -29,7 +29,7 @@ class KeyRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     sender: str
     recipient: str
     answer_key: str
-    """The public key to encrypt the answer to."""
+    """The recipient encrypts its answer with this public key."""
     change: bytes = b""
     """An encrypted ``KeyChange``. It is empty if the request only reads the keys."""
     signature: bytes = b""
@@ -54,11 +54,11 @@ class KeyAnswer(msgspec.Struct, frozen=True):
 
     holdings: dict[Kind, Holding]
     public_key: str
-    """The key to encrypt changes to."""
+    """The requester encrypts key changes with this public key."""
     key_file: tuple[int, int, int] | None
-    """The ``state_of`` result for the node's private key file, used to tell the node's real folder from a copy."""
+    """Identifies the node's private key file (see ``state_of``), so that a command can detect a copy of the node's folder."""
     members: dict[str, Address]
-    """The list of members, confirmed by a majority after the request arrived."""
+    """The cluster's members. A majority confirmed this list after the request arrived."""
 
     def seal(self, request: KeyRequest, sign: Sign) -> bytes:
         """Raises ``KeyRefused``."""

@@ -6,10 +6,10 @@ from pathlib import Path
 
 
 def replace_file(path: Path, content: bytes, *, public: bool = False, like: Path | None = None) -> None:
-    """Writes a file atomically and durably. An up-to-date file is not rewritten, so its folder may be read-only.
+    """Writes a file atomically and durably. Skips the write if the file is up to date, so a read-only folder is then no error.
 
-    Only the owner can read the file, except that a ``public`` file keeps its mode. An existing file keeps its owner. A new file
-    gets the same owner as the path ``like``, or by default the same owner as its folder. Raises ``OSError``.
+    Only the owner can read the file, unless ``public`` is true: then an existing file keeps its mode. An existing file always
+    keeps its owner. A new file takes its owner from the path ``like``, or by default from its folder. Raises ``OSError``.
     """
     before = (path if path.exists() else like or path.parent).stat()
     mode = before.st_mode & 0o666 if public and path.exists() else 0o600

@@ -84,7 +84,7 @@ def write_private(path: Path) -> str:
     pem = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     if os.path.lexists(path):
         raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path))
-    draft = path.with_name(f"{path.name}.new")  # a command that is killed must not leave an empty key
+    draft = path.with_name(f"{path.name}.new")  # if the process is killed, it must not leave an empty key file
     draft.unlink(missing_ok=True)
     with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
         file.write(pem)

@@ -27,7 +27,7 @@ KINDS: tuple[Kind, ...] = ("ca", "hook", "ssh")
 
 
 class SharedKey(msgspec.Struct, frozen=True):
-    """One key. For SSH, it is a pair of host keys."""
+    """A shared key and its fingerprint. The two SSH host keys count as one shared key."""
 
     fingerprint: str
     secret: bytes
@@ -44,9 +44,9 @@ class Holding(msgspec.Struct, frozen=True):
     damage: str = ""
     """Why the file cannot be used."""
     in_use: bool = True
-    """False while the node has SSH or webhooks turned off."""
+    """False if the feature that uses these keys (SSH or webhooks) is turned off on the node."""
     obstacle: str = ""
-    """Why replacing the key would break this node."""
+    """The reason why this node cannot safely replace the key, or an empty string."""
 
     @property
     def fingerprints(self) -> tuple[str, ...]:
@@ -60,7 +60,7 @@ class KeyChange(msgspec.Struct, frozen=True):
     expected: tuple[str, ...]
     keys: tuple[SharedKey, ...]
     switch: bool = False
-    """For the CA only: whether the node switches to a certificate from the new CA while both CAs are still listed."""
+    """Whether the node switches to a certificate from the new CA while the old CA is still trusted. Applies only to CA keys."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,7 @@ from node.protocol.model.ids import RepoId
 
 AT_ONCE = 4
 PAUSE_S, PAUSE_S_MAX = 1.0, 600.0
-"""``PAUSE_S`` also follows a success. If a receiver reacts to each event with a push, the loop runs at most once a second."""
+"""Bounds on the pause between events. The minimum also applies after a success, in case each event triggers another push."""
 PAUSE_SHARE = 1 / 30
 
 
@@ -48,7 +48,7 @@ class Waiting:
 
 
 class Backlog:
-    """One hook's queue on one node. Every voter of a repository queues it, because any voter may have to send the event."""
+    """One hook's queue on one node. All voters queue a changed repository, because any voter may have to send its event."""
 
     def __init__(self, name: str, hook: Hook) -> None:
         self.name, self.hook, self.id = name, hook, id_of(name, hook)
@@ -58,7 +58,7 @@ class Backlog:
         self.turns: deque[tuple[RepoId, int]] = deque()
         """The repositories whose events may be sent now, each paired with the last version to report."""
         self.trouble = ""
-        """Why the last event failed. Cleared once events of the failing repository have been handled."""
+        """The error message of the last failed event. It is cleared when an event of the same repository has been handled."""
         self.pause = HookPause(self.id)
         """The latest pause that any node has reported."""
         self._troubled: RepoId | None = None

@@ -33,7 +33,7 @@ class Commit:
 
 @dataclass(frozen=True, slots=True)
 class Added:
-    """All new commits, oldest first. An incomplete list would mislead path filters, so an empty list is used in that case."""
+    """The new commits, oldest first. If a limit is exceeded, the list is empty, as a partial list misleads path filters."""
 
     commits: Sequence[Commit] = ()
     head: Commit | None = None
@@ -64,7 +64,7 @@ async def _log(reader: ObjectReader, name: str, wanted: Log) -> list[Commit]:
 
 
 def _parsed(words: Iterator[str]) -> list[Commit]:
-    """Parses the log. Each commit consists of an empty word, the commit's fields, and then pairs of status and path."""
+    """Parses the NUL-separated log. Each commit is an empty string, followed by its fields and then (status, path) pairs."""
     commits: list[Commit] = []
     for word in words:
         if word:

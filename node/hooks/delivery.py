@@ -89,7 +89,7 @@ class Delivery:
         return fingerprint(self._edges.keys()[0])
 
     def secret(self, name: str, hook: Hook) -> str:
-        """Returns the hook's secret. During a rotation, GitHub-format hooks derive it from the old key, others from the new."""
+        """Returns the hook's secret. During a key rotation, GitHub-format hooks use the old key, and others use the new key."""
         if hook.secret:
             return decrypt_secret(hook.secret, self._edges.keys()) or ""
         return signatures.secret_of(self._edges.keys()[0 if hook.format == "github" else -1], id_of(name, hook))
@@ -113,7 +113,7 @@ class Delivery:
         return rules.decide(access.snapshot, Credential(maker=hook.by), access.now, Right.READ, RepoId(on)).answer
 
     async def deliver(self, name: str, hook: Hook, repository: RepoId, taken: int, version: int) -> DeliveryResult | None:
-        """Sends the changes after version ``taken`` (0 means since the hook's creation). Returns ``None`` if there are none.
+        """Sends the changes after version ``taken``, or since the hook's creation if it is 0. Returns ``None`` if none exist.
 
         The caller must have read the access rights from a majority after this node reached ``version``. This method then reads
         the repository from a majority. If the repository was not deleted between the two reads, the rights apply to this
@@ -130,12 +130,12 @@ class Delivery:
             return None
         listing, is_foreign = self._cluster.catalog.get(repository), partial(self._is_foreign, hook, repository, taken > 0)
         if listing and listing.last and listing.pending and is_foreign(listing.last.previous):
-            raise Superseded  # the history may not show the transfer yet
+            raise Superseded  # the history may not contain the repository's change of owner yet
         register = await self._reader.linearizable(await self._registry.get(repository))
         deleted_at = register.deleted_at_version
         if deleted_at > version or (deleted_at == version and register.exists):
             raise Superseded
-        end = version if register.exists else deleted_at  # handovers may follow a deletion
+        end = version if register.exists else deleted_at  # the history may continue with voter changes after a deletion
         if listing and listing.last and register.exists:
             since = max(start, deleted_at)
             if (arrival := await past.arrival(since, register.position.version, is_foreign)) > since:
@@ -153,7 +153,7 @@ class Delivery:
             return None
         if not replace(moved, changes_left_out=0).is_event and moved.exists:  # status changes alone are not reported
             return DeliveryResult(Reception(204, "there was nothing to send"), version - moved.changes_left_out)
-        if hook.format == "github":  # this format cannot flag omitted changes, so they are sent later
+        if hook.format == "github":  # GitHub's format cannot report that changes were omitted, so a later event sends them
             return DeliveryResult(await self._send_each_ref(name, hook, register, moved), version - moved.changes_left_out)
         shown, url = self._cluster.catalog.lists.shown(register), self._config.client_url
         body = (
@@ -187,8 +187,9 @@ class Delivery:
     def _is_foreign(self, hook: Hook, repository: RepoId, has_heard: bool, previous: str) -> bool:
         """Whether the pushes made under the repository's previous name must be hidden from the hook.
 
-        A rename updates the hooks that list the repository by name. Such a hook may see the earlier pushes if the owner is
-        unchanged, if the hook has had an event for the repository, or if its creator may read the old owner's repositories.
+        A rename updates every hook that lists the repository by name. Such a hook may see the earlier pushes in three cases:
+        the owner is unchanged, the hook already had an event for the repository, or the hook's creator may read the old
+        owner's repositories.
         """
         name, owner = self._cluster.catalog.name_of(repository).lower(), previous.lower().partition("/")[0]
         if name.startswith(f"{owner}/") or not set(hook.repos).isdisjoint(patterns_of(previous.lower())):

@@ -104,8 +104,8 @@ class EventHistory:
         self._repository = repository
 
     async def version_at(self, at_ms: int, newest: int) -> int:
-        """Returns the last version before any change requested at or after ``at_ms``. Timestamps in history are not strictly
-        ordered, so the page of history before the search result is checked too."""
+        """Returns the repository's version at time ``at_ms``, judged by request times. These times can be slightly out of
+        order, so the page of history that precedes the search result is checked too."""
         early = await self._search(at_ms - DISORDER_MS, newest)
         found = newest if early == newest else await self._search(at_ms, newest)
         async for change in self._changes(max(early, found - PAGE), found):
@@ -114,7 +114,7 @@ class EventHistory:
         return found
 
     async def _search(self, at_ms: int, newest: int) -> int:
-        """Finds the last version requested before this time. Most repositories are idle, so ``newest`` is tried first."""
+        """Finds the last version requested before ``at_ms``. Most repositories are idle, so ``newest`` is tried first."""
         low, high, tried = 0, newest, newest
         while low < high:
             (change,) = await self._page(tried - 1, 1)
@@ -123,7 +123,7 @@ class EventHistory:
         return low
 
     async def arrival(self, start: int, end: int, is_foreign: Callable[[str], bool]) -> int:
-        """Returns the version before the last rename whose old name satisfies ``is_foreign``. Falls back to ``start``."""
+        """Finds the last rename away from a foreign name, and returns the preceding version. Returns ``start`` by default."""
         async for change in self._changes(start, end):
             if (label := change.requests[0].label) and is_foreign(Event.of(label.text).previous):
                 start = change.base.version

@@ -46,13 +46,13 @@ class Exchange:
         self._next.clear()
 
     async def fetch_marks(self, peers: Collection[NodeId], hooks: str) -> set[NodeId]:
-        """Returns the peers that answered and have the same hooks. Excludes a restarted peer until it has loaded its marks."""
+        """Fetches marks, and returns the peers that answered with the same hooks. A peer still loading its marks is omitted."""
         self.troubles = {peer: troubles for peer, troubles in self.troubles.items() if peer in peers}
         pages = await asyncio.gather(*map(self._fetch, peers))
         return {peer for peer, page in zip(peers, pages, strict=True) if page and page.hooks == hooks}
 
     async def waiting(self) -> list[tuple[str, RepoId, float]]:
-        """Collects ``HookMarkPage.waiting`` from all live peers. Requires cluster level 2."""
+        """Asks all live peers for their undelivered events. Requires cluster level 2."""
         pages = await asyncio.gather(*(self._fetch(peer, with_waiting=True) for peer in self.able - self._peers.silent))
         return [each for page in pages if page for each in page.waiting or ()]
 

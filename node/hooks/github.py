@@ -20,7 +20,6 @@ Json = dict[str, Any]
 
 
 def _links(templates: str) -> dict[str, str]:
-    """Keys each URI template by its field name: the template's first path segment, followed by ``_url``."""
     return {f"{re.split('[/{]', template)[0]}_url": template for template in templates.split()}
 
 
@@ -63,7 +62,8 @@ def headers_of(secret: str, hook: str, kind: str, event: str, body: bytes) -> di
 def push(
     repository: Json, sender: Json, ref: RefName, old: Oid, new: Oid, added: Added, base: Oid, base_ref: RefName | None
 ) -> Json:
-    """``base`` is the default branch's commit, or ``ZERO_OID``. For a tag, ``base_ref`` is the branch at the same commit."""
+    """Builds a ``push`` event. ``base`` is the tip of the default branch, or ``ZERO_OID``. For a tag, ``base_ref`` names a
+    branch that points to the same commit."""
     url = repository["html_url"]
     before, after = RefUpdate(ref, old, new).spelled
     return {
@@ -150,12 +150,12 @@ def user(config: Config, login: str) -> Json:
 
 
 def organization(config: Config, login: str) -> Json:
-    """The ``node_id`` field encodes the name, because an organization can own repositories without having a record."""
+    """Describes an organization. ``node_id`` encodes the name, because there may be no stored record of the organization."""
     return user(config, login) | {"type": "Organization", "node_id": f"O_{login.lower()}"}
 
 
 def owner(config: Config, login: str, access: Snapshot) -> Json:
-    """Describes any owner without an account as an organization. For a user, gh would substitute the caller's account."""
+    """Describes an owner. An owner without an account becomes an organization, since gh replaces a user with the caller."""
     return user(config, login) if access.user(login.lower()) else organization(config, login)
 
 

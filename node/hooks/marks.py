@@ -31,7 +31,7 @@ class Marks:
         self._marks: dict[tuple[str, RepoId], tuple[int, HookMark]] = {}
         """The marks, each paired with the sequence number of its last change, and sorted by that number."""
         self._run = secrets.token_hex(8)
-        """Identifies this process, because sequence numbers are not valid across restarts."""
+        """A random ID for this process. Peers use it to detect a restart, which invalidates the sequence numbers."""
         self._number = self._saved = 0
         self._failing = False
 
@@ -61,7 +61,7 @@ class Marks:
         return HookMarkPage(self._run, reached, tuple(mark for _, mark in found), len(newer) > PAGE, self.hooks_digest)
 
     async def keep(self, hooks: Collection[str]) -> None:
-        """Sets the current hooks, drops the marks of all other hooks, and loads the stored marks."""
+        """Keeps only the marks of the given hooks, and loads their stored marks from disk."""
         self._hooks = hooks
         self._marks = {key: found for key, found in self._marks.items() if key[0] in hooks}
         try:
@@ -88,7 +88,7 @@ class Marks:
         return list(takewhile(lambda found: found[0] > number, reversed(self._marks.values())))[::-1]
 
     def _failed(self, error: StorageError) -> None:
-        """Forces the next save to write all marks, because the file may be replaced before that save."""
+        """Handles a storage error. The file may be replaced before the next save, so that save will write all marks."""
         if not self._failing:
             log.warning("hook marks not stored", reason=str(error))
         self._saved, self._failing = 0, True

@@ -36,7 +36,7 @@ from node.replica.registry import Registry
 
 ROUND_S = 0.5
 AT_ONCE, FAILING_AT_ONCE = 16, 8
-"""Limits on concurrent events: in total, and for failing hooks, so that hanging receivers cannot use every slot."""
+"""The maximum number of concurrent deliveries. Failing hooks have a lower limit, so hanging receivers cannot use every slot."""
 SUMMARY_PAGE = 256
 EXAMINED_MAX = 1000
 """The maximum number of waiting repositories examined per round, across all hooks. Avoids blocking the event loop."""
@@ -118,7 +118,7 @@ class Sender:
         return replace(page, waiting=self.waiting()) if asked.with_waiting else page
 
     def waiting(self) -> tuple[tuple[str, RepoId, float], ...]:
-        """Returns (hook, repository, seconds) for the oldest events that wait on this node."""
+        """Returns this node's oldest undelivered events, as (hook, repository, age in seconds)."""
         now, count = self._env.clock.now(), min(COUNTED_MAX, COUNTED_TOTAL_MAX // (len(self.backlogs) or 1))
         return tuple(
             (backlog.id, repository, now - each.since_at)
@@ -158,7 +158,7 @@ class Sender:
     async def _follow_hooks(self, hooks: Mapping[str, Hook]) -> None:
         kept = {(backlog.name, backlog.hook): backlog for backlog in self.backlogs.values()}
         backlogs = [kept.get((name, hook)) or Backlog(name, hook) for name, hook in hooks.items()]
-        pauses = [backlog.pause for backlog in self.backlogs.values()]  # keep pauses when a repository rename edits a hook
+        pauses = [backlog.pause for backlog in self.backlogs.values()]  # a hook stays paused when a repository is renamed
         self.backlogs, self._by_pattern = {backlog.id: backlog for backlog in backlogs}, defaultdict(list)
         for backlog in backlogs:
             for pattern in backlog.hook.repos:
@@ -176,7 +176,7 @@ class Sender:
         more = sequence < journal.sequence
         while more:
             sequence, rows = await journal.changed(sequence, SUMMARY_PAGE)
-            if self._cluster.catalog.enabled:  # bring names up to date with these rows; a later rename adds a row
+            if self._cluster.catalog.enabled:  # the names must be as recent as these rows; a later rename adds its own row
                 await self._cluster.catalog.refresh()
             for row in rows:
                 self._moved(row)
@@ -217,7 +217,7 @@ class Sender:
             return
         alive = self.exchange.able - self._cluster.peers.heartbeats.unanswering
         due = self._due(alive, await self.exchange.fetch_marks(self._concerned(alive), self._marks.hooks_digest))
-        if any(due.values()) and await self._access.try_refresh():  # must follow the journal read: see ``Delivery.deliver``
+        if any(due.values()) and await self._access.try_refresh():  # refresh after reading the journal (``Delivery.deliver``)
             for backlog, turns in due.items():
                 backlog.turns.extend(turns)
             self._start()

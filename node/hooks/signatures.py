@@ -11,8 +11,8 @@ def secret_of(key: bytes, hook: str) -> str:
 
 
 def headers_of(keys: Sequence[bytes], hook: str, event: str, at_s: int, body: bytes) -> dict[str, str]:
-    """Returns the headers, with one signature for each key. ``event`` identifies the event within this hook. A resent event has
-    the same ``webhook-id``, unless the first key was replaced in between."""
+    """Returns the headers, with one signature for each key. ``event`` must be unique within the hook. A resent event keeps its
+    ``webhook-id``, unless the first key has changed."""
     secrets = [_secret(key, hook) for key in keys]
     name = f"hook_{hmac.digest(secrets[0], f'id {event}'.encode(), 'sha256').hex()[:32]}"
     signed = f"{name}.{at_s}.".encode() + body

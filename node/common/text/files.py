@@ -61,9 +61,9 @@ def read_limited(file: BinaryIO, name: Path | str, bytes_max: int = BYTES_MAX) -
 
 
 def decode(content: bytes, name: Path | str, *, errors: str = "strict") -> str:
-    """Decodes UTF-8, UTF-16 or UTF-32, drops byte order marks, and ends lines with LF.
+    """Decodes UTF-8, UTF-16 or UTF-32, drops byte order marks, and converts line endings to LF.
 
-    ``errors="replace"`` suits keys and certificates, where only comments can contain non-ASCII characters.
+    Use ``errors="replace"`` for keys and certificates, because only their comments can contain non-ASCII characters.
     """
     encoding = json.detect_encoding(content).removesuffix("-sig")
     try:

@@ -53,7 +53,7 @@ class Bitmaps:
             limit.reschedule(0)
 
     async def make(self, register: Register, within_s: float | None) -> bool:
-        """Builds the bitmap. Synced packs must stay in place meanwhile. Never raises. Returns false if stopped or timed out."""
+        """Builds the bitmap, and returns false if stopped or timed out. Never raises. Do not remove synced packs meanwhile."""
         began_at = self._env.clock.now()
         assert self._store.repacker is not None
         try:

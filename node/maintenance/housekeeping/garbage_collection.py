@@ -1,8 +1,8 @@
 """Garbage collection (K3) of one repository. It keeps exactly the objects that are reachable from the roots (``gc_roots.py``).
 
-The mark freezes the roots. Later pushes resend any other objects they need, so they cannot race a sweep. Any node may sweep.
+The roots are fixed when the repository is marked. Later pushes resend any other objects they need, so they cannot race a sweep.
 
-From level 3 on, a large repository is swept in pieces. Each piece is verified, and then listed like a pushed pack:
+Any node may sweep. From cluster level 3 on, a large repository is swept in pieces, each verified and added like a pushed pack:
 
 1. A large pack without garbage is listed again as it is.
 2. The other marked packs are rewritten in groups, omitting objects that are already in a pack added after the mark.
@@ -38,7 +38,7 @@ FREED_BYTES_MIN = 1024**2
 PIECES_LEVEL = 3
 """Below this cluster level, a peer may be unable to verify a piece."""
 REUSED_SHARE_MIN = 1 / 8
-"""A pack smaller than this fraction of a sweep piece is always rewritten, because small packs compress better when combined."""
+"""A pack smaller than this fraction of ``PIECE_BYTES`` is always rewritten, because small packs compress better together."""
 
 log = structlog.get_logger()
 
@@ -63,7 +63,7 @@ class GarbageCollector:
         self._replacing = replacing
 
     def may_free_enough(self, register: Register) -> bool:
-        """Whether a sweep could free enough space. Only the size is checked, to avoid loading a small repository's replica."""
+        """Whether the repository is large enough for a sweep. This cheap check avoids loading small repositories."""
         return bool(self._env.config.sweep_share) and _pack_bytes(register) >= FREED_BYTES_MIN
 
     async def consider(self, register: Register) -> None:
@@ -110,7 +110,7 @@ class GarbageCollector:
         log.info("packs swept", repository=register.repository, count=count, bytes=size, bytes_before=size_before, ms=took_ms)
 
     async def _reuse_packs(self, register: Register, roots: set[Oid]) -> Register:
-        """Reuses large packs that contain no garbage. Skips the smallest pack, since a sweep must replace at least one."""
+        """Reuses large packs that contain no garbage. Skips the smallest pack, because a sweep must replace some pack."""
         repacker = self._replacing.repacker
         for pack in sorted(_marked(register), key=size_of)[:0:-1]:
             if size_of(pack) < repack.PIECE_BYTES * REUSED_SHARE_MIN:

@@ -1,5 +1,5 @@
-"""Finds the roots of a sweep: all ref values from a given version up to the garbage collection mark, plus the objects stored
-without a ref in that period. All objects reachable from the roots are retained (K3).
+"""Finds the roots of a sweep, which retains all objects reachable from them (K3). The roots are all ref values between a given
+version and the garbage collection mark, plus the objects that were stored without a ref in that period.
 
 Roots depend only on history, so all nodes find the same roots. Functions raise ``StorageError``, even for a gap in history.
 """
@@ -23,10 +23,10 @@ STORED_PREFIX = "object "
 
 
 async def oldest_kept(env: Environment, journal: Journal, peers: Peers, register: Register) -> int:
-    """Returns the later of two versions: the one current ``sweep_days`` ago, and the oldest one retained by the last sweep.
+    """Returns the version that was current ``sweep_days`` ago, but never a version that the last sweep has dropped.
 
-    Timestamps need not be in order: the search only ever advances to a version that a majority has confirmed as old. Raises
-    ``ReadUnavailable`` if no majority reports the time.
+    Timestamps may be out of order, because the search advances only to versions that a majority has confirmed as old. Raises
+    ``ReadUnavailable`` if the current time cannot be read from a majority.
     """
     clocks = ClockQuorum(peers, env.clock)
     since_ms = await clocks.now_ms() - env.config.sweep_days * 86_400_000
@@ -48,10 +48,10 @@ async def kept_by_mark(journal: Journal, register: Register) -> int:
 
 
 async def roots_of(journal: Journal, register: Register, first: int, last: int) -> set[Oid]:
-    """Returns all ref values in versions ``first`` to ``last``. ``register`` must be at version ``last`` or later."""
+    """Returns every value that any ref had from version ``first`` to ``last``. ``register`` must not be older than ``last``."""
     roots: set[Oid] = set()
     at_last: dict[RefName, Oid] = {}
-    """For each ref that has moved since version ``last``, its value at that version."""
+    """The values that refs had at version ``last``. Only refs that have moved since then are included."""
     while first < register.position.version:
         for entry in await _page(journal, register, first, min(HISTORY_PAGE, register.position.version - first)):
             first += 1

@@ -15,7 +15,7 @@ from node.replica.transactions.report import Report
 
 DAY_S = 86_400.0
 PAUSE_S_MIN, PAUSE_S_MAX = 1.0, 3600.0
-"""The pause before each round is ``history_days``, clamped to these bounds."""
+"""Bounds on the pause before each round. Within these bounds, the pause equals the ``history_days`` setting."""
 KEYS_PAGE = 256
 REST = 4
 """After compressing a block, the node pauses for this multiple of the compression time."""

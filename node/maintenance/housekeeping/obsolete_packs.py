@@ -19,7 +19,7 @@ from node.replica.registry import Registry
 from node.replica.transactions.report import Report
 
 PAGES_S = 5.0
-"""The time limit for git processes started by the web UI. The web UI runs in a separate process and enforces this limit."""
+"""How long the web UI's git processes may run. The web UI is a separate process, and enforces this limit itself."""
 
 BITMAP_LATER_S = 2.0
 SWEPT_MAX = 4096
@@ -44,7 +44,7 @@ class ObsoletePackRemoval:
         self.bitmaps = Bitmaps(env, storage.store)
         self._keep_s = env.config.replaced_packs_keep_s
         self._swept_go_at = BoundedDict[RepoId, float](SWEPT_MAX)
-        """The deadline for deleting each repository's swept packs (K3). A bitmap build is abandoned at this deadline."""
+        """For each repository, the deadline for deleting swept packs (K3). A bitmap build is aborted at this deadline."""
 
     async def has_unlisted(self, register: Register) -> bool:
         """Whether the repository's folder contains packs that are not listed in ``register``. Does not load the replica."""
@@ -52,10 +52,10 @@ class ObsoletePackRemoval:
         return any(name not in register.packs for name in (*files.shown, *files.hidden_s))
 
     async def round(self, repository: RepoId, *, urgent: Callable[[], bool] = lambda: False) -> float | None:
-        """Renews the bitmap, and advances each obsolete pack by one step. Returns the seconds until the next round. Raises
-        ``NodeError``. ``urgent`` is true after a sweep, even one during this call. Swept packs do not wait for a bitmap."""
+        """Renews the bitmap, and hides or deletes obsolete packs. Returns the seconds until the next round. ``urgent`` reports
+        whether a sweep has happened, even during this call. If so, no bitmap is built first. Raises ``NodeError``."""
         replica = await self._registry.get(repository)
-        if not await replica.write_out(patient=True):  # otherwise a repack still being written would be overlooked
+        if not await replica.write_out(patient=True):  # wait, because a repack may still be being written to disk
             raise RemovalDeferred("the repository's latest changes are not written to disk yet")
         if not (before := replica.disk_register).exists:
             return None
@@ -80,12 +80,12 @@ class ObsoletePackRemoval:
         spent_s = self._clock.now() - began_at
         waits_s = [self._keep_s - age_s - spent_s for name, age_s in hidden_s.items() if name not in delete]
         if any(name not in register.packs and name not in hidden_s for name in (*files.shown, *files.hidden_s)):
-            waits_s.append(self._keep_s)  # a pack was just hidden, or is needed by a change that may be aborted
+            waits_s.append(self._keep_s)  # recheck later: a pack was just hidden, or belongs to a change that may be aborted
         return min([*waits_s, BITMAP_LATER_S] if bitmap_due else waits_s, default=None)
 
     def _time_for_bitmap_s(self, repository: RepoId, hidden_s: Iterable[float]) -> float | None:
-        """Returns the time left to build a bitmap, or ``None`` if no swept pack awaits deletion. The time is shorter if packs
-        were hidden before a restart."""
+        """Returns how long a bitmap build may take before swept packs must be deleted, or ``None`` if there are no such packs.
+        Packs that were hidden before a restart shorten this time."""
         left_s = self._swept_go_at.get(repository, 0.0) - self._clock.now()
         return min(left_s, self._keep_s - max(hidden_s, default=0.0) + BITMAP_LATER_S) if left_s > 0 else None
 
@@ -97,7 +97,7 @@ class ObsoletePackRemoval:
         return replica.packs_needed() if replica.register.deleted_at_version == register.deleted_at_version else None
 
     async def _durable(self, register: Register) -> None:
-        """Waits until the packs of ``register`` are synced and present. These packs contain every needed object."""
+        """Waits until the packs in ``register`` are synced, and checks that they exist. They contain every needed object."""
         for _ in range(SYNC_POLLS):
             if (await self._registry.get(register.repository)).synced >= register.position.version:
                 break
@@ -115,7 +115,7 @@ class ObsoletePackRemoval:
             await self._obsolete_packs.outlast_gits(register.name)
             await self._registry.get(register.repository)
             count, freed = await self._obsolete_packs.remove(register, hide, delete, lambda: self._needed(register))
-        except DiskFailed as error:  # this fsync may have consumed an error meant for a push's fsync
+        except DiskFailed as error:  # the kernel reports a write error only once, and this error may concern a push
             self._storage.journal.fail(f"{register.name} could not be made durable: {error}")
             raise
         if count:

@@ -30,7 +30,7 @@ from node.replica.transfer.distribute import Distributor
 T = TypeVar("T")
 
 BEHIND_S = 5.0
-"""How long a node waits for missing packs to arrive before reading them."""
+"""How long a node waits for a required version to reach its disk."""
 
 log = structlog.get_logger()
 
@@ -80,8 +80,8 @@ class PackReplacement:
     async def make(
         self, kind: ChangeKind, register: Register, packs: Sequence[PackRef], checked: Callable[[], Awaitable[T]]
     ) -> T:
-        """Waits until ``register`` is on disk, and then calls the ``checked`` callback to build or verify a replacement for
-        ``packs``. A failure triggers a check for damage. Calls must not overlap (K8)."""
+        """Waits until ``register`` is on disk. Then calls ``checked``, which builds or verifies a replacement for ``packs``.
+        A failure triggers a check for damage. Calls to this method must not overlap (K8)."""
         marked = register.marked if kind is ChangeKind.SWEEP else 0
         if self._storage.store.free_bytes() - sum(map(size_of, packs)) < self._env.config.free_bytes_min:
             raise DiskFull("there is not enough free disk space")
@@ -126,11 +126,11 @@ class PackReplacement:
         checked: Callable[[], Awaitable[None]] | None = None,
         part: Literal["piece", "rest"] | Unset = UNSET,
     ) -> None:
-        """Proposes a pack that was built from ``register``. Calls ``checked`` once a quorum has verified the pack. A piece of a
-        sweep is proposed as an ordinary update, and replaces no packs. See ``Stage.part``."""
+        """Proposes a pack that was built from ``register``. Calls ``checked`` once a quorum has verified the pack. If a sweep
+        runs in pieces, an intermediate piece is an ordinary update that replaces no packs. See ``Stage.part``."""
         version, marked = register.position.version, register.marked if kind is ChangeKind.SWEEP else 0
         store, needs = self._storage.store, Needs(register.repository, Position(sys.maxsize, pack.sha256), (pack,))
-        parent = register.repository if part and pack.name in register.packs else ""  # the peers link their own copies
+        parent = register.repository if part and pack.name in register.packs else ""  # peers reuse their local copy of the pack
         try:
             await store.missing(needs)  # pins the staged pack, so that other writes cannot evict it while peers verify
             current = (await self._registry.get(register.repository)).register  # the voters may have changed meanwhile (P15)

@@ -38,7 +38,7 @@ GIVE_WAY_S_MAX = 10.0
 REPACK_BYTES_PER_S = 2e6
 """The assumed repack speed, used to estimate how long to wait for another node's repack."""
 REPACK_BYTES = 2 * 1024**3
-"""Repacks up to this size are always allowed, so that a low ``pack_bytes_max`` cannot leave too many packs to sweep or fork."""
+"""Repacks up to this size ignore ``pack_bytes_max``. Otherwise a low limit could leave too many packs for a sweep or a fork."""
 RETRY_S, RETRY_S_MAX = 5.0, 3600.0
 ROUND_AGAIN_S = 60.0
 ROUNDS_MAX = 16
@@ -139,7 +139,7 @@ class PackScheduler:
                     self._storage.dirty.checked(register)
 
     async def _began_sweep(self, register: Register) -> bool:
-        """Whether this node wrote the garbage collection mark. If so, other nodes wait a long time before sweeping."""
+        """Whether this node started the garbage collection. Other nodes wait a long time before they take over the sweep."""
         with suppress(NodeError):  # a snapshot may have skipped the mark (K10)
             entries = await self._storage.journal.history(register.repository, register.marked - 1, 1)
             return any(entry.change.requests[0].node == self._env.config.me for entry in entries)
@@ -180,7 +180,7 @@ class PackScheduler:
         repository, now = register.repository, self._env.clock.now()
         if move.swept and register.exists:
             self._swept.add(repository)
-            if not register.marked_packs:  # a restart or a snapshot must not postpone a sweep that is still running
+            if not register.marked_packs:  # keep the plan of an unfinished sweep, or a restart or snapshot would delay it
                 self._sweeps.pop(repository, None)
         if move.marked is None and (repository in self._sweeps or not (move.replaced or move.checked or move.walked)):
             return
@@ -193,7 +193,7 @@ class PackScheduler:
                 self._suggested[repository] = _Plan(now, quiet=False)
 
     async def _renew_copies(self) -> None:
-        with suppress(TransportError):  # the copies are renewed on the next broker connection
+        with suppress(TransportError):  # on failure, the broker's message copies are renewed at the next connection
             await self._cluster.peers.transport.renew_copies(empty=False)
 
     def _patience_s(self, repository: RepoId, size: int) -> float:
@@ -248,7 +248,7 @@ class PackScheduler:
             done = True
         except Interrupted as why:
             log.info("packing called off", repository=repository, reason=str(why))
-            plan.pause_s = RETRY_S  # retry later: if the faster peer's packs are refused, that peer backs off
+            plan.pause_s = RETRY_S  # a peer was faster, but its packs may still be refused, so retry later
         except NodeError as error:
             if joins:
                 log.info("packs not joined", repository=repository, reason=str(error))
@@ -283,7 +283,6 @@ class PackScheduler:
 
 
 def _first(due_at: float, *kinds: BoundedDict[RepoId, _Plan]) -> tuple[BoundedDict[RepoId, _Plan], RepoId, _Plan] | None:
-    """Returns the plan that is most overdue."""
     due = ((plans, repository, plan) for plans in kinds for repository, plan in plans.items() if plan.at <= due_at)
     return min(due, key=lambda each: each[2].at, default=None)
 

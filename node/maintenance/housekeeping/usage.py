@@ -22,7 +22,7 @@ LARGEST = 20
 
 REST_TIMES = 100
 REST_S_MIN, REST_S_MAX = 10.0, 3600.0
-"""A count stays valid for ``REST_TIMES`` times its own duration, clamped to these bounds."""
+"""Bounds on how long a count is cached. Within these bounds, the cache time is ``REST_TIMES`` * the time spent counting."""
 
 log = structlog.get_logger()
 

@@ -49,7 +49,7 @@ log = structlog.get_logger()
 
 
 class AntiEntropy:
-    """One node's tree, and its comparisons with each peer."""
+    """Maintains this node's hash tree, and compares it with the tree of each peer."""
 
     def __init__(
         self, env: Environment, journal: Journal, cluster: ClusterView, registry: Registry, membership: Membership, tasks: Tasks
@@ -65,12 +65,12 @@ class AntiEntropy:
         self._nodes = cluster.nodes
         self._roots: Mapping[str, str] = {}
         self._root_of = (0, 0)
-        """The journal's incarnation and sequence at which the root was computed."""
+        """The journal's incarnation and sequence number when the root hash was computed."""
         self._refresh_at = float("-inf")
         self._refreshing = asyncio.Lock()
         self._compared_at: dict[NodeId, float] = {}
         self.questions = 0
-        """The number of queries sent to peers since startup. Roots are not counted, because heartbeats carry them."""
+        """The number of queries sent to peers since startup. Root hashes arrive in heartbeats, so they need no query."""
 
     def root(self, peer: str = "") -> str:
         """Returns the latest hash of all committed positions, without waiting. The string is empty until the tree is ready."""
@@ -179,7 +179,7 @@ class AntiEntropy:
             if node != self._me and (digest := await digest_at(self._peers, node, replica.repository, mine.version)):
                 held[digest] += 1
         if held[theirs.digest] == 0:
-            return  # the two answers were given at different times
+            return  # no voter confirms the digest that the peer reported earlier
         others = {digest: count for digest, count in held.items() if digest != mine.digest}
         against = max(others.values(), default=0)
         reason = f"divergent: version {mine.version} is {mine} here and {theirs} on {peer}"

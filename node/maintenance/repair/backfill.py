@@ -1,6 +1,6 @@
 """Downloads the history skipped by snapshots (K10). Runs in the background, one repository at a time.
 
-It starts at the newest version and works backwards, because each stored change's base is used to verify the previous change.
+The download works backwards from the newest version, because each change contains the digest that verifies its predecessor.
 """
 
 import asyncio
@@ -49,7 +49,7 @@ class Backfill:
         self._storage.skipped.set()
 
     async def leave(self, reason: str) -> None:
-        """Does nothing, because the download checks for a rejoin before each page."""
+        """Does nothing. Before each page, the download itself checks whether the node has begun to rejoin."""
 
     async def run(self) -> None:
         skipped, pause_s = self._storage.skipped, 0.0
@@ -127,14 +127,14 @@ async def fill(env: Environment, storage: Storage, cluster: ClusterView, reposit
                     f"history mismatch: the snapshot builds on {lowest}, but this node has {had}", divergent=True
                 )
         await journal.fill_history(repository, entries)
-        await asyncio.sleep(env.clock.now() - began_at)  # leave at least half of the time to pushes
+        await asyncio.sleep(env.clock.now() - began_at)  # pause for as long as the work took, so that pushes can run
 
 
 async def _download(
     signer: Signer, cluster: ClusterView, repository: RepoId, last: Position, count: int, voters: VoterSet
 ) -> tuple[list[HistoryEntry], VoterSet]:
-    """Downloads up to ``count`` changes, including at least the change that produced position ``last``. ``voters`` is the voter
-    set at that position. Also returns the voter set from before these changes."""
+    """Downloads up to ``count`` changes, ending at position ``last``. ``voters`` is the voter set at that position.
+    Returns the changes, and the voter set that was in force before them."""
     failures = []
     for peer in history_sources(cluster, repository):
         try:

@@ -112,8 +112,8 @@ class FileRepair:
 
     @asynccontextmanager
     async def _undeleted(self, register: Register) -> AsyncIterator[Register]:
-        """Yields the on-disk register, and pauses changes meanwhile. Only packs listed in it may be restored (K3): with a
-        deleted or swept pack restored, this node alone would accept pushes that depend on the pack. Raises ``Unrepaired``."""
+        """Pauses changes, and yields the on-disk register. Only its listed packs may be restored (K3). If this node restored a
+        deleted or swept pack, it would accept pushes that all other nodes reject. Raises ``Unrepaired``."""
         async with self._checker.paused(register.repository) as now:
             if now.deleted_at_version != register.deleted_at_version:
                 raise Unrepaired(f"{register.name} was deleted during the repair")

@@ -88,7 +88,7 @@ class JournalRepair:
             del left[-len(entries) :]
 
     async def _entries(self, repository: RepoId, last: Position, count: int) -> list[HistoryEntry]:
-        """Fetches up to ``count`` committed changes from a peer, including at least the change that produced ``last``."""
+        """Fetches up to ``count`` committed changes from a peer, ending at position ``last``."""
         in_force = await voters_at(self._storage.journal, self._cluster, repository, last.version)
         for peer in history_sources(self._cluster, repository):
             with suppress(TransportError, HistoryRefused):

@@ -48,7 +48,7 @@ class _Seen:
     """The journal's id and its incarnation."""
     sequence: int = 0
     kept: int | None = None
-    """The sequence in the peer's bookmark, or ``None`` until the bookmark is loaded."""
+    """The sequence number stored in the bookmark for this peer. It is ``None`` until the bookmark is loaded."""
     keep_at: float = 0.0
     following: bool = False
     ahead: tuple[int, float] | None = None
@@ -75,21 +75,21 @@ class LagDetector:
 
     @property
     def behind_s(self) -> float:
-        """Seconds since this node learned of a possibly missed change. Ignores silent peers: other peers have their changes."""
+        """How long this node has known that it may lack a change. Silent peers are ignored, as others have the same changes."""
         now, answering = self._clock.now(), self._peers.others - self._peers.silent
         self._forget_caught_up()
         unread = [seen.ahead for peer, seen in self._seen.items() if seen.ahead and peer in answering]
         return now - min((since for _, since in (*unread, *self._late.values())), default=now)
 
     def stale_s(self, regions: Collection[str]) -> float:
-        """Returns how stale this node's copies may be. A partitioned node cannot detect missed changes, so the result is at
-        least the longest time without contact, over the home region's majority and each of the ``regions``."""
+        """Returns how stale this node's copies may be. A partitioned node cannot detect missed changes. So the result also
+        covers the time since the last contact with a majority of the home region, and with each region in ``regions``."""
         peers = self._peers
         unheard = (peers.heartbeats.unheard_s(1, peers.nodes.members_of(region)) for region in regions)
         return max(self.behind_s, peers.without_home_s, *unheard)
 
     def since(self, peer: NodeId) -> int | Unset:
-        """Returns the sequence number to send in the next heartbeat. It cannot change until the reply starts ``_follow``."""
+        """Returns the sequence number to send in the next heartbeat. The number stays fixed until the reply is processed."""
         seen = self._seen.get(peer)
         return UNSET if seen is None or seen.kept is None or seen.following else seen.sequence
 
@@ -127,7 +127,7 @@ class LagDetector:
             log.debug("the bookmark is kept later", peer=peer, error=str(error))
 
     async def _follow(self, peer: NodeId, seen: _Seen, announced: int, page: SummaryPage | None) -> None:
-        """Reads summaries up to ``announced``. Later changes wait for the next heartbeat, which bounds the query rate."""
+        """Reads summaries up to sequence number ``announced``. Later ones wait for the next heartbeat, to limit queries."""
         try:
             if seen.kept is None:
                 bookmark = await self._followed.bookmark(peer)
@@ -153,7 +153,7 @@ class LagDetector:
                 self._peers.heartbeats.watch(peer)  # the work resumes only with the next heartbeat
 
     async def _lacking(self, summaries: Sequence[Summary]) -> list[Summary]:
-        """Returns the summaries that are ahead of this node. Checks loaded replicas too, as the journal may lag behind them."""
+        """Returns the summaries that are ahead of this node. A loaded replica is checked directly, as the journal may lag."""
         behind, unknown = [], []
         for summary in summaries:
             if (replica := self._registry.peek(summary.repository)) is None:
@@ -163,8 +163,8 @@ class LagDetector:
         return [*behind, *(await self._followed.lacking(unknown) if unknown else ())]
 
     async def _catch_up(self, peer: NodeId, seen: _Seen, summary: Summary) -> None:
-        """Waits until the repository has caught up, so that a node that is far behind downloads one page at a time. After a
-        timeout, the catch-up continues in the background. A repository that cannot be read does not stop the others."""
+        """Waits for the repository to catch up. Waiting limits a lagging node to one page of repositories at a time. After a
+        timeout, the catch-up continues in the background. An unreadable repository does not block other repositories."""
         repository, since = summary.repository, seen.ahead[1] if seen.ahead else self._clock.now()
         try:
             replica = await self._registry.get(repository)

@@ -23,7 +23,7 @@ async def scan_folders(config: Config, storage: Storage, catalog: Catalog, regis
     """Raises ``StorageError``, or ``NotAMember`` if the node begins to rejoin."""
     async with aclosing(storage.store.cleanup.folders()) as names:
         async for name in names:
-            with suppress(JournalDamaged, WrongKind, PermissionDenied):  # the scrub reports these; the next pass tries again
+            with suppress(JournalDamaged, WrongKind, PermissionDenied):  # the scrub reports these errors; the next pass retries
                 await _scan_folder(config, storage, catalog, registry, name)
 
 

@@ -32,7 +32,7 @@ FETCHES_AT_ONCE, FETCHES_PAGE = 4, 1000
 RETRY_S, RETRY_S_MAX = 1.0, 30.0
 NAMED_MAX = 20
 SCRUB_S = 30 * 86_400 / 256
-"""The time allotted to scrubbing one group of files with the same two-digit prefix. The wall clock selects the group."""
+"""The time for scrubbing one of the 256 groups of files, grouped by hash prefix. The wall clock selects the current group."""
 
 log = structlog.get_logger()
 
@@ -49,9 +49,9 @@ class LfsReconciler:
         self._beyond = 0
         """The number of missing files that did not fit into ``wanted``."""
         self._ours = False
-        """Whether this journal owns the folder. If not, an unlisted file in the folder may be the last remaining copy."""
+        """Whether the folder belongs to this journal. If not, a file unknown to the journal may be the only copy left."""
         self._trusted = True
-        """Whether the last check found no damage. A damaged row could belong to any file, whatever its prefix."""
+        """Whether the last check succeeded. If not, no file is deleted, because a damaged row could refer to any file."""
         self._any = asyncio.Event()
         self._failures = Throttle("large file not fetched")
         self._gaps = Throttle("large files lacking")
@@ -123,7 +123,7 @@ class LfsReconciler:
             return {file.sha256 for file in (*listed, *found.accepted)}
 
         older_s = 0 if rescue else self._env.config.replaced_packs_keep_s if self._trusted else math.inf
-        if restoring:  # a repository that is not restored yet may refer to any file
+        if restoring:  # keep all files, because a repository that still awaits its restore may need any of them
             older_s, rescue = math.inf, False
         gone, young = await self._store.remove_others(prefix, named, older_s, rescue=rescue)
         if gone and rescue:

@@ -44,20 +44,21 @@ ROUTINE_S = 3.0
 longer than ``HEAL_S``. The request then proceeds while the check continues, and git itself reports any missing file."""
 
 DOUBT_S = 1.0
-"""How long a client waits for a check after triggering it with a repeated request or a request for a missing object."""
+"""How long a client waits for a damage check. A client triggers one by repeating a request or asking for a missing object."""
 
 LATELY_S = 1.0
 FILES_PER_S = 2000.0
-"""A push reuses the last comparison for max(``LATELY_S``, files / ``FILES_PER_S``) seconds: comparing may cost more than the
-push, and ``index-pack`` verifies what it reads. ``upload-pack`` verifies nothing, so every fetch waits for a comparison."""
+"""A push reuses the last file comparison for max(``LATELY_S``, files / ``FILES_PER_S``) seconds. A comparison may cost more
+than the push, and ``index-pack`` verifies what it reads anyway. ``upload-pack`` verifies nothing, so every fetch waits for a
+new comparison."""
 
 GROWTH = 2
 DISK_PAUSE_S, DISK_PAUSE_S_MAX = 10.0, 600.0
 CLIENT_PAUSE_S, CLIENT_PAUSE_S_MAX = 60.0, 6 * 3600.0
-"""Bounds on the pause after a full check that found no damage. These higher bounds apply to symptoms that clients can cause."""
+"""Bounds on the pause after a full check that found no damage. These bounds apply if a client could have caused the symptom."""
 
 CHECKS_MAX = 64
-"""The maximum number of waiting or running full checks per kind of symptom. Only one check of each kind runs at a time."""
+"""How many full checks may be queued or running for each kind of symptom. Checks of the same kind run one at a time."""
 
 REPOSITORIES_MAX = 4096
 """The maximum number of repositories in the cache of recent checks."""
@@ -91,7 +92,7 @@ class Pauses:
         return self._clock.now() >= self._next.get(repository, (0.0, 0.0))[0]
 
     def record_check(self, repository: RepoId, *, found: bool) -> None:
-        """Records a check. The pause is reset once a repository has stayed quiet for the length of its last pause."""
+        """Records a check. The pause resets if a repository needed no check for twice the length of its last pause."""
         until, last_s = self._next.pop(repository, (0.0, 0.0))
         if found:
             return
@@ -118,9 +119,9 @@ class ReadRepair:
         self._checker = checker
         self._scrub = scrub
         self._checks: dict[tuple[RepoId, Pauses | None], asyncio.Task[str | None]] = {}
-        """The running checks. A repository has at most one check of changed files (key ``None``), and one full check per kind
-        of symptom, so disk errors never wait behind checks that clients cause. A result describes the damage. It is an empty
-        string if there is no damage, and ``None`` if the check was not possible."""
+        """The running checks. Each repository has at most one check of changed files (key ``None``). It also has at most one
+        full check per kind of symptom, so disk errors never wait behind checks caused by clients. Each task returns a
+        description of the damage, an empty string if there is no damage, or ``None`` if the check could not run."""
         self._comparisons: WeakValueDictionary[str, _Comparisons] = WeakValueDictionary()
         self._closed = False
         self._disk = Pauses(clock, DISK_PAUSE_S, DISK_PAUSE_S_MAX)
@@ -140,8 +141,8 @@ class ReadRepair:
     # ------------------------------------------------------------ reports
 
     async def ensure_intact(self, register: Register, *, lately: bool = False) -> None:
-        """Called before git reads the repository. Returns at once if it is intact, and otherwise waits for the repair.
-        With ``lately``, a recent comparison is enough (``LATELY_S``).
+        """Call this before git reads the repository. Returns at once if the repository is intact, or else waits for the repair.
+        If ``lately`` is true, a recent file comparison is reused (``LATELY_S``).
 
         Raises:
             ReadUnavailable: the repair takes longer than ``HEAL_S``, or is not possible now.
@@ -152,11 +153,11 @@ class ReadRepair:
                 await self._ensure_intact(register, fresh_to)
 
     async def failed(self, register: Register, said: str, repairs: int | None = None) -> bool:
-        """Called when git or this node failed to read the repository, or could not find an object. ``said`` is the error text.
-        ``repairs`` is the ``repair_number`` from before the read, as another request may have repaired the damage since.
+        """Call this when git or this node failed to read the repository or to find an object. ``said`` is the error text.
+        ``repairs`` is the ``repair_number`` from before the read. It reveals whether another request has repaired the damage.
 
-        Returns true if the caller should retry. That is the case after a repair, and after a disk error if nothing is wrong any
-        more (a push may have written the file meanwhile). Raises the same errors as ``ensure_intact``."""
+        Returns true if the caller should retry: either a repair has run, or a disk error has disappeared (a push may have
+        written the file meanwhile). Raises the same errors as ``ensure_intact``."""
         repository, said = register.repository, _REPEATED.sub("", said)
         async with _patience(repository):
             before = self.repair_number(repository) if repairs is None else repairs
@@ -173,7 +174,7 @@ class ReadRepair:
             return pauses is self._disk or self.repair_number(repository) != before
 
     def doubt(self, register: Register, sign: str) -> None:
-        """Starts a background check, because a client may have received broken data, or a read or write failed."""
+        """Starts a background check. Call this if a client may have received broken data, or if a read or write failed."""
         repository, sign = register.repository, _REPEATED.sub("", sign)
         pauses = self._pauses(sign)
         if self._worth_it(repository, pauses) and (repository, pauses) not in self._checks:
@@ -218,7 +219,7 @@ class ReadRepair:
                 self._fresh_to[repository] = self._clock.now() + max(LATELY_S, suspicion.compared / FILES_PER_S)
                 return
             if self.repair_number(repository) != before:
-                continue  # these files may be the ones that were repaired meanwhile
+                continue  # a repair ran meanwhile, and may have fixed the suspect files
             key = repository, None
             check = self._checks.get(key) or self._begin(key, partial(self._touched, register, suspicion))
             if not suspicion.files:
@@ -253,7 +254,7 @@ class ReadRepair:
         return problem
 
     async def _everything(self, register: Register, sign: str, pauses: Pauses) -> str:
-        """Runs the quick checks and verifies the packs named in ``sign``. If no damage is found, verifies all packs."""
+        """Runs the quick checks, and verifies the packs named in the error text. If they are intact, verifies all packs."""
         repository, found = register.repository, False
         log.info("looking for damage", repository=repository, sign=sign[:200])
         try:
@@ -266,7 +267,7 @@ class ReadRepair:
         return problem
 
     async def _examined(self, register: Register, packs: Collection[str] | None, *, lengths: bool = True) -> tuple[str, bool]:
-        """Returns why the repository is unusable, and whether anything was found. See ``ReplicaChecker.quick_check``."""
+        """Returns why the repository is unusable, and whether any damage was found. See ``ReplicaChecker.quick_check``."""
         repository = register.repository
         try:
             findings = await self._checker.quick_check(repository, packs, lengths=lengths)
@@ -295,7 +296,7 @@ class ReadRepair:
 
 
 async def _logging_errors(repository: RepoId, check: Coroutine[Any, Any, str]) -> str | None:
-    """Logs errors from the check, since the request may have ended. An internal error here does not fail the request."""
+    """Runs the check and logs its errors, because the request may have ended. Even an internal error fails no request."""
     try:
         return await check
     except Exception as error:

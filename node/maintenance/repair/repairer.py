@@ -46,7 +46,7 @@ from node.replica.registry import Registry
 from node.replica.snapshots import NoSnapshot, snapshot_pages
 
 ROUNDS = 3
-"""A repair can reveal more damage, so it runs in rounds. For example, packs can be checked only after their folder exists."""
+"""The maximum number of repair rounds. One repair can reveal more damage: packs can be checked only if their folder exists."""
 
 BREAK_OFF_S = 30.0
 """How long to wait for an aborted repair to end. An aborted repair only has to wait for a running git check."""
@@ -108,8 +108,8 @@ class Repair:
         self._count = 0
 
     async def break_off(self) -> None:
-        """Aborts all repairs, because repairs must not write during a rejoin (R4). Writes already queued in the journal
-        complete before the rejoin mark is written. When this method returns, all work on repository files has ended."""
+        """Aborts all repairs, because repairs must not write during a rejoin (R4). Journal writes that are already queued
+        finish before the rejoin is recorded. When this method returns, all work on repository files has ended."""
         under_way = list(self._under_way.values())
         for running in under_way:
             running.limit.reschedule(0.0)
@@ -164,7 +164,7 @@ class Repair:
             self._count += 1
             self._repair_numbers[repository] = self._count
             replica = self._registry.peek(repository)
-            aside = replica.aside if replica else None  # another alarm may have come meanwhile
+            aside = replica.aside if replica else None  # the replica may have been set aside again meanwhile
             self._alarms.record(repository, str(aside or ""))
             log.warning("repaired", repository=repository, actions=_first_of(actions))
         finally:
@@ -231,8 +231,8 @@ class Repair:
         raise _left([*map(str, damages), *map(str, findings)])
 
     async def _repair_in_place(self, repository: RepoId, findings: Sequence[Finding], actions: list[str]) -> None:
-        """Repairs while the replica stays in use. Packs are verified by checksum before they are put in place, so they are not
-        read again: a 3 GB repository with one damaged file is usable as soon as that file is replaced."""
+        """Repairs files while the replica stays in use. Each pack's checksum is verified before the pack is installed, so no
+        second read is needed. Even a 3 GB repository is usable as soon as its damaged file is replaced."""
         aside = SetAside(Cause.DAMAGED, str(findings[0]))
         async with self._checker.paused(repository) as register:
             name, deleted_at_version = register.name, register.deleted_at_version
@@ -240,7 +240,7 @@ class Repair:
             unsure: set[str] = set()
             for _ in range(ROUNDS):
                 packs = [finding.pack for finding in findings if finding.pack is not None]
-                lengths = any(finding.part == "repository" for finding in findings)  # if so, no pack has been checked yet
+                lengths = any(finding.part == "repository" for finding in findings)  # such damage prevented the pack checks
                 try:
                     await self._files.run(repository, findings, actions)
                 except (WrongKind, RepositoryAbsent):
@@ -264,8 +264,8 @@ class Repair:
             raise
 
     async def _gone_elsewhere(self, repository: RepoId, findings: Sequence[Finding]) -> bool:
-        """Whether this replica has missed a deletion or a replacement of the damaged packs. If so, only a catch-up fixes the
-        damage. The catch-up verifies the peer's claim; if the claim was false, the next check finds the damage again."""
+        """Whether a peer reports that the damaged packs were since deleted or replaced. If so, only a catch-up fixes the
+        damage. The catch-up verifies the peer's claim. If the claim was false, the next check finds the damage again."""
         register = (await self._storage.journal.load(repository, self._env.config.voters)).register
         version, damaged = register.position.version, {finding.pack for finding in findings} - {None}
         for peer in sources(self._env.config, self._peers, register):
@@ -277,8 +277,8 @@ class Repair:
         return False
 
     async def _rebuild(self) -> None:
-        """Rewrites the journal's file, while the rejoin mark is set and no replica runs. If this fails, the journal has failed,
-        and the node is out of service until it is restarted."""
+        """Rewrites the journal's file during a rejoin, while no replica runs. An error marks the journal as failed, and the
+        node then stays out of service until it is restarted."""
         try:
             await self._storage.journal.integrity.rebuild()
         except Exception as error:
@@ -297,13 +297,13 @@ class Repair:
             replica.set_aside(aside)
         with suppress(JournalDamaged):  # if this fails, the next read detects the damaged row again
             await self._storage.journal.set_aside(repository, aside)
-            # Nothing is learned or applied during the repair. A replica that was loaded a moment ago is set aside too.
+            # The reload keeps the replica from applying changes during the repair, even if the replica was only just loaded.
             await self._registry.reload(repository, f"this replica is set aside: {aside}")
 
     async def _reinstate(self, repository: RepoId, actions: list[str], known: SetAside | None, *, files: bool = True) -> None:
-        """Syncs the files if ``files`` is true, and returns the replica to service. The replica then fetches any missed
-        changes. After an internal error, a replica returns only on request (``known`` has that cause). This is safe: the
-        replica is reloaded from the journal, as after a crash, and all its promises were written before being sent."""
+        """Returns the replica to service, after syncing its files if ``files`` is true. The replica then fetches missed
+        changes. A replica that had an internal error returns only if ``known`` names that cause. Its return is safe: it is
+        reloaded from the journal, as after a crash, and all its promises were written to disk before they were sent."""
         journal = self._storage.journal
         loaded = await journal.load(repository, self._env.config.voters)
         if files:

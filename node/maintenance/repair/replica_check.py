@@ -21,7 +21,7 @@ from node.replica.registry import Registry
 PACKS_PAGE = 64
 
 PAUSED_REFS_MAX = 10_000
-"""Above this number of refs, a repository is first compared without pausing writes, because requests fail in a long pause."""
+"""A long write pause makes requests fail. So a repository with more refs than this is first checked without pausing writes."""
 
 QUIET_TRIES = 20
 QUIET_PAUSE_S = 0.25
@@ -45,7 +45,7 @@ class Pace:
         self._free_at = 0.0
         self.bytes = 0
         self.waited_for = False
-        """Whether a request is waiting for the check of one repository. If so, the rate is not limited."""
+        """Whether a request is waiting for the current check. If so, the check reads without a rate limit."""
 
     async def spend(self, count: int) -> None:
         self.bytes += count
@@ -105,10 +105,10 @@ class ReplicaChecker:
         return [*found, *broken]
 
     async def quick_check(self, repository: RepoId, packs: Collection[str] | None, *, lengths: bool = True) -> list[Finding]:
-        """A faster version of ``findings`` for a waiting request, without a rate limit. Checks the refs, the presence and size
-        of every pack, and the content of the given ``packs`` (``None`` for all). Git's check for missing objects is skipped,
-        because an unchanged pack still has all its objects. If ``lengths`` is false, only the given ``packs`` are checked.
-        Raises the same errors as ``findings``."""
+        """A faster version of ``findings`` for a waiting request. It has no rate limit. It checks the refs, and the presence
+        and size of every pack. It verifies the content of ``packs``, or of all packs if that is ``None``. If ``lengths`` is
+        false, other packs are not checked at all. Git's check for missing objects is skipped, because an unchanged pack still
+        has all its objects. Raises the same errors as ``findings``."""
         register, found = await self._compared_refs(repository)
         if not register.exists or any(finding.part == "repository" for finding in found):
             return found
@@ -129,8 +129,8 @@ class ReplicaChecker:
         raise NotChecked(f"{repository} is still being written to disk; try again")
 
     async def _refs(self, repository: RepoId) -> tuple[Register, Sequence[Finding]]:
-        """Returns a consistent snapshot of the on-disk register, and the refs that differ from it. An unloaded replica cannot
-        change, so it stays unloaded. Loading replicas during a full pass would evict the replicas in active use."""
+        """Returns a consistent snapshot of the on-disk register, and the refs that differ from it. Avoids loading the replica,
+        because a full pass would otherwise evict the replicas in active use. An unloaded replica cannot change meanwhile."""
         if self._registry.peek(repository) is None:
             loaded = await self._storage.journal.load(repository, self._config.voters)
             if loaded.aside or loaded.synced >= loaded.register.position.version:
@@ -160,7 +160,7 @@ class ReplicaChecker:
     async def _broken(
         self, register: Register, spend: Spend, named: Collection[str] | None = None, *, lengths: bool = True
     ) -> list[Finding]:
-        """Returns the damaged packs. ``named`` limits the check to those packs; ``lengths`` adds a size check of the rest."""
+        """Returns the damaged packs. If ``named`` is given, other packs get only a size check, and only with ``lengths``."""
         store, broken = self._storage.store, list[Finding]()
         self._storage.dirty.checked(register)
         listed = [pack for pack in register.needs(0).packs if lengths or named is None or pack.name in named]
@@ -179,7 +179,7 @@ class ReplicaChecker:
         return [finding for finding in broken if finding.pack is None or finding.pack.name in now.packs]  # skip replaced packs
 
     async def _verify_small(self, register: Register, packs: Sequence[PackRef], spend: Spend) -> list[PackRef]:
-        """Verifies all tiny packs in one job. Returns the packs that still need an individual check, at seven jobs per pack."""
+        """Verifies all tiny packs in one job. Returns the unverified packs. Checking one of those costs seven jobs."""
         small = [pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= TINY_PACK_BYTES_MAX]
         whole = await self._storage.store.checker.intact_packs(register.name, small) if small else frozenset()
         if whole:

@@ -108,10 +108,10 @@ class Scrub:
         self._state = ScrubState(0, False, "", 0, 0, 0, 0, 0, 0, 0, ())
         self._reports: deque[RepairReport] = deque(maxlen=REPORTS_MAX)
         self.checked_at_ms = env.clock.wall_ms()
-        """When the scrub last checked a repository or finished a pass. A whole pass may take a week."""
+        """When the scrub last made progress. It is updated after each repository, because a whole pass may take a week."""
         self._wanted: set[RepoId] = set()
         self._opened = False
-        """Whether the node has entered service since the scrub last read the list of set-aside replicas."""
+        """Whether the list of set-aside replicas must be read again, because the node has just entered service."""
         self._all_wanted = False
         self._thorough_at = float("-inf")
         self._passed = (0, 0)
@@ -122,7 +122,7 @@ class Scrub:
         """Allows only one check or repair at a time for each repository."""
         self._denied: dict[RepoId, str] = {}
         self._again: dict[RepoId, tuple[float, float]] = {}
-        """For each repository with a failed check or repair, the time of the next attempt and the pause to follow it."""
+        """Maps each repository whose check or repair failed to (time of the next attempt, pause after that attempt)."""
 
     def state(self) -> ScrubState:
         return replace(self._state, bytes_read=self._checker.pace.bytes, reports=tuple(self._reports))
@@ -137,7 +137,7 @@ class Scrub:
         return f"{report.repository or 'the journal'} repaired at {at}: {', '.join(report.found)[:SHOWN_CHARS_MAX]}"
 
     def enter(self) -> None:
-        """Records that the node has entered service. Polling could miss a short rejoin that set some replicas aside."""
+        """Notifies the scrub that the node has entered service. Polling could miss a short rejoin that set replicas aside."""
         self._opened = True
         self._wake.set()
 
@@ -295,7 +295,7 @@ class Scrub:
                     await self._counted(repository)
         except Exception as error:
             if self._has_unlocated_damage:
-                self._later(_FILE)  # otherwise everything would be rechecked every second, forever
+                self._later(_FILE)  # without this backoff, the scrub would restart a full pass every second
             if not isinstance(error, NodeError | OSError):
                 raise
             log.error("scrub interrupted", error=str(error))
@@ -388,7 +388,7 @@ class Scrub:
     async def _one(
         self, repository: RepoId, causes: Sequence[Cause] = (Cause.DAMAGED,), *, fsck: bool = True
     ) -> RepairReport | None:
-        """Checks and repairs a repository. Returns an intact replica to service if it was set aside for one of ``causes``."""
+        """Checks and repairs a repository. An intact replica resumes service if it was set aside for one of ``causes``."""
         damages = await self._checker.damages(repository)
         findings = [] if damages else await self._checker.findings(repository, fsck=fsck)
         if not damages and not findings:
@@ -406,7 +406,7 @@ class Scrub:
             self._count(report)
 
     def _clean(self, repository: RepoId) -> None:
-        """Clears outdated damage reports: either the damage was repaired, or it affected only a page in memory."""
+        """Clears a repository's outdated damage reports. The damage was repaired, or existed only in memory."""
         self._alarms.withdraw(repository, self._denied.pop(repository, ""))
         self._again.pop(repository, None)
         for damage in self._storage.journal.damages:
@@ -426,15 +426,15 @@ class Scrub:
         self._later(repository)
 
     def _later(self, repository: RepoId, longest_s: float = RETRY_S_MAX) -> None:
-        """Schedules a retry. An existing retry keeps its time, even if a request has triggered another repair attempt since."""
+        """Schedules a retry. A retry that is already scheduled is not postponed, even if another attempt has failed since."""
         if not self._waits(repository):
             _, wait_s = self._again.get(repository, (0.0, RETRY_S))
             self._again[repository] = (self._env.clock.now() + wait_s, min(wait_s * 2, longest_s))
 
     async def _file(self) -> None:
-        """Runs SQLite's integrity check. Damaged indexes are rebuilt. Any other damage may have lost promises, so the file is
-        rewritten. If the node is already rejoining, the check is repeated afterwards: learned data must not be stored in a file
-        that is being rewritten."""
+        """Runs SQLite's integrity check, and rebuilds damaged indexes. Any other damage may have erased this node's promises,
+        so the file is rewritten. If the node is already rejoining, the check is repeated after the rejoin, because relearned
+        data must not be stored in a file that is being rewritten."""
         async with self._locked(_FILE):
             await self._check_journal_file()
 
