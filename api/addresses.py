@@ -7,7 +7,7 @@ from node.config import Config
 from node.protocol.consensus.outcome import Outcome
 
 REST_ROOTS = RESERVED - {SYSTEM, "operator", "anonymous", "everybody", "all", "read", "write", "admin"}
-"""First path segments that never name an owner. Other reserved names can: their repositories may predate accounts."""
+"""An owner never has one of these names. It may have another reserved name, if its repositories are older than accounts."""
 
 
 def base_url(config: Config, scope: Scope) -> str:

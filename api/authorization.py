@@ -54,12 +54,12 @@ _ONE = "/repos/{owner}/{repo}"
 ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", "/livez"): EVERYBODY,
     ("GET", "/readyz"): EVERYBODY,
-    ("GET", "/health"): EVERYBODY,  # admins see more
+    ("GET", "/health"): EVERYBODY,  # admins get a more detailed report
     ("GET", "/problems/{slug}"): EVERYBODY,
     ("GET", "/-/ssh"): EVERYBODY,
     ("GET", "/whoami"): EVERYBODY,
     ("GET", "/repos"): EVERYBODY,  # filtered to the repositories that the caller may read
-    ("POST", "/repos"): ANYBODY,  # the body names the owner, and the parent of a fork
+    ("POST", "/repos"): ANYBODY,  # rights depend on the owner and any fork parent, which are in the request body
     ("GET", _ONE): Needs(Right.FETCH, On.REPOSITORY),
     ("GET", f"{_ONE}/refs"): Needs(Right.FETCH, On.REPOSITORY),
     ("GET", f"{_ONE}/missing-files"): Needs(Right.FETCH, On.REPOSITORY),
@@ -77,24 +77,24 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", f"{_ONE}/conflicts"): Needs(Right.FETCH, On.REPOSITORY),
     ("GET", f"{_ONE}/outposts"): Needs(Right.READ, On.REPOSITORY),
     ("PUT", f"{_ONE}/outposts/{{region}}"): Needs(Right.ADMIN, On.REPOSITORY),
-    ("DELETE", f"{_ONE}/outposts/{{region}}"): Needs(Right.ADMIN, On.REPOSITORY),  # accept_loss also requires an operator
+    ("DELETE", f"{_ONE}/outposts/{{region}}"): Needs(Right.ADMIN, On.REPOSITORY),  # only operators may set accept_loss
     ("GET", "/-/outposts"): ADMIN,
     ("PATCH", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
     ("DELETE", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
-    ("POST", f"{_ONE}/rename"): Needs(Right.ADMIN, On.REPOSITORY),  # also needs admin on the old and the new owner
+    ("POST", f"{_ONE}/rename"): Needs(Right.ADMIN, On.REPOSITORY),  # the caller must also administer the old and new owners
     ("GET", "/-/trash"): ANYBODY,  # filtered to the repositories that the caller may undelete
     ("PATCH", "/-/trash"): ADMIN,
-    ("POST", "/-/trash/{owner}/{repo}/undelete"): ANYBODY,  # the last owner is looked up in the repository list
+    ("POST", "/-/trash/{owner}/{repo}/undelete"): ANYBODY,  # rights depend on the last owner, found in the repository list
     ("DELETE", "/-/trash/{owner}/{repo}"): ANYBODY,
-    ("GET", "/transactions/{transaction_id}"): ANYBODY,  # the transaction's record names the repository
-    ("GET", "/access"): ANYBODY,  # filtered to the records that the caller may edit
-    ("GET", "/access/log"): ANYBODY,  # filtered to changes of records that the caller may edit
-    ("PATCH", "/access"): ANYBODY,  # the body names the records
-    ("POST", "/tokens"): ANYBODY,  # the body names the holder
-    ("GET", "/-/quotas/{owner}"): ANYBODY,  # filtered to what the caller may read
+    ("GET", "/transactions/{transaction_id}"): ANYBODY,  # rights depend on the transaction's repository
+    ("GET", "/access"): ANYBODY,  # lists only the records that the caller may edit
+    ("GET", "/access/log"): ANYBODY,  # covers only the records that the caller may edit
+    ("PATCH", "/access"): ANYBODY,  # rights depend on the records in the request body
+    ("POST", "/tokens"): ANYBODY,  # rights depend on the token's holder, which is in the request body
+    ("GET", "/-/quotas/{owner}"): ANYBODY,  # shows only data that the caller may read
     ("GET", "/hooks"): ANYBODY,  # filtered to the caller's own hooks
-    ("POST", "/hooks"): ANYBODY,  # the body names the repositories
-    ("DELETE", "/hooks/{hook}"): ANYBODY,  # the hook's record names its creator
+    ("POST", "/hooks"): ANYBODY,  # rights depend on the repositories in the request body
+    ("DELETE", "/hooks/{hook}"): ANYBODY,  # rights depend on who created the hook
     ("POST", "/hooks/{hook}/test"): ANYBODY,
     ("GET", "/-/copies"): ADMIN,
     ("GET", "/-/copies/{owner}/{repo}"): ADMIN,
@@ -127,7 +127,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("DELETE", "/-/nodes/{node}"): OPERATOR,
     ("POST", "/-/invitations"): OPERATOR,
     ("POST", "/-/keys"): EVERYBODY,  # the body is signed with a member's key
-    ("POST", "/-/join"): EVERYBODY,  # the body is signed with an invitation
+    ("POST", "/-/join"): EVERYBODY,  # the body's signature proves that the sender was invited
 }
 
 GIT = {"git-upload-pack": Right.FETCH, "git-receive-pack": Right.WRITE}
@@ -169,7 +169,7 @@ class Authorizer:
                 name = request.state.name = nearest(access, found, request.scope) if has_outpost_route(path) else found
             elif path.startswith(("/scrub/", "/repair/")) and access.snapshot.lists.enabled:
                 lists, typed = access.snapshot.lists, named(request)
-                is_id = lists.get(typed.key) and not lists.holder(typed.key)  # alarms print ids; a name wins over an id
+                is_id = lists.get(typed.key) and not lists.holder(typed.key)  # ids are accepted because alarms print them
                 request.state.name = typed if is_id or "id" in request.query_params else lists.resolve(typed)
             who = request.state.who = await admitted(access, by, needs.right, name, request.scope, self._rate_limiter)
             self._rate_limiter.count(client_of(access, who, request.scope))
@@ -191,7 +191,7 @@ async def admitted(
     *,
     read: bool = False,
 ) -> Who:
-    """Authorizes and identifies the caller. Refused requests are rate-limited by address, because an invalid token has no name.
+    """Authorizes and identifies the caller. Refused requests are rate-limited by address, as the caller may be unknown.
     Set ``read`` for a request that changes nothing but requires more than read access.
 
     Raises:
@@ -216,7 +216,7 @@ async def admitted(
 
 
 def note(access: Access, who: Who, what: str, repository: str, scope: Scope, *, reads: bool) -> None:
-    """Logs every operator request and every read of a non-public repository, because history does not record them."""
+    """Logs operator requests and reads of non-public repositories. Repository history does not record these accesses."""
     if access.open:
         return
     if who.holder == CLUSTER or (reads and repository and not access.snapshot.repository(repository).public):
@@ -246,7 +246,7 @@ async def visitor(access: Access, credential: Credential) -> Who:
 
 
 async def sees_all(access: Access, credential: Credential) -> bool:
-    """Whether the caller may see the cluster's state. Anonymous requests never wait for peers, so they work in a partition."""
+    """Whether the caller may see the cluster's state. Anonymous callers get an answer at once, even during a partition."""
     if credential == Credential() and not access.open:
         return False
     return (await access.decide(credential, Right.ADMIN)).answer is Ruling.ALLOWED
@@ -264,14 +264,14 @@ def by(request: Request) -> Credential:
 
 
 def named(request: Request) -> RepositoryName:
-    """Returns the repository in the URL path. It is a name if the route needs a repository right, and otherwise an ID."""
+    """Returns the repository in the URL. The path is treated as a name if the route needs a repository right, else as an ID."""
     resolved: RepositoryName | None = getattr(request.state, "name", None)
     return resolved or RepositoryName.parse("{owner}/{repo}".format_map(request.path_params))
 
 
 def client_of(access: Access, who: Who, scope: Scope) -> str:
-    """Returns the key for fair scheduling: an account, a repository's token, or an anonymous client's address. In an open
-    cluster the address is not used, because all clients are anonymous and run on this machine."""
+    """Returns the key that identifies a client for fair scheduling: its account, its repository token, or else its address.
+    An open cluster does not use addresses, because all of its clients are anonymous and run on this machine."""
     address = scope.get("client")
     return rules.client_of(who.name) or (address[0] if address and not access.open else "")
 
@@ -285,8 +285,8 @@ def authorizations(request: Request) -> list[str]:
 def secret_of(given: Iterable[str], *, basic: bool = False) -> str:
     """Returns the secret in a request's ``Authorization`` headers, or an empty string if there is no such header.
 
-    With ``basic``, the secret may also be the Basic password or user name. REST refuses Basic from browsers, which attach a
-    saved password even to cross-site requests. Any browser request that another site could exploit has ``Origin``.
+    With ``basic``, the secret may also be the Basic password or user name. REST refuses Basic from browsers, because they send
+    saved passwords even with cross-site requests. Every exploitable cross-site request can be recognized by its ``Origin``.
 
     Raises:
         Problem: 400 if the headers have any other form.
@@ -311,7 +311,7 @@ def secret_of(given: Iterable[str], *, basic: bool = False) -> str:
 
 
 def refusal(decision: Decision) -> Problem:
-    """Converts a refusal to the client's error. A repository that the client may not read appears not to exist."""
+    """Converts a refusal to an error response. If the client may not read a repository, the repository is reported absent."""
     reason = f"{decision.reason[:1].upper()}{decision.reason[1:]}."
     match decision.answer:
         case Ruling.UNIDENTIFIED:

@@ -49,7 +49,7 @@ def _consistency(given: Sequence[str], config: Config) -> ReadConsistency:
     default = (request.consistency if (request := current()) else "") or config.consistency
     try:
         (value,) = [check_consistency(each.strip().lower()) for each in given] or [default]
-    except ValueError:  # several values, or an unknown one
+    except ValueError:  # the header is repeated, or its value is unknown
         raise problem("bad-header", f"{CONSISTENCY_HEADER} must be {CONSISTENCIES}, given once.") from None
     kind, _, seconds = value.partition("=")
     return Bounded(float(seconds)) if seconds else Consistency(kind)

@@ -22,7 +22,7 @@ def has_outpost_route(path: str) -> bool:
 
 
 def nearest(access: Access, name: RepositoryName, scope: Scope) -> RepositoryName:
-    """Returns the repository to use. Linearizable, bounded and minimum-version reads use the home repository."""
+    """Chooses the home repository or a nearby outpost. Linearizable, bounded and minimum-version reads never use an outpost."""
     if not (isinstance(name, Resolved) and name.has_outposts):
         return name
     for header, value in scope["headers"]:

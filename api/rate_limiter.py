@@ -38,7 +38,7 @@ class RateLimiter:
         self._archives = TokenBuckets()
 
     def count(self, client: str) -> None:
-        """Counts one request. Operators are exempt. So are the clients of an open cluster, because they have no names.
+        """Counts one request. Operators are exempt. Clients of an open cluster are also exempt, because they are anonymous.
 
         Raises:
             Problem: 429.

@@ -19,7 +19,7 @@ from node.ports.transport import VOUCHER, VOUCHER_BYTES_MAX, DirectEndpoint
 PATH = "/replicate/"
 
 ENVELOPE_BYTES_MAX = 16 * 1024**2
-"""RabbitMQ 4 has the same limit. A prepare carries at most 1 MiB of packs."""
+"""The size limit of an envelope, equal to RabbitMQ 4's message limit. A prepare message carries at most 1 MiB of packs."""
 
 READING_BYTES_MAX = 128 * 1024**2
 """The limit on the total size of all envelopes that are being read. Only bytes that have arrived count."""
@@ -42,7 +42,7 @@ class Replicate:
             raise problem("no-such-path")
         if scope["method"] != "POST":
             raise problem("method-not-allowed", headers={"Allow": "POST"})
-        if kind != VOUCHER:  # vouchers are exempt, because this node does not know the sender's current key
+        if kind != VOUCHER:  # a voucher needs no mutual TLS, because this node does not know its sender's current key
             require_mutual_tls(scope, self._config)
         answer = await self._replicate(kind, Request(scope, receive))
         await answer(scope, receive, send)

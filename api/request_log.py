@@ -58,14 +58,14 @@ class RequestLogEntry:
             self.result, self.reason = result, reason[:DETAIL_LENGTH_MAX]
 
     def refuse(self, problem: Problem) -> None:
-        """Records a problem. ``version-not-reached`` counts as a client error, so that no client can trigger an alert."""
+        """Records a problem. ``version-not-reached`` counts as a client error. Otherwise any client could trigger an alert."""
         kind = problem.kind
         self.transaction = problem.fields.get("transaction_id", self.transaction)
         ours = kind.status >= 500 and kind.slug != "version-not-reached"
         self.record("failed" if ours else "refused", problem.detail or kind.title)
 
     def accept(self, location: str) -> None:
-        """Records an unknown outcome if the ``Location`` of a 202 response refers to a transaction."""
+        """Handles a 202 response. If its ``Location`` refers to a transaction, records that the outcome is unknown."""
         if found := _TRANSACTION.match(location):
             self.transaction = found[1]
             self.record("unknown")

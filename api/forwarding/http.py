@@ -39,7 +39,7 @@ _HOP_BY_HOP = frozenset(
 ) | {b"x-request-id", CONTEXT_HEADER.encode(), SIGNATURE_HEADER.encode(), OFFER_HEADER.encode()}
 _PRINTABLE = bytes(range(0x21, 0x7F)).replace(b"#", b"")
 _IN_A_PATH = "/:@!$&'()*+,;=\\"
-"""The characters that are not escaped in a forwarded path. Backslash is included, because voters refuse it when escaped."""
+"""The characters that stay unescaped in a forwarded path. They include the backslash, because voters refuse ``%5C``."""
 _END: Message = {"type": "http.request", "body": b"", "more_body": False}
 
 
@@ -124,7 +124,7 @@ class HttpForwarding:
 
 
 class _Body:
-    """Buffers a small request body for resending, because the create and fork handlers consume it before forwarding."""
+    """Keeps a copy of a small request body. The create and fork handlers read the body before the request is forwarded."""
 
     def __init__(self, receive: Receive) -> None:
         self.kept = bytearray()
@@ -222,7 +222,7 @@ class _Relay:
             message = await body.next()
             if message["type"] != "http.request":
                 self._sent.set()
-                await asyncio.Future()  # block until ``run`` cancels the exchange: the voter must not see a complete body
+                await asyncio.Future()  # wait until ``run`` cancels this task, or the voter would see the body as complete
             body.ended = not message.get("more_body")
             if message.get("body"):
                 yield message["body"]
@@ -249,7 +249,7 @@ class _Relay:
         await self._send({"type": "http.response.start", "status": status, "headers": headers})
 
     async def _finish(self) -> None:
-        """Drains the request, then ends the response. Otherwise a client that is still sending (a pack) would see a reset."""
+        """Drains the request, then ends the response. Draining avoids a connection reset while the client is still sending."""
         in_band = self._pushes and self._log_entry.status == HTTPStatus.OK
         with suppress(TimeoutError):
             async with asyncio.timeout(PUSH_LINGER_S if in_band else LINGER_S):

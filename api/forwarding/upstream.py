@@ -29,7 +29,7 @@ from node.service.routing import NodeRouting, RoutedRequest
 PATH = "/replicate/forward/"
 CONTEXT_HEADER, SIGNATURE_HEADER = "x-gitquorum-forwarded", "x-gitquorum-signature"
 OFFER_HEADER = "x-gitquorum-offer"
-"""Marks a request as an offer, with the value ``read`` or ``write``. A voter declines by returning the value ``declined``."""
+"""Marks a request that the voter may decline. The value is ``read`` or ``write``, or ``declined`` in the voter's response."""
 
 CONNECT_S, IDLE_S = 2.0, 12.0
 SILENT_S = 5.0
@@ -58,7 +58,7 @@ class VoterLost(Exception):
 class Outgoing:
     repository: RepoId
     method: str
-    """GET or HEAD if the request is safe to repeat. All other requests use POST, because aiohttp retries PUT and DELETE."""
+    """GET or HEAD if the request is safe to repeat, and otherwise POST. aiohttp would automatically retry a PUT or DELETE."""
     target: str
     """Percent-encoded path below ``PATH``, with the query."""
     context: str
@@ -144,8 +144,8 @@ class Upstream:
             raise problem("not-a-voter", "This node is cut off from the other voters.", headers={OFFER_HEADER: "declined"})
 
     def _connections(self, *, fresh: bool) -> aiohttp.ClientSession:
-        """Returns the client session. A stopping voter may close a kept-alive connection just as it is reused. A write without
-        a body would then have an unknown outcome, so such a write uses a ``fresh`` connection."""
+        """Returns the client session. Writes without a body need a ``fresh`` connection: a voter that is shutting down may
+        close a reused connection at any moment, which would leave the outcome of the write unknown."""
         self._sessions[fresh] = self._sessions.get(fresh) or aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=0, force_close=fresh, keepalive_timeout=None if fresh else IDLE_S),
             cookie_jar=aiohttp.DummyCookieJar(),
@@ -161,7 +161,7 @@ class Upstream:
 
 
 class _Request(aiohttp.ClientRequest):
-    """Suppresses aiohttp's redundant exception when a connection closes before ``100 Continue``. The next read fails anyway."""
+    """Ignores connection errors while sending, such as a close before ``100 Continue``. The next read reports the failure."""
 
     async def write_bytes(self, *args: Any, **kwargs: Any) -> None:
         with suppress(ConnectionError):
@@ -199,7 +199,7 @@ class _Attempt:
             yield piece
 
     def refused(self, response: aiohttp.ClientResponse) -> bool:
-        """Whether to try another voter. A response that echoes the signature came from the voter's handler, and is final."""
+        """Whether to try another voter. A response with the signature header is final, because the voter's handler sent it."""
         if SIGNATURE_HEADER in response.headers:
             return False
         certain = response.status == HTTPStatus.MISDIRECTED_REQUEST

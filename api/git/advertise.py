@@ -38,10 +38,10 @@ UPLOAD_PACK_V2 = (
 RECEIVE_PACK = b"report-status report-status-v2 delete-refs side-band-64k quiet atomic ofs-delta push-options"
 
 _OLD_GIT = re.compile(rb"git/2\.(29|3[0-9]|40)\.")
-"""Git versions that, when pushing from a SHA-256 clone, reject the usual placeholder line of an empty SHA-1 repository."""
+"""These git versions cannot push from a SHA-256 clone if an empty SHA-1 repository advertises the usual placeholder line."""
 
 PIECE_BYTES = 64 * 1024
-"""The size of one piece. A stalled client ties up a few pieces in memory. Annotated tags can double the size of a piece."""
+"""The size of one piece of an advertisement. Annotated tags can double it. A stalled client ties up a few pieces of memory."""
 _FRAMING_BYTES = 6
 """The length of a line without its object ID and ref name."""
 
@@ -54,15 +54,14 @@ async def prepared(advertise: Callable[[Register], Iterator[bytes]], register: R
 
 
 def upload_pack_v0(register: Register, before: bytes = b"") -> Iterator[bytes]:
-    """Advertises refs for a v0 fetch: HEAD first if its branch exists, and each annotated tag followed by its peeled value.
-
-    ``before`` holds the lines that HTTP sends first."""
+    """Advertises refs for a v0 fetch. HEAD comes first if its branch exists. Each annotated tag is followed by its peeled
+    value. ``before`` is the HTTP preamble, which precedes the refs."""
     head = register.refs.get(register.head)
     symref = b" symref=HEAD:" + register.head.encode() if head else b""
     offered = UPLOAD_PACK + symref + b" filter %b %b" % (_capability(register.object_format), AGENT)
     first = [f"{head.oid} HEAD"] if head else []
     names = visible(register.refs)
-    if not names and register.object_format is not ObjectFormat.SHA1:  # without capabilities, a clone would use SHA-1
+    if not names and register.object_format is not ObjectFormat.SHA1:  # the client must learn the format, or it assumes SHA-1
         first = [f"{register.object_format.zero} capabilities^{{}}"]
     return _pieces(first, register, names, _peeled_below, before, offered)
 
@@ -76,7 +75,7 @@ def upload_pack_v2(register: Register, *, bundles: bool = False) -> bytes:
 def receive_pack(register: Register, before: bytes = b"", user_agent: bytes = b"") -> Iterator[bytes]:
     """Advertises refs for a push, without HEAD or peeled values. An empty repository sends one placeholder line.
 
-    Kept refs (``kept_refs.py``) appear as ``.have``, so a mirror push neither deletes them nor resends their objects."""
+    Refs that ``kept_refs.py`` protects appear as ``.have`` lines, so a mirror push does not delete or resend them."""
     refs, names, first = register.refs, visible(register.refs), []
     for prefix in KEPT_PREFIXES:
         part = below(names, prefix)
@@ -91,11 +90,11 @@ def receive_pack(register: Register, before: bytes = b"", user_agent: bytes = b"
 
 
 def _other_formats(register: Register) -> bytes:
-    """Advertises the other object formats, so that git sends the first push whatever its format. The node then either adopts
-    that format or explains why it refuses the push.
+    """Advertises the other object formats, so that git sends the first push in any format. The node then either adopts the
+    push's format or explains why it refuses the push.
 
-    The formats are separated by tabs. git accepts tabs, and other clients treat the text as part of the agent string. With
-    spaces, go-git would refuse the repeated capability."""
+    The separator is a tab, because go-git refuses a repeated capability. git splits capabilities at tabs, whereas other
+    clients treat the text after a tab as part of the agent string."""
     return b"".join(b"\t" + _capability(each) for each in ObjectFormat if each is not register.object_format)
 
 
@@ -133,7 +132,7 @@ def _peeled_below(refs: Mapping[RefName, Ref], names: Sequence[RefName]) -> list
 def _pieces(
     first: list[str], register: Register, names: Sequence[RefName], lines_of: Lines, head: bytes = b"", offered: bytes = b""
 ) -> Iterator[bytes]:
-    """Yields the advertisement, with the capabilities on its first line. If there are no lines, only a flush is sent."""
+    """Yields the advertisement. Its first line carries the capabilities. An empty advertisement is just a flush packet."""
     page = PIECE_BYTES // (_FRAMING_BYTES + register.object_format.oid_digits + max(map(len, names), default=0))
     lines = first + lines_of(register.refs, names[:page])
     if lines and offered:

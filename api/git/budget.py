@@ -21,7 +21,7 @@ SMALL_BYTES = 64 * 1024
 
 BYTES_MAX = 64 * 1024**2
 AT_ONCE_MIN = 4
-"""The budget always has room for this many maximum-size requests, even if the configured maximum is raised."""
+"""The budget always fits this many requests of the maximum size. It grows if a larger maximum is configured."""
 
 WAIT_S = 45.0
 """How long a request may wait for memory. No keepalives are sent meanwhile, and proxies time out after 60 idle seconds."""
@@ -39,7 +39,7 @@ class Budget:
     """The memory that all large requests share."""
 
     def __init__(self, request_bytes_max: int, waiting_max: int) -> None:
-        """``waiting_max`` limits the queue length. The connection limit cannot, as requests stay queued after a disconnect."""
+        """``waiting_max`` limits the queue. The connection limit is not enough, as requests stay queued after a disconnect."""
         self.held = 0
         self._bytes_max = max(BYTES_MAX, AT_ONCE_MIN * request_bytes_max)
         self._queue_slots = waiting_max
@@ -68,7 +68,7 @@ class Budget:
         self._freed.set()
 
     def keep(self, key: Hashable, body: bytes) -> bytes:
-        """Stores a body, whose memory stays reserved until the last ``drop``. If ``key`` exists, returns the existing body."""
+        """Returns the shared body for ``key``, storing ``body`` if there is none. The last ``drop`` releases its memory."""
         if key in self._copies:
             self.release(len(body))
         copy = self._copies.setdefault(key, _Copy(body))
@@ -102,7 +102,7 @@ class Share:
             self._budget.drop(self._key)
 
     async def charge(self, size: int) -> None:
-        """Records that the request has grown by ``size``, and reserves memory once it is large. Raises ``Busy``."""
+        """Adds ``size`` bytes to the request's total. Reserves memory if the total exceeds ``SMALL_BYTES``. Raises ``Busy``."""
         self._size += size
         if self._size > SMALL_BYTES and not self._held:
             await self._budget.reserve(self._bytes_max)
@@ -113,7 +113,7 @@ class Share:
         self._hold(self._size)
 
     def one_copy(self, key: Hashable, body: bytes) -> bytes:
-        """Returns ``body``, which must be complete. If an earlier request has the same ``key``, returns that request's copy."""
+        """Deduplicates a complete body. Returns the body of an earlier request with the same ``key``, or else ``body``."""
         if not self._held:
             return body
         self._held, self._key = 0, key

@@ -3,8 +3,8 @@
     command=bundle-uri                   returns the URL of the newest bundle, if there is one
     GET bundles/KEEPER-SHA256.bundle     returns the bundle, from the node that stores it
 
-Voters forward the command to the first voter, so a cluster normally has one bundle URL per repository. If the download fails,
-git warns and clones as usual, whereas an error in the command would abort the clone.
+Voters forward the command to the first voter, so a cluster normally has one bundle URL per repository. A failed download is
+harmless: git warns and clones as usual. But an error in response to the command would abort the clone.
 """
 
 import re
@@ -36,7 +36,7 @@ _PRIVATE: Header = (b"cache-control", b"private, no-store")
 
 
 def offered(service: Service, config: Config, name: RepositoryName, register: Register) -> bool:
-    """Whether to advertise bundles for a repository. Requires cluster level 2, because older nodes do not forward requests."""
+    """Whether to advertise bundles. All nodes must be able to forward requests, so the cluster must be at level 2."""
     fits = config.bundle_bytes_min <= register.pack_bytes < config.bundles_bytes_max
     return fits and service.access.snapshot.lists.enabled and not region_of(name)
 
@@ -57,7 +57,7 @@ async def bundle_list(service: Service, config: Config, name: RepositoryName, ba
 async def send_bundle(exchange: GitExchange, service: Service, name: RepositoryName, register: Register, sha256: str) -> None:
     if (bundle := await service.bundles.find(register.repository, sha256)) is None:
         raise git_problem("bundle-absent")
-    exchange.position = exchange.consistency = None  # omit these headers, because a cache would store them
+    exchange.position = exchange.consistency = None  # omit the version and consistency headers, which a cache would store
     etag = f'"{sha256}"'
     headers = [_SHARED if await _is_public(service, name) else _PRIVATE, (b"etag", etag.encode())]
     if names_etag(exchange.headers.get(b"if-none-match", b"").decode("latin-1"), etag):

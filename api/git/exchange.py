@@ -79,9 +79,8 @@ class GitExchange:
         self._send = send
 
     async def answer(self, status: HTTPStatus, content_type: bytes, body: bytes, headers: Sequence[Header] = NO_CACHE) -> None:
-        """Sends a complete response."""
         if not self.body.ended:
-            # curl stops sending once a response is complete, and git would send the remainder as another request.
+            # Delay the end of the response. Otherwise curl would stop sending, and git would send the rest as a new request.
             await self.start(status, content_type, headers)
             await self.write(body)
             await self.end()

@@ -19,20 +19,18 @@ from node.service.read.shared_answer import Waiting
 RESULT = b"application/x-git-upload-pack-result"
 ERROR_BYTES_MAX = 1000
 ONCE, OVERWRITTEN = b"\n\n", b"\r"
-"""Line endings for messages. git before 2.44 strips one trailing newline, so a line needs two newlines to be printed."""
+"""Line endings for messages. ``ONCE`` has two newlines, because git before 2.44 strips one and prints only complete lines."""
 
 _ERR = b"ERR "
 
 
 class FetchAnswer:
-    """Writes the answer to one fetch request."""
-
     def __init__(self, exchange: GitExchange, request: Objects) -> None:
         self._exchange = exchange
         self._request = request
         self._notice = NoticeInserter(exchange.moved)
         self._left_out = b""
-        """The prefix to strip from git's output, because it has already been sent to the client."""
+        """The opening bytes that this node has already sent. They must be stripped from the start of git's output."""
         self.waited = False
         """Whether the client was told to wait. If so, the HTTP status has been sent and can no longer report an error."""
         self.begun = False

@@ -26,10 +26,10 @@ REF_PREFIXES_MAX = 65_536
 
 _V0_WORDS = (b"want ", b"have ", b"shallow ", b"deepen ", b"deepen-since ", b"deepen-not ", b"deepen-relative", b"filter ")
 _MALFORMED = re.compile(rf"shallow (?!{OID_PATTERN}\Z)|deepen(-since)? (?![0-9]+\Z)".encode())
-"""Matches malformed lines. git would quote such a line in an error, which would let a client fake git's error messages."""
+"""Matches malformed lines. git would echo such a line in its error output, so a client could use it to forge git errors."""
 _V2_CAPABILITIES = (b"agent", b"object-format", b"server-option")
 _WHO_ASKS = re.compile(rb"(agent|session-id)=[!-~]*")
-"""Matches printable ASCII only: git ignores the capabilities after a NUL, and treats a tab as a separator."""
+"""Matches the client's agent or session ID. It must be printable, because git stops parsing at a NUL and splits at a tab."""
 _PACK_AT_ONCE = {b"want", b"have", b"done", b"thin-pack", b"no-progress", b"include-tag", b"ofs-delta", b"filter"}
 """If a v2 fetch has only these arguments, the pack is the only section of the response."""
 
@@ -60,7 +60,7 @@ class LsRefs:
     object_format: ObjectFormat = ObjectFormat.SHA1
 
     def wanted(self, names: Sequence[RefName]) -> Sequence[RefName]:
-        """Returns the requested refs among the sorted ``names``. Uses bisection, because there may be 65,000 prefixes."""
+        """Filters the sorted ``names`` by the requested prefixes. Uses binary search, because there may be 65,000 prefixes."""
         found: list[RefName] = []
         for prefix in self.prefixes:
             at = bisect_left(names, prefix)
@@ -74,7 +74,7 @@ class Objects:
     """A well-formed request for ``git upload-pack``."""
 
     same: bytes
-    """A digest of the request. Requests that differ only in their sender have the same digest."""
+    """A digest of the request. It ignores the client's identity, so equal requests from different clients match."""
     opening: bytes | None
     """The exact bytes that must precede any progress message in git's response, or ``None`` if they are unknown."""
     quiet: bool
@@ -103,7 +103,7 @@ def read_request(body: bytes, version: int) -> FetchRequest:
 
 
 def _v0(first: bytes | Special, lines: Iterator[bytes | Special]) -> Objects:
-    """Parses a v0 request. If it has ``done`` and no haves, git sends NAK and then uses side-bands, if the client has them."""
+    """Parses a v0 request. If the request has ``done`` and no haves, git's response is a NAK followed by the pack."""
     if not (isinstance(first, bytes) and first.startswith(b"want ")):
         raise BadFetchRequest("a fetch must begin with a want line")
     want, oid, *capabilities = first.split(b" ")
@@ -142,8 +142,8 @@ def _v2(first: bytes | Special, lines: Iterator[bytes | Special]) -> BundleUri |
 
 
 def _fetch(arguments: list[bytes]) -> Objects:
-    """Parses a v2 fetch. With ``sideband-all``, progress may be sent at any time. Otherwise it must follow the ``packfile``
-    line, which comes first if the response needs no other section (gitprotocol-v2(5), "output = …")."""
+    """Parses a v2 fetch. With ``sideband-all``, progress may be sent at any time. Otherwise progress must follow the
+    ``packfile`` line. That line opens the response if no other section is needed (gitprotocol-v2(5), "output = …")."""
     asked, words = sha256(), set[bytes]()
     for line in arguments:
         if _MALFORMED.match(line):

@@ -27,8 +27,8 @@ def names_kept_refs(commands: Sequence[Command]) -> bool:
 
 
 def translate(commands: Sequence[Command], refs: Mapping[RefName, Ref]) -> Translated:
-    """Translates commands for kept refs. Only nodes may create conflict refs, so if a client pushes a conflict ref that this
-    repository lacks, the ref is written under ``refs/recovered/`` instead. Restoring a backup works the same way."""
+    """Translates push commands for kept refs. Only nodes may create conflict refs. So if a client pushes a new conflict ref,
+    the ref is written under ``refs/recovered/`` instead. The same happens when a backup is restored."""
     translated: list[Command] = []
     written_as: dict[str, str | None] = {}
     created: set[Command] = set()

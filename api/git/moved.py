@@ -35,7 +35,7 @@ class NoticeInserter:
     def __init__(self, text: str) -> None:
         self._packets = b"".join(pkt(b"\x02" + line.encode()[:LINE_BYTES_MAX] + b"\n") for line in text.splitlines())
         self.held = b""
-        """A buffered incomplete packet. The caller must send it if the response ends before the packet is complete."""
+        """The start of an incomplete packet. If the response ends early, the caller must send these bytes."""
 
     @property
     def pending(self) -> bool:

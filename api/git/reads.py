@@ -1,4 +1,4 @@
-"""Chooses the read consistency for each step of git's protocol. Each read stores the version it saw in the exchange."""
+"""Chooses the read consistency for each step of git's protocol. Each read records the repository version in ``GitExchange``."""
 
 import asyncio
 from contextlib import suppress
@@ -14,7 +14,7 @@ from node.service.routing import current
 from node.services import Service
 
 READ_TO_PUSH_S = 0.3
-"""How long a push waits to read the newest refs. The wait is short, as the write will wait for unresponsive peers again."""
+"""How long a push waits to read the newest refs. It is short because the write itself also waits for unresponsive peers."""
 
 _FRESHNESS = (CONSISTENCY_HEADER.lower().encode(), MIN_VERSION_HEADER.lower().encode())
 
@@ -37,21 +37,21 @@ async def to_fetch(service: Service, exchange: GitExchange, name: RepositoryName
 
 
 async def for_capabilities(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
-    """Reads the local copy, because the v2 capabilities reveal only that the repository exists. Peers are asked later, for the
-    refs. If that later request is certain to fail, the error is raised now, because git displays errors best at this step."""
+    """Reads the local copy, because the v2 capabilities reveal only that the repository exists. If the later read of the
+    refs is certain to fail, this function raises the error early, because git displays errors best at this step."""
     register = await service.reads.require_exists(name, fresh.consistency, client=exchange.client)
-    if register.takes_any_format:  # the capabilities name the object format, and this node may have missed the first push
+    if register.takes_any_format:  # this node may have missed the first push, which sets the object format to advertise
         return await read(service, exchange, name, fresh)
     exchange.position, exchange.consistency = register.position, Consistency.LOCAL
     return register
 
 
 async def to_push(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
-    """Returns the refs to advertise for a push. If no majority is reachable, the local state is enough: the coordinator
-    rechecks the old values and reports, for each ref, which nodes are missing from the quorum. But if the repository is missing
-    locally, this node waits as long as necessary for its peers' answer, because the repository may have just been created.
+    """Returns the refs to advertise for a push. If no majority is reachable, the local refs are enough, because the
+    coordinator rechecks the old values and reports any missing quorum for each ref.
 
-    While the node is catching up (after a restart, say), the short timeout is disabled, as stale refs would fail the push."""
+    The short timeout does not apply in two cases. If this node lacks the repository, a peer may have just created it. If this
+    node is catching up (after a restart, say), its stale refs would make the push fail."""
     try:
         async with asyncio.timeout(None) as deadline:
             timer = asyncio.get_running_loop().call_later(READ_TO_PUSH_S, _expire_unless_behind, deadline, name)
@@ -83,7 +83,7 @@ async def find(service: Service, exchange: GitExchange, name: RepositoryName) ->
 
 
 def freshness(exchange: GitExchange) -> Freshness:
-    """Parses the freshness headers. ``GitExchange`` joins repeated headers with a comma, which neither header allows."""
+    """Parses the freshness headers. A repeated header is refused, because ``GitExchange`` joins its values with commas."""
     consistency, min_version = exchange.headers.get(_FRESHNESS[0]), exchange.headers.get(_FRESHNESS[1])
     return freshness_of(
         [] if consistency is None else [consistency.decode("latin-1")],

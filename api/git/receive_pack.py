@@ -47,7 +47,7 @@ SKIP_S = 2.0
 LINGER_S = 600.0
 """How long the rest of a large body is drained after the report, because git sends its whole pack before it starts to read."""
 LINGER_BYTES = 1024**4
-"""Effectively unlimited. Otherwise a client that pushes far more than ``pack_bytes_max`` would never see why it was refused."""
+"""The drain limit is effectively infinite, so that even a client far above ``pack_bytes_max`` sees why its push failed."""
 
 USE_IMPORT = (
     "send it in pieces with: gitquorum repo import --update PATH OWNER/REPO, "
@@ -106,14 +106,14 @@ async def answer_push(
 
 
 async def refuse_oversized(exchange: GitExchange, what: Problem) -> None:
-    """Refuses a push on the error side-band, because git hides HTTP error text and a report would have to list every ref."""
+    """Refuses a push on the error side-band. git would hide an HTTP error's text, and a push report must list every ref."""
     exchange.log_entry.refuse(what)
     exchange.linger = (LINGER_BYTES, LINGER_S)
     await exchange.answer(HTTPStatus.OK, RESULT, pkt(f"\x03nothing was written: {what.detail}\n".encode()) + FLUSH_PKT)
 
 
 async def read_commands(pieces: AsyncIterator[bytes], bytes_max: int, share: Share) -> tuple[PushRequest, bytes]:
-    """Returns the commands, and the first bytes of the pack that arrived with them."""
+    """Reads the push commands. Also returns any pack bytes that were read along with the commands."""
     parser = PushRequestParser(bytes_max)
     try:
         async for piece in pieces:
@@ -129,7 +129,7 @@ async def read_commands(pieces: AsyncIterator[bytes], bytes_max: int, share: Sha
 async def _pack(
     exchange: GitExchange, request: PushRequest, head: bytes, pieces: AsyncIterator[bytes], band: SideBand
 ) -> AsyncIterator[bytes]:
-    """Yields the pack that follows the commands, then starts keep-alives because the client is now waiting."""
+    """Yields the pack that follows the commands. Afterwards it starts sending keepalives, because the client is waiting."""
     if request.sends_pack:
         yield head
         async for piece in pieces:
@@ -150,8 +150,8 @@ async def _push(
     pack: AsyncIterator[bytes],
     band: SideBand,
 ) -> tuple[Outcome | NodeError, Mapping[str, str | None]]:
-    """Returns the outcome (or the error that prevented the write) and ``Translated.written_as``. Most errors are raised instead
-    if the response has not started. Stock git is the exception, because it shows only the status of an HTTP error."""
+    """Returns the outcome or error, and ``Translated.written_as``. If the response has not started, most errors are raised
+    instead. For stock git they are always returned, because stock git hides the text of an HTTP error."""
     commands: Sequence[Command] = request.commands
     written_as: Mapping[str, str | None] = {}
     try:
@@ -189,7 +189,7 @@ async def _push(
 
 
 def _renamed(outcome: Outcome | NodeError, written_as: Mapping[str, str | None]) -> str:
-    """Returns a message for the user if the push has stored copies of conflict refs, and otherwise an empty string."""
+    """Returns a notice for the user if conflict refs were stored under new names. Otherwise returns an empty string."""
     if not isinstance(outcome, Outcome) or outcome.kind is not OutcomeKind.COMMITTED:
         return ""
     copies = set(filter(None, written_as.values())).difference(ref for ref, _ in outcome.rejections)

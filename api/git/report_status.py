@@ -33,8 +33,8 @@ def report(
     url: str,
     written_as: Mapping[str, str | None] = MappingProxyType({}),
 ) -> bytes:
-    """Returns the unpack status, then one line per command. ``url`` is this node's URL, at which the user can look up an
-    unknown outcome. ``written_as`` comes from ``kept_refs.py``."""
+    """Returns the unpack status, then one line per command. If the outcome is unknown, the user is told to look it up at
+    ``url``, this node's URL. ``written_as`` maps pushed refs to their stored names (``kept_refs.py``)."""
     match outcome:
         case Outcome():
             unpack, reasons = "ok", _reasons(commands, outcome, atomic=atomic, url=url)

@@ -111,4 +111,4 @@ class SideBand:
                 self._pending.clear()
                 await self._exchange.write(data)
         except ClientStalled:
-            self._stalled = True  # the error is raised later, when sending the report fails in the same way
+            self._stalled = True  # sending the report will raise ClientStalled again

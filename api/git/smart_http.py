@@ -126,8 +126,8 @@ class SmartHttp:
     async def _admit(
         self, exchange: GitExchange, scope: Scope, name: RepositoryName, service: str, *, shows: bool = True
     ) -> tuple[RepositoryName, Credential]:
-        """Authorizes the request, and returns the resolved name and the credential. Raises ``AccessRefused``. ``shows`` means
-        that the response reveals refs or objects, so the access is logged. Protocol v2's first response reveals neither."""
+        """Authorizes the request, and returns the resolved name and the credential. Raises ``AccessRefused``. Set ``shows`` to
+        log the access if the response reveals refs or objects. The v2 capability advertisement reveals neither."""
         access, by = self._service.access, await self._credential(scope)
         name = nearest(access, await access.resolve(name, by), scope)
         who = await admitted(access, by, GIT[service], name, scope, self.rate_limiter)
@@ -163,7 +163,7 @@ class SmartHttp:
             version = _protocol_version(exchange)
 
             async def read() -> Register:
-                """Checks access again, because a client could stall its request until after its access is revoked."""
+                """Checks access again, because access may have been revoked while the client was slowly sending its request."""
                 await self._service.access.require(await self._credential(scope), GIT[what], name)
                 return await reads.to_fetch(self._service, exchange, name, fresh)
 

@@ -56,7 +56,7 @@ async def answer_fetch(
     read: Callable[[], Awaitable[Register]],
     bundle_list: BundleList | None = None,
 ) -> None:
-    """Answers a complete request, whose ``body`` is already charged to ``share``."""
+    """Answers a fully received request. The caller has already counted the size of ``body`` against ``share``."""
     asked = await parse_request(body, version)
     if not isinstance(asked, Objects):
         exchange.log_entry.route = "refs"

@@ -41,7 +41,7 @@ ROUTES = (
     Route("GET", "/", EVERYBODY, root.links),
     Route("GET", "/meta", EVERYBODY, root.meta),
     Route("GET", "/rate_limit", EVERYBODY, root.rate_limit),
-    Route("POST", "/graphql", ANYBODY, graphql.answer),  # its fields send REST requests, which check further rights
+    Route("POST", "/graphql", ANYBODY, graphql.answer),  # resolvers send REST requests, which are authorized separately
     Route("GET", "/repositories/{id}", EVERYBODY, repositories.by_id),
     Route("GET", "/user", ANYBODY, repositories.user),
     Route("GET", "/user/orgs", ANYBODY, repositories.organizations),
@@ -52,7 +52,7 @@ ROUTES = (
     Route("GET", "/users/{owner}/repos", EVERYBODY, repositories.index),
     Route("GET", "/orgs/{owner}", EVERYBODY, repositories.organization),
     Route("GET", "/orgs/{owner}/repos", EVERYBODY, repositories.index),
-    Route("POST", "/orgs/{owner}/repos", ANYBODY, repositories.create),  # the service requires admin on the owner
+    Route("POST", "/orgs/{owner}/repos", ANYBODY, repositories.create),  # the service checks for admin rights on the owner
     Route("GET", _ONE, FETCH, repositories.show),
     Route("DELETE", _ONE, ADMIN, repositories.delete),
     Route("POST", _ONE + "/forks", Needs(Right.READ, On.REPOSITORY), repositories.fork),  # the service checks further rights
@@ -74,7 +74,7 @@ ROUTES = (
     Route("GET", _ONE + "/releases/tags/{tag:path}", FETCH, releases.show),
     Route("GET", _ONE + "/releases/assets/{asset}", FETCH, releases.show_asset),
     Route("DELETE", _ONE + "/releases/assets/{asset}", WRITE, releases.delete_asset),
-    Route("GET", _ONE + "/releases/{release}", FETCH, releases.show),  # the ID, or "latest"
+    Route("GET", _ONE + "/releases/{release}", FETCH, releases.show),  # {release} is an ID or "latest"
     Route("PATCH", _ONE + "/releases/{release}", WRITE, releases.update),
     Route("DELETE", _ONE + "/releases/{release}", WRITE, releases.delete),
     Route("GET", _ONE + "/releases/{release}/assets", FETCH, releases.assets),
@@ -133,7 +133,7 @@ class GitHubApi:
         self._app = RequestMiddleware(routed(self._serve), request_log, explain=_explain)
 
     def handles(self, scope: Scope) -> bool:
-        """Whether the request is for this API. Web UI pages of a repository named ``api/v3`` are excluded."""
+        """Whether the request is for this API. A repository may be named ``api/v3``, and its pages belong to the web UI."""
         if scope["path"] in root.OAUTH_PATHS or (scope["method"], scope["path"]) == ("POST", graphql.PATH):
             return True
         path = f"{scope['path']}/"

@@ -120,7 +120,7 @@ async def commit(req: ApiRequest) -> Response:
 
 
 async def compare(req: ApiRequest) -> Response:
-    """Compares two commits. Without a paging parameter, the response lists the newest commits and has no ``Link``."""
+    """Compares two commits. If the client does not request a page, it gets the newest commits and no ``Link`` header."""
     both, media = found.groups() if (found := _DOWNLOAD.fullmatch(req.parts["rev"])) else (req.parts["rev"], req.media)
     base, head = [await _compared(req, word) for word in both.rpartition("...")[::2]]
     paging, paged = req.paging(COMPARED_COMMITS), req.query("page") or req.query("per_page")

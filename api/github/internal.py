@@ -21,7 +21,7 @@ _INHERITED = frozenset(b"host authorization private-token job-token deploy-token
 async def call(
     req: ApiRequest, method: str, path: str, body: object = None, *, local: bool = False, **query: object
 ) -> Response:
-    """Returns the whole response for a path below ``/api/v3``. With ``local``, the read needs no majority."""
+    """Sends a request to a path below ``/api/v3``, and returns the response. ``local`` requests a read without a quorum."""
     outer, content = req.request.scope, b"" if body is None else msgspec.json.encode(body)
     headers = [pair for pair in outer["headers"] if pair[0] in _INHERITED and not (local and pair[0] == _CONSISTENCY)]
     headers += [(b"content-length", b"%d" % len(content)), (b"x-request-id", log_entry_of(outer).request_id.encode())]

@@ -1,8 +1,8 @@
 """Selects the repositories to list, for both REST and GraphQL. Every filter is either applied or refused.
 
-A listing scans only the names that the caller could have access to, and lets other tasks run between batches of names. Voters
-are queried only up to the end of the requested page. GitHub's pages are numbered, so a late page also gets a cursor. The
-cursor saves the next request from counting the earlier pages again.
+A listing scans only the names that the caller might be allowed to read. It yields to other tasks between batches. Voters are
+not queried about repositories after the requested page. GitHub numbers its pages, so a request must count all earlier pages.
+To avoid that cost, pages far down the list also get a cursor.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ from node.protocol.model.register import Register
 COUNTED_MAX = 20_000
 """The maximum number of repositories to count beyond the requested page."""
 CURSOR_FROM = 1000
-"""Pages that end at this offset or later get a cursor. For such pages, voters are not queried about earlier repositories."""
+"""A page gets a cursor if it ends at or after this offset. Later pages do not query voters about earlier repositories."""
 SCAN_S = 20.0
 VISIBILITIES = ("public", "private", "internal")
 
@@ -35,14 +35,14 @@ class Filter(NamedTuple):
     matches: Callable[[RepoId], bool]
     """The filter predicate. Its argument is a repository's name in lower case."""
     related_to: str | None = None
-    """If set, the listing is limited to the names that ``Reach.of`` returns for this holder."""
+    """If set, only repositories that are public, or that this holder owns or has a grant on, are listed (``Reach.of``)."""
 
 
 class Selected(NamedTuple):
     found: list[Register]
     total: int
-    """The number of matches. Outside this page, repositories that are still being created may be counted too. Counting may
-    stop ``COUNTED_MAX`` matches after the page."""
+    """The approximate number of matches. It may include unfinished repositories on other pages, and counting may stop
+    ``COUNTED_MAX`` matches after this page."""
     cursor: str
     """Encodes the next page's offset and this page's last name. Empty if the page has no cursor."""
 
@@ -76,7 +76,7 @@ async def select(req: ApiRequest, owner: str, wanted: Filter, window: slice, cur
     """Returns one page of the matching repositories, sorted by name. Ignores a ``cursor`` that belongs to another page."""
     offset, _, after = cursor.partition(":")
     total, after = (window.start, after) if after and offset == str(window.start) else (0, "")
-    first = window.start if after or window.start >= CURSOR_FROM else 0  # only voters know whether a creation has finished
+    first = window.start if after or window.start >= CURSOR_FROM else 0  # from this offset, voters confirm each repository
     found, count = list[Register](), window.stop - first
     async with _turn(req), aclosing(_readable(req, owner, wanted, after)) as pages:
         async for page in pages:
@@ -94,7 +94,7 @@ async def select(req: ApiRequest, owner: str, wanted: Filter, window: slice, cur
 
 async def name_of(req: ApiRequest, number: str) -> str:
     """Returns the name of the readable repository with this numeric ID, or an empty string. The number is a hash of the
-    repository's ID, so the names must be scanned unless this node has shown the number recently."""
+    repository's ID and cannot be reversed. So all names are scanned, unless the number is cached from a recent response."""
     known = req.backend.numbers.get(number)
     if known and req.snapshot.lists.complete and req.snapshot.lists.is_live(known) and req.may(Right.FETCH, known):
         return req.snapshot.lists.name_of(known)
@@ -131,7 +131,7 @@ async def _names(
     req: ApiRequest, owner: str, related_to: str | None, after: str
 ) -> AsyncGenerator[list[tuple[RepoId, RepoId]], None]:
     access, directory = req.snapshot, req.service.directory
-    unlisted = REGISTER.key if req.service.access.open and access.lists.enabled else None  # the native API hides it too
+    unlisted = REGISTER.key if req.service.access.open and access.lists.enabled else None  # also hidden in the native API
     reach = await (directory.reach(access, req.who) if related_to is None else directory.related(access, related_to))
     async with aclosing(directory.names(owner and f"{owner}/", reach, after)) as pages:
         async for page in pages:
@@ -139,7 +139,7 @@ async def _names(
 
 
 async def change_after(req: ApiRequest, name: RepositoryName, version: int) -> Request | None:
-    """Returns the request that changed a repository after this version, or ``None`` if this node lacks that history."""
+    """Returns the request behind the first change after ``version``, or ``None`` if this node lacks that part of history."""
     with suppress(HistorySkipped):
         for entry in await req.service.inspector.history(name, version, 1):
             return entry.change.requests[0]

@@ -81,8 +81,8 @@ class _Commit:
         return await self._req.run("repeat_commit", Rev(update.new, update.new)), self._earlier
 
     def _key(self) -> str | None:
-        """Returns the idempotency key, scoped to this client and this repository (not an earlier repository of the same name).
-        For a repository token, the scope is the repository's id, because the repository may be renamed between two attempts."""
+        """Returns the idempotency key, scoped to this client and this repository. A recreated repository gets a new scope. A
+        repository token is identified by the repository's id, because the repository may be renamed between two attempts."""
         register, holder = self._req.register, self._req.who.holder
         scoped = f"{register.deleted_at_version} {register.repository if '/' in holder else holder} {self._given_key}"
         return self._given_key and f"commit {sha256(scoped.encode()).hexdigest()}"

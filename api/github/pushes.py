@@ -29,7 +29,7 @@ UNKNOWN = ProblemType("outcome-unknown", 504, "Outcome unknown", "The write may 
 _STALE = ("fetch first", "reference already exists", "reference does not exist", "it has just become the default branch")
 
 Build = Callable[[RefName, str], Awaitable[CallResult]]
-"""A function from a ref and its current value (empty if the ref is missing) to the new value, in ``CallResult.oid``."""
+"""Takes a ref and its current value, which is empty for a missing ref. Returns the new value in ``CallResult.oid``."""
 
 
 def branch_ref(name: str | None) -> RefName | None:

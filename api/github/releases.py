@@ -32,7 +32,7 @@ from node.workers.objects.calls import CallResult
 from node.workers.objects.shapes import Json, timestamp
 
 TAG_POLLS, TAG_POLL_S = 20, 0.25
-"""How long a release waits for its tag to arrive, in case the tag was pushed to an outpost."""
+"""A tag that was pushed to an outpost reaches the home region later. These values set how long a release waits for it."""
 NAME_LENGTH_MAX = 255
 
 _Name = Annotated[str, Meta(max_length=NAME_LENGTH_MAX)]
@@ -160,7 +160,7 @@ def _file_name(given: str) -> str:
 
 
 async def _save(req: ApiRequest, old: Release, asked: _Fields) -> Release:
-    """Creates or edits a release. The request is validated first, because publishing creates the tag if it is missing."""
+    """Creates or edits a release. Publishing may create the tag, so the request is validated before that step."""
     if asked.generate_release_notes or asked.discussion_category_name:
         raise problem("invalid-request", "Cannot generate notes or discussions: gitquorum has no pull requests or discussions.")
     req.service.metadata.check_level()
@@ -178,7 +178,7 @@ async def _ensure_tag(req: ApiRequest, release: Release) -> None:
         return CallResult(oid=oid)
 
     ref = _tag_ref(release)
-    if req.service.outposts.of(req.register.repository):  # a new tag could conflict with a tag that is still at an outpost
+    if req.service.outposts.of(req.register.repository):  # do not create the tag: an outpost may already have a different one
         for _ in range(TAG_POLLS):
             if ref in req.register.refs:
                 return

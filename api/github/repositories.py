@@ -29,7 +29,7 @@ _PROFILE = {
     **dict.fromkeys(("created_at", "updated_at"), timestamp(0)),
 }
 _UNSUPPORTED = ("license_template", "gitignore_template", "homepage", "team_id", "is_template", "custom_properties")
-"""Unsupported fields of a new repository. They are refused only from gh, since release 0.3.0 ignored them for all clients."""
+"""Unsupported fields of a new repository. Only gh gets an error for them. For other clients they are ignored, as in 0.3.0."""
 
 
 class _NewRepository(Struct):
@@ -47,7 +47,7 @@ class _NewFork(Struct):
 
 
 async def user(req: ApiRequest) -> Response:
-    """Describes an owner. Any valid name is accepted, as it could own repositories. Guests cannot tell which accounts exist."""
+    """Describes an owner. Every valid name is a possible owner, so guests cannot use this route to discover accounts."""
     named, access = "owner" in req.parts, req.service.access
     login = check_owner(req.parts["owner"].lower()) if named else req.login
     await req.identify()
@@ -107,8 +107,8 @@ async def show(req: ApiRequest, status: int = 200) -> Response:
 
 async def create(req: ApiRequest) -> Response:
     """Creates a repository. Unlike on GitHub, the repository is private by default."""
-    if from_terraform(req.request.headers):  # other clients are not checked, because gh asks for issues and a wiki by default
-        fixed.repository_settings(req)  # check now: if the later update failed, Terraform would delete the repository
+    if from_terraform(req.request.headers):  # check only Terraform, because gh requests issues and a wiki by default
+        fixed.repository_settings(req)  # fail early: Terraform deletes a new repository if its follow-up update fails
     elif req.request.headers.get("user-agent", "").startswith("GitHub CLI"):
         fixed.check({name: value for name, value in fixed.fields(req).items() if value and name in _UNSUPPORTED}, {})
     asked = req.decode_body(_NewRepository)

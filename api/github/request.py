@@ -73,7 +73,7 @@ def from_terraform(headers: Mapping[str, str]) -> bool:
 
 
 def rest_workers(environment: Mapping[str, str]) -> Workers:
-    """Creates a worker pool separate from the web UI's: API clients send bursts, and git blame must not delay commits."""
+    """Creates REST's own worker pool. API bursts then cannot slow the web UI, and the UI's git blame cannot delay commits."""
     limiter = ConcurrencyLimiter("REST requests", at_once=3, at_once_each=2, waiting=512, wait_s=10.0, each="client")
     return Workers(environment, nice=0, limiter=limiter)
 
@@ -88,7 +88,7 @@ class Backend:
         self.lists = ConcurrencyLimiter("lists", at_once=4, at_once_each=2, waiting=512, wait_s=10.0, each="client")
         self.queries = ConcurrencyLimiter("GraphQL queries", at_once=8, at_once_each=2, waiting=512, wait_s=10.0, each="client")
         self.numbers = BoundedDict[str, RepoId](NUMBERS_MAX)
-        """Maps the numeric IDs that this node has shown recently to their repositories."""
+        """A cache from numeric ID to repository. It contains the IDs in this node's recent responses."""
         self._budget = Budget(BODY_BYTES_MAX, waiting_max=128)
 
     @asynccontextmanager
@@ -140,7 +140,7 @@ class ApiRequest(PageRequest):
         return self.snapshot.repository(register.repository)
 
     async def read_repository(self, fresh: Freshness = LATEST) -> None:
-        """Sets ``register``, and checks permission again, because reading the body or queuing may have taken a long time."""
+        """Reads the repository into ``register``. Checks access again, because the request may have waited a long time."""
         name = await self.target()
         self.found = await self.service.reads.read(name, fresh.consistency, fresh.at_least, client=self.client)
         await self.service.access.require(self.by, Right.FETCH, name)
@@ -162,7 +162,7 @@ class ApiRequest(PageRequest):
 
     @property
     def site_url(self) -> str:
-        """The base URL for links. Clients follow links only to the host that they were configured with."""
+        """The base URL for links. It must match the client's configured host, because clients do not follow other links."""
         host = self.request.headers.get("host")
         if self.config.public_url or not host:
             return self.config.client_url.rstrip("/")
@@ -234,8 +234,8 @@ class ApiRequest(PageRequest):
         return result
 
     def link(self, paging: Paging, total: int | None, cursor: str = "") -> None:
-        """Sets the ``Link`` header for paging. ``total`` is ``None`` if more items follow but their number is unknown. Only the
-        link to the next page has the ``cursor``."""
+        """Sets the ``Link`` header for paging. Pass ``None`` as ``total`` if an unknown number of items follows. ``cursor`` is
+        added only to the link to the next page."""
         pages = {"prev": paging.page - 1, "first": 1} if paging.page > 1 else {}
         if total is None:
             pages["next"] = paging.page + 1
@@ -257,7 +257,7 @@ class ApiRequest(PageRequest):
             return Response(None, status, headers)
         if self.reads:
             headers.setdefault("etag", etag_of(result.body + headers.get("link", "").encode()))
-            # Terraform's provider stores refused settings as if they were applied, and a 304 would confirm that mistake.
+            # Terraform caches settings even if they were refused. A 304 would tell it that this wrong cache is current.
             if is_cached(self.request, headers["etag"]) and not from_terraform(self.request.headers):
                 return Response(None, 304, headers)
         if result.compressed:

@@ -1,4 +1,4 @@
-"""The routes with which clients check the server's address and their token. Also the message for unsupported features."""
+"""Routes that let a client test the server's address and its own token. Also defines the error for unsupported features."""
 
 import re
 
@@ -49,7 +49,7 @@ async def meta(req: ApiRequest) -> Response:
 
 
 async def rate_limit(req: ApiRequest) -> Response:
-    """Reports how many requests the caller may send in the next hour. The real limit is per second, so no quota is used up."""
+    """Reports the caller's hourly quota. The quota always appears unused, because the real limit applies per second."""
     await req.identify()
     per_s = 0 if req.service.access.open or req.by.operator else req.config.client_requests_per_s
     limit = min(per_s * 3600, 2**31 - 1) or UNLIMITED

@@ -29,7 +29,7 @@ class _NewStatus(Struct):
 
 
 async def create(req: ApiRequest) -> Response:
-    """Creates a status. If this node has the commit, the majority read is skipped, as the write is a compare-and-set."""
+    """Creates a status. A local read is enough if this node knows the commit, because the write is a compare-and-set."""
     asked, word, name = req.decode_body(_NewStatus), req.parts["rev"], await req.target()
     req.found = await req.service.reads.read(name, Consistency.LOCAL)
     if not (FULL_ID.fullmatch(word) and await _is_known_commit(req, commit := word.lower())):
@@ -86,7 +86,7 @@ async def _is_known_commit(req: ApiRequest, oid: str) -> bool:
 
 
 def _names_a_ref(req: ApiRequest, last: str) -> bool:
-    """Whether the URL's last segment belongs to a ref name, as in ``fix/status``. If so, that ref becomes the revision."""
+    """Whether ``last`` is really the end of a ref name, such as ``fix/status``. If so, sets the revision to the full name."""
     word = req.parts["rev"]
     if not req.request.url.path.endswith(f"/{last}") or req.rev(word).oid or not req.rev(f"{word}/{last}").oid:
         return False

@@ -58,7 +58,7 @@ async def batch(call: Call) -> None:
 
 
 async def _uploads(call: Call, register: Register, files: list[LargeFile]) -> dict[LargeFile, tuple[int, str] | None]:
-    """Maps each file to an error, or to ``None`` if it may be uploaded. Files that are already stored are omitted."""
+    """Returns an error for each file that is refused, and ``None`` for each file to upload. Omits already stored files."""
     register = await call.service.files.adopt(register, {file.sha256 for file in files}, by=call.by)
     problems = {file: error and problem_of(error) for file, error in (await call.service.files.offer(register, files)).items()}
     return {file: (what.kind.status, what.detail) if what else None for file, what in problems.items()}

@@ -52,7 +52,7 @@ class Call:
         return await reads.read(self.service, self.exchange, self.name, reads.freshness(self.exchange))
 
     async def json(self, shape: type[T]) -> T:
-        """Decodes the body. Requiring a media type that HTML forms cannot send stops cross-site use of saved passwords."""
+        """Decodes the body. The LFS media type is required, so that a cross-site HTML form cannot abuse a saved password."""
         if self.exchange.headers.get(b"content-type", b"").partition(b";")[0].strip().lower() != MEDIA_TYPE:
             raise problem("unsupported-media-type", f"send {MEDIA_TYPE.decode()}")
         body = b"".join([piece async for piece in self.exchange.body.pieces(JSON_BYTES_MAX, "the request")])
@@ -67,7 +67,7 @@ class Call:
         await self.exchange.answer(status, MEDIA_TYPE, msgspec.json.encode(document))
 
     def committed(self, outcome: Outcome) -> None:
-        """Raises unless the change is committed. An unknown outcome becomes a 503, as git-lfs's only option is to retry."""
+        """Raises unless the change is committed. An unknown outcome is reported as 503, because git-lfs can only retry."""
         self.exchange.log_entry.transaction = outcome.txn
         self.exchange.position = outcome.position or self.exchange.position
         match outcome.kind:
@@ -83,5 +83,5 @@ class Call:
 
 
 def shown(scope: Scope) -> list[str]:
-    """Returns the first ``Authorization`` header. git-lfs sends two if ``http.extraHeader`` sets one, as in most CI jobs."""
+    """Returns the first ``Authorization`` header. git-lfs sends two if ``http.extraHeader`` adds one, which is common in CI."""
     return [value.decode("latin-1") for header, value in scope["headers"] if header == b"authorization"][:1]

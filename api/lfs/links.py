@@ -8,11 +8,11 @@ from node.protocol.model.names import RepositoryName
 from node.service.access.authorizer import Access
 
 RIGHTS = {"download": Right.FETCH, "upload": Right.WRITE}
-"""The permission that each direction requires."""
+"""The permission that a download or an upload requires."""
 
 
 def action(access: Access, by: Credential, name: RepositoryName, direction: str, url: str, shown: str = "") -> dict[str, Any]:
-    """Returns the LFS action for a repository at ``url``. Without a ticket, it reuses ``shown``, the client's own header."""
+    """Returns the LFS action (a URL and headers). If no ticket is issued, the action repeats the client's header ``shown``."""
     ticket = access.ticket(by, name.key, max(RIGHTS[direction], Right.READ))
     secret = f"Bearer {ticket}" if ticket else shown
     header = {"header": {"Authorization": secret}} if secret else {}

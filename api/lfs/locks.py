@@ -64,7 +64,7 @@ async def unlock(call: Call, number: str) -> None:
 
 
 async def index(call: Call) -> None:
-    """Lists locks. They contain user names, so anonymous users cannot see them even in a public repository."""
+    """Lists locks. Locks reveal user names, so they are hidden from anonymous users, even in a public repository."""
     await call.admit(Right.READ, "locks")
     try:
         asked = msgspec.convert(dict(parse_qsl(call.scope["query_string"].decode(), max_num_fields=16)), _Page, strict=False)
@@ -75,7 +75,7 @@ async def index(call: Call) -> None:
 
 
 async def verify(call: Call) -> None:
-    """Lists the caller's and other users' locks before a push. After a 404 or 501, git-lfs would stop checking locks."""
+    """Lists all locks before a push, split into ours and theirs. A 404 or 501 here would make git-lfs stop checking locks."""
     me = holder_of_locks(await call.admit(Right.WRITE))
     asked = await call.json(_Page)
     locks, following = _page((await call.register()).locks.values(), asked)

@@ -34,7 +34,7 @@ async def download(call: Call, sha256: str) -> None:
     exchange, name = call.exchange, Digest(sha256)
     require_complete(register := await call.register())
     file = (await call.service.files.relatives.find(register, [name], call.by)).get(name)
-    if file is None:  # knowing the hash of another repository's file must not be enough to download it (L3)
+    if file is None:  # a hash alone must not give access to another repository's file (L3)
         raise lfs_problem("file-absent")
     size = file.size_bytes
     part = range_of(exchange.headers.get(b"range", b""), size)

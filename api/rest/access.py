@@ -46,7 +46,7 @@ from node.services import Service
 Account = Annotated[str | None, Query(max_length=64, description="Show only changes made by or to this account.")]
 
 LISTS_MAX = 4
-"""How many lists of records are built concurrently. For a caller with few rights, the node has to scan all records."""
+"""The limit on concurrent record listings. A listing is expensive, because it may have to scan all records."""
 PAGE_BYTES_MAX = 1024**2
 
 DAYS = 365
@@ -216,7 +216,7 @@ class AccessRoutes:
     async def log(
         self, request: Request, fresh: Fresh, account: Account = None, since: Since = 0, limit: HistoryLimit = 100
     ) -> Response:
-        """List who changed which record, and when. Only records that the caller may edit appear, so any page may be empty."""
+        """List who changed which record, and when. Only records that the caller may edit are shown. A page may be empty."""
         about = None if account is None else check_owner(account)
         page = await self._service.access_log.page(since, limit, fresh.consistency, fresh.at_least)
         access = self._service.access
@@ -226,7 +226,7 @@ class AccessRoutes:
             changes = [
                 each for each in changes if right_to_record(access.snapshot, request.state.who, each.name) >= Right.ADMIN
             ]
-            changes = [each for each in changes if makers_of(each) <= {request.state.who.holder}]  # hook names may be reused
+            changes = [each for each in changes if makers_of(each) <= {request.state.who.holder}]  # users may reuse hook names
             created = {name: await self._created_ms(name) for name in {each.name for each in changes}}
             changes = [each for each in changes if each.at_ms >= created[each.name]]
         shown = AccessLog(changes=[_change(each, hashes=all_) for each in changes], next=page.next)
@@ -235,7 +235,7 @@ class AccessRoutes:
         return answer(shown, headers=headers)
 
     async def _created_ms(self, name: RecordName) -> float:
-        """Returns when this name was given to its current repository. Earlier, the name may have belonged to another owner."""
+        """Returns when the current repository got this name. Before that time, the name may have belonged to another owner."""
         if "/" not in name:
             return 0
         lists = self._service.access.snapshot.lists

@@ -1,8 +1,8 @@
-"""Request bodies of the REST API: their size is checked while they arrive, then they are decoded strictly.
+"""Reads REST request bodies. The size of a body is checked while it arrives, and the body is then decoded strictly.
 
-git's streaming bodies are not read here (``smart_http`` reads them), and HTTP framing is already checked (``connection``).
-Strict means: one JSON object, Unicode, the stated media type, no unknown or duplicate fields, and no NaN. Deep nesting costs
-nothing, because msgspec decodes straight into the expected shape and stops at the first byte that does not fit.
+``smart_http`` reads git's streaming bodies, and ``connection`` checks HTTP framing. A REST body must be one JSON object, in
+Unicode and with the stated media type. Unknown fields, duplicate fields and NaN are refused. Deep nesting costs nothing,
+because msgspec decodes straight into the expected type and stops at the first byte that does not fit.
 """
 
 import asyncio

@@ -47,12 +47,12 @@ class KeyMemory:
 
 
 def check_outcome(key: str | None, content: Content, outcome: Outcome) -> None:
-    """Raises ``Problem`` (422) if the change recorded in history under ``key`` came from a different request."""
+    """Raises ``Problem`` (422) if history shows that ``key`` was already used for a different request."""
     if key is None or outcome.change is None:
         return
     asked = [request for request in outcome.change.requests if request.key == key]
     if not asked:
         return
-    kind = ChangeKind.DELETE if outcome.change.kind is ChangeKind.LABEL else outcome.change.kind  # a move to the trash
+    kind = ChangeKind.DELETE if outcome.change.kind is ChangeKind.LABEL else outcome.change.kind  # LABEL: moved to the trash
     if Content(kind, content.repository, asked[0].head, asked[0].object_format or ObjectFormat.SHA1) != content:
         raise problem("key-reused")

@@ -84,7 +84,7 @@ class NameRoutes:
         return self._answer(request, name, outcome)
 
     async def trash(self, request: Request, cursor: Cursor = None, limit: Limit = 100, owner: Owner = None) -> Response:
-        """List the deleted repositories. Only owners administered by the caller are included."""
+        """List the deleted repositories. The caller sees a repository only if they administer its owner."""
         found = await self._service.names.trash(by(request), read_cursor(cursor), limit + 1, (owner or "").lower())
         shown = [
             Trashed(id=key, repo_id=each.name, deleted_by=last.by, deleted_at=at(last.at_ms), expires_at=at(each.until_ms))

@@ -37,7 +37,7 @@ SCHEMA = build_schema(Path(__file__).with_name("schema.graphql").read_text())
 
 _LISTS = dict.fromkeys(("repositories", "releases", "search", "members", "types", "fields"), PAGE_MAX)
 _LISTS |= dict.fromkeys(("args", "inputFields", "enumValues", "directives", "interfaces", "possibleTypes"), 10)
-"""The assumed length of each list, used to estimate a query's cost: the number of fields in its response."""
+"""The assumed length of each list. The lengths are used to estimate how many fields a query will return."""
 _EXCLUDED_FIELD = re.compile(r"(?i)pull_?request|issue")
 _TYPES = {401: "FORBIDDEN", 403: "FORBIDDEN", 404: "NOT_FOUND", 429: "RATE_LIMITED"}
 

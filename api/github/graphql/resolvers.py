@@ -1,4 +1,4 @@
-"""Resolves the fields in ``schema.graphql``. Each GraphQL object is a dictionary, whose function values are called on demand.
+"""Resolves the fields in ``schema.graphql``. Each GraphQL object is a dictionary. Values that are functions are called lazily.
 
 Apart from lists of repositories, all data comes from REST requests (``internal.py``). A query may therefore span repositories
 on different nodes, and it can do nothing that the caller could not do over REST.
@@ -25,9 +25,9 @@ from node.protocol.model.names import RepositoryName, check_owner
 from node.workers.objects.shapes import Json
 
 PAGE_MAX, CALLS_MAX, CALLS_AT_ONCE, BYTES_MAX = 100, 500, 2, 32 * 1024**2
-"""``CALLS_MAX`` limits the REST requests of one query. Listing repositories counts as ``PAGE_MAX`` requests."""
+"""One query may send at most ``CALLS_MAX`` REST requests. A list of repositories counts as ``PAGE_MAX`` requests."""
 TIMEOUT_S = 30.0
-"""No REST request starts after this time. A running request is not interrupted, because its outcome would be unknown."""
+"""After this time, a query starts no more REST requests. Running requests finish, so that their outcome is known."""
 
 _LACKING = "hasIssuesEnabled hasWikiEnabled hasProjectsEnabled hasDiscussionsEnabled deleteBranchOnMerge isTemplate isMirror"
 _CONSTANTS: Json = {
@@ -202,7 +202,7 @@ class Query:
         return next((self._release(path, each) for each in found if each["tag_name"] == tag), None)
 
     async def _releases(self, path: str, first: int, after: str | None = None, **given: Json | None) -> Json:
-        """Reads only one REST page, so it may return fewer than ``first`` releases even if more exist."""
+        """Lists releases from a single REST page. The result may have fewer than ``first`` releases even if more exist."""
         if (given.get("orderBy") or {}).get("direction") == "ASC":
             raise problem("invalid-request", "Unsupported order: releases can only be listed newest first.")
         page, skipped = divmod(start := _window(first, after).start, PAGE_MAX)

@@ -1,6 +1,6 @@
-"""A repository's webhooks. These are the hooks that use GitHub's payload format and cover only this repository.
+"""A repository's webhooks. This API shows only hooks that use GitHub's payload format and cover just that repository.
 
-As in the native API, only a hook's creator and cluster admins can see the hook, because the path of its URL may be a secret.
+A hook's URL may contain a secret. So, as in the native API, a hook is visible only to its creator and to cluster admins.
 """
 
 import secrets

@@ -1,4 +1,4 @@
-"""Deploy keys. A key's title is its name. If the title is not a valid name, it is stored alongside a name derived from it."""
+"""Deploy keys. A key is named after its title. If the title is not a valid name, a name is derived, and both are stored."""
 
 import re
 from functools import partial

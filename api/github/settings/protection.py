@@ -43,11 +43,11 @@ class _Rule(Struct):
     allow_deletions: bool | None = None
     lock_branch: bool | None = None
     block_creations: bool | None = None
-    """Either value is accepted: the restrictions always apply to creating the branch, too."""
+    """Both true and false are accepted, because push restrictions always cover the creation of the branch."""
 
 
 async def show(req: ApiRequest) -> Json | Response:
-    """Shows a branch's protection. Admin rights are checked here, as the path could also name a branch ``…/protection``."""
+    """Shows a branch's protection, which needs admin rights. If a branch ``…/protection`` exists, shows that branch instead."""
     if f"{_ref(req)}/protection" in req.register.refs:
         return await refs.branch(replace(req, parts={**req.parts, "ref": f"{req.parts['ref']}/protection"}))
     await req.service.access.require(req.by, Right.ADMIN, await req.target())
@@ -78,7 +78,7 @@ async def delete(req: ApiRequest) -> None:
 
 
 async def part(name: str, req: ApiRequest) -> object:
-    """Returns one section of a protection rule. The response for the whole rule links to these sections."""
+    """Returns one section of a protection rule. This route exists because the full rule contains a link to each section."""
     shown, kind = _shown(req, _rule(req)).get(name), req.parts.get("kind")
     if shown is None or kind not in (None, "users", "teams", "apps"):
         raise records.not_found("Not Found" if shown else "Push restrictions not enabled")

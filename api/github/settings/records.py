@@ -33,7 +33,7 @@ async def grant(req: ApiRequest, holder: str, default: str) -> None:
 
 
 async def committed(req: ApiRequest, outcome: Outcome | None) -> None:
-    """Raises unless the edit was committed. Preserves the response's version headers, which describe the repository."""
+    """Raises unless the edit was committed. Leaves the version headers unchanged, because they refer to the repository."""
     headers = dict(req.headers)
     require_committed(req, outcome)
     req.headers = headers

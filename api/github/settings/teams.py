@@ -1,8 +1,8 @@
 """GitHub's teams, implemented as groups.
 
-Creating a team creates a group named ``ORGANIZATION-SLUG``, whose record also stores the team's name. If that group name is
-taken, a number is appended, because the name of a removed group is never reused. Every other group appears in every
-organization as a team of the same name, because any group can receive a grant. Only a group's admins can see its members.
+Creating a team creates a group named ``ORGANIZATION-SLUG``. The group's record stores the team's name. Group names are never
+reused, so a number is appended if the name has been used before. Ordinary groups can receive grants too, so each one appears
+as a team of the same name in every organization. Only a group's admins can see its members.
 """
 
 import asyncio
@@ -135,7 +135,7 @@ async def remove_repository(req: ApiRequest) -> None:
 
 
 def granted(req: ApiRequest, names: list[str]) -> list[Team]:
-    """Returns a team for each name that is a group. A group without an organization is listed under the repository's owner."""
+    """Converts the groups among ``names`` to teams. If a group has no organization, the repository's owner is used."""
     groups = ((OwnerId(name), record) for name in names if isinstance(record := req.snapshot.records.get(name), Group))
     return [Team(record.team.organization if record.team else req.name.owner_id, name, record) for name, record in groups]
 
@@ -197,7 +197,7 @@ async def _save(req: ApiRequest, team: Team, name: str, about: str | UnsetType |
 
 
 async def _named(req: ApiRequest, *, for_grant: bool = False) -> Team:
-    """Returns the team that the URL names. A repository's admin may grant a role even to a team that they cannot see."""
+    """Returns the team in the URL. ``for_grant`` skips the visibility check, as admins may grant roles to hidden teams."""
     for team in (await _in_organization(req))[1]:
         if _is_in_path(req, "team", team.slug, team.group) and (for_grant or req.may(Right.ADMIN, team.group)):
             return team
@@ -230,14 +230,14 @@ def _teams(access: Snapshot, organization: str) -> dict[str, Team]:
 
 
 def _created_here(team: Team) -> StoredTeam:
-    """Refuses groups that were not created as teams, because such a group may be an organization that owns repositories."""
+    """Returns the stored team. Refuses an ordinary group, because it may be an organization that owns repositories."""
     if team.record.team is None:
         raise fixed.invalid(f"Cannot change or delete {team.group}: it is a group, not a team. Use `gitquorum group`.")
     return team.record.team
 
 
 async def _unused_name(req: ApiRequest, stem: str) -> OwnerId:
-    """Returns a name that has no record and owns no repositories, so that the new group takes over no repositories."""
+    """Returns an unused group name. Names that own repositories are skipped, or the new group would take those over."""
     for name in (stem, *(f"{stem}-{number}" for number in range(2, NUMBER_MAX))):
         if name not in req.snapshot.records and not await req.service.directory.owns_any(name):
             return OwnerId(name)

@@ -23,7 +23,7 @@ class _IsolationBody(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Isolated(BaseModel):
-    """The response: the remaining time of the isolation."""
+    """How much longer the node stays isolated."""
 
     isolated_for_s: float
 

@@ -130,7 +130,7 @@ class HealthRoutes:
         return answer(Alive())
 
     async def readyz(self, request: Request, role: Role = "read") -> Response:
-        """Whether this node serves reads, or (``role=write``) whether a write quorum is reachable as well."""
+        """Check that this node serves reads. With ``role=write``, also check that a write quorum is reachable."""
         state, access = self._service.status.state(), self._service.access
         if state.stopping:
             kind, reason = "not-ready", "the node is stopping"
@@ -142,7 +142,7 @@ class HealthRoutes:
             return answer(Ready(role=role))
         else:
             kind, reason = "access-unknown", "this node cannot confirm access rights with its peers"
-        if state.problem and await sees_all(access, by(request)):  # the problem may name a private repository
+        if state.problem and await sees_all(access, by(request)):  # admins only, as the text may name a private repository
             reason = state.problem
         raise problem(kind, f"{reason[:1].upper()}{reason[1:]}. Try again, or ask another node.", role=role)
 
