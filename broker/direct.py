@@ -1,8 +1,8 @@
 """The client half of direct HTTP, which sends envelopes by ``POST {url}/replicate/{kind}``.
 
-``HttpPeers`` carries queries, staging requests and packs, whatever the transport; the reply's envelope is the response body.
-``DirectTransport`` also carries the protocol's messages if there is no working broker. The server half is ``direct_server.py``,
-which shares the front end's port.
+``HttpPeers`` always carries queries, staging requests and packs. The response body is the reply's envelope. If no broker is
+working, ``DirectTransport`` sends the protocol's messages over HTTP too. The server half is ``direct_server.py``, which shares
+the front end's port.
 
 There are several pools of keep-alive connections, so that slow bulk requests do not keep a ping or a prepare waiting for a
 connection. Every message is idempotent, so it is resent once if the peer was just closing the connection.
@@ -41,7 +41,7 @@ CHUNK_BYTES = 256 * 1024
 HOLD_S = 1.0
 """How long a response is held open, so that it can carry messages (usually the reply) back to the requesting peer."""
 HELD_MAX = 8
-"""The limit on responses held open for one peer. A higher limit would leave the peer no connections for queries."""
+"""How many responses to one peer may wait for outgoing messages. A higher limit would leave no connections for queries."""
 SEND_TIMEOUT_S = HOLD_S + 2.0
 STOP_S = 0.5
 """How long a stopping node continues to send pending messages, usually its last votes."""
@@ -79,7 +79,7 @@ class HttpPeers:
         return tuple(self._urls)
 
     def tls(self, peer: NodeId) -> SSLContext:
-        """Returns the TLS context for the next ``https://`` connection to that peer."""
+        """Returns the TLS context for the next ``https://`` connection to ``peer``."""
         return self._mutual.client(peer) if self._mutual else self._by_authorities()
 
     def set_urls(self, urls: Mapping[NodeId, str]) -> None:
@@ -128,7 +128,7 @@ class HttpPeers:
             self._outstanding -= 1
 
     async def show_voucher(self, to: NodeId, voucher: bytes) -> bytes:
-        """Implements ``ports.ShowVoucher``. Accepts any certificate, as both messages are signed and contain no secret."""
+        """Implements ``ports.ShowVoucher``. Skips TLS verification, as the voucher and the reply are signed and not secret."""
         if to not in self._urls or self._stopped:
             raise PeerUnreachable(f"{to} is not a peer")
         peer = HttpPeer(self._urls[to], 1, unverified_context)
@@ -251,11 +251,11 @@ class HttpPeers:
 class DirectTransport:
     """Implements ``ports.Transport`` without a broker.
 
-    One request carries messages in both directions: the response is held briefly, to carry the next envelope for the sender.
-    So a vote needs no request of its own, and can reach a peer that this node cannot connect to.
+    One request carries messages in both directions. The receiver delays its response briefly, and puts its next envelope in it.
+    So a vote needs no separate request, and can reach a peer that this node cannot connect to.
 
-    Messages in a response are lost if the peer has disconnected, and this node gets no error when that happens. Commits
-    are never resent, so they are never put in a response."""
+    If the peer has disconnected, the messages in a response are lost without an error. Commits are never resent, so they are
+    never put in a response."""
 
     name = "direct"
 
@@ -266,7 +266,7 @@ class DirectTransport:
         self._turned = asyncio.Event()
         self._sending: set[asyncio.Task[None]] = set()
         self._held: dict[NodeId, deque[asyncio.Future[bytes]]] = defaultdict(deque)
-        """For each peer, the futures of the responses that are held open for outgoing messages, oldest first."""
+        """The open responses to each peer, oldest first. Each response waits for an outgoing message."""
 
     def __repr__(self) -> str:
         return f"<DirectTransport {self._codec.me}: {self.detail}>"
@@ -366,7 +366,7 @@ def _mismatch(sealed: Sealed, opened: Opened) -> str:
 
 
 def _refusal(sealed: Sealed, word: str, status: int, body: bytes) -> PeerUnreachable | NoAnswer:
-    """4xx and 503 mean that the peer did not accept the message. After any other status the outcome is uncertain."""
+    """Converts an HTTP status to an error. 4xx and 503 are definite refusals. Other statuses leave the outcome uncertain."""
     said = f"{sealed.receiver} refused a {word}: {status} {body.decode(errors='replace')[:300]}"
     certain = 400 <= status < 500 or status == 503
     return PeerUnreachable(said) if certain else NoAnswer(said)

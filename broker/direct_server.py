@@ -1,9 +1,9 @@
-"""The server half of direct HTTP: answers ``POST /replicate/{kind}`` with a signed envelope, pack bytes or an error. The
-transport's messages use ``mail`` as their kind.
+"""The server half of direct HTTP. It answers ``POST /replicate/{kind}`` with a signed envelope, pack bytes or an error.
+``DirectTransport`` posts its messages to ``/replicate/mail``.
 
-It does not depend on a web framework: the front end reads the body (bounded by ``kinds.REQUEST_BYTES_MAX``) and sends the
-answer of ``serve``. Any client can connect. A client that is not a member gets a short ``application/problem+json``; the codec
-counts the refusal, and the request has no effect.
+This module needs no web framework. The front end reads the body (up to ``kinds.REQUEST_BYTES_MAX``), calls ``serve``, and sends
+the result. Any client can connect, but a non-member only gets a short ``application/problem+json`` error. The codec counts the
+refusal, and the request has no other effect.
 """
 
 import asyncio
@@ -101,7 +101,7 @@ class DirectServer:
         return DirectAnswer(HTTPStatus.OK, answer, "application/octet-stream")
 
     async def _answer_all(self, opened: Opened) -> bytes:
-        """Answers a batch of queries, omitting failed or slow ones (M3). The peer resends each omitted query separately."""
+        """Answers a batch of queries. Failed or slow queries get no answer, so the peer resends each one separately (M3)."""
         answers = {
             tagged.id: asyncio.create_task(self._respondent.on_question(opened.sender, cast(Query, tagged.message)))
             for tagged in opened.messages

@@ -183,7 +183,7 @@ class _Connection(asyncio.Protocol):
         self._parts: list[bytes] = []
         try:
             if len(body) <= PIECE_BYTES:
-                self._transport.write(head + body)  # in one write, because two would wake the peer twice
+                self._transport.write(head + body)  # two separate writes would wake the peer twice
             else:
                 await self._send(head, body)
             return await self._answer
@@ -258,7 +258,7 @@ class _Connection(asyncio.Protocol):
 
     def on_message_begin(self) -> None:
         if not self._waiting:
-            self.cut()  # a second answer
+            self.cut()  # no request is waiting for this response
 
     def on_headers_complete(self) -> None:
         self._status = self._parser.get_status_code()

@@ -25,7 +25,7 @@ REQUEST_BYTES_MAX = OBJECTS_BYTES_MAX + HEADER_BYTES_MAX
 
 REQUESTS = "mail"
 REPLIES = "answers"
-"""Used instead of a kind's ``word`` for an envelope that contains several requests or several replies."""
+"""These constants replace ``Kind.word`` when an envelope contains several requests or several replies."""
 MANY = "gitquorum.mail.v1"
 """The AMQP property ``type`` of an envelope with several messages."""
 
@@ -41,8 +41,8 @@ class Kind:
     answers: tuple[str, ...] = ()
     """The possible reply kinds, each given by its ``word``. Empty for commits and for kinds that are themselves replies."""
     from_newest_epoch: bool = False
-    """If true, the message reports a repository's state, and is accepted only from its sender's newest epoch (R4). Heartbeats
-    and rejoin messages are used to compare epochs, so they are accepted from any epoch."""
+    """Whether the message must come from its sender's newest epoch (R4). This applies to reports of a repository's state.
+    Heartbeats and rejoin messages are accepted from any epoch, because nodes use them to compare epochs."""
 
     @cached_property
     def name(self) -> str:

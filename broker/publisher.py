@@ -1,8 +1,8 @@
-"""The sending half. It has its own connection, so that deliveries continue while a broker alarm blocks publishers.
+"""Publishes messages to the broker. It uses a separate connection, so the node still receives while an alarm blocks publishers.
 
-It does not use publisher confirms. The peer's vote serves as the confirmation, and a broker's confirm says nothing about the
-peer (a classic queue lost 2,978 of 2,978 unconfirmed messages to a ``kill -9``; a publish to a missing queue is confirmed). For
-the same reason messages are not persistent. The ``mandatory`` flag is set, so an unroutable message is returned at once.
+Publisher confirms are not used, because only the peer's vote proves that a message arrived. The broker even confirms a publish
+to a missing queue. For the same reason, messages are not persistent. (A classic queue lost all 2,978 unconfirmed messages to a
+``kill -9``.) The ``mandatory`` flag is set, so the broker returns an unroutable message at once.
 
 For an envelope with one message, the AMQP ``type`` and the routing key name that message's kind. For an envelope with several
 messages, the headers give the number of messages of each kind (M6).
@@ -37,7 +37,7 @@ UNSENT_BYTES_MAX = 64 * 1024 * 1024
 
 
 class Publisher:
-    """Publishes while ``link.up``. Calls ``on_return(receiver)`` for messages that could not be routed."""
+    """Publishes messages while the link is up. If the broker cannot route a message, ``on_return(receiver)`` is called."""
 
     def __init__(self, url: str, me: NodeId, on_return: Callable[[str], None], turned: asyncio.Event) -> None:
         self.link = Link(url, f"gitquorum {me} publish", self._set_up, turned, self._probe)
@@ -53,7 +53,7 @@ class Publisher:
         self._channel = channel
 
     async def _probe(self, session: Session) -> None:
-        """Probes with ``basic.qos``, a no-op without consumers. The reply comes after all earlier messages are routed."""
+        """Sends a harmless ``basic.qos`` as a probe. The broker replies only after it has routed all earlier messages."""
         await session.call(lambda done: self._channel.basic_qos(0, 1, False, done), what="the broker's answer")
 
     def publish(self, sealed: Sealed) -> None:
@@ -115,7 +115,7 @@ def _about(message: Message) -> dict[str, Any]:
 
 
 def _version(message: Message) -> int | None:
-    """Returns the version that a message refers to. For a prepare, it avoids computing the position's digest."""
+    """Returns the version that a message refers to. ``Prepare`` is a special case, to avoid computing a digest."""
     if isinstance(message, Prepare):
         return message.change.base.version + 1
     for name in VERSIONED:

@@ -57,10 +57,10 @@ INSPECTIONS_MAX = 1_000_000
 """The delivery limit of the queues that people inspect. It is high, because every inspection requeues all messages."""
 
 NODE_CONNECTIONS_MAX = 16
-"""A node needs two connections, but after a partition its old connections linger for about 18 s, and it may reconnect several
-times meanwhile. A node that leaks connections hits this limit without affecting its peers."""
+"""The connection limit per node, so that a leak cannot affect other nodes. A node needs only two connections. But after a
+partition, old connections linger for about 18 s, and the node may reconnect several times in that period."""
 NODE_CHANNELS_MAX = 64
-"""A node needs two channels, and briefly three more while it declares its queues. This limit allows four per connection."""
+"""The channel limit per node: four per connection. A node needs two channels, plus three while it declares its queues."""
 OPERATOR_CONNECTIONS_MAX = 16
 OPERATOR_CHANNELS_MAX = 64
 """The management UI opens one connection and one channel for every inspection."""
@@ -176,14 +176,14 @@ def for_cluster(members: Sequence[NodeId], inspect_length: int, queue_type: Queu
 
 
 def permissions(node: NodeId) -> Permissions:
-    """Returns the permissions of a node's broker user: the minimum needed to declare ``for_node`` and to exchange messages.
+    """Returns the minimum broker permissions that a node needs to declare its topology (``for_node``) and exchange messages.
 
-    To declare a queue with a dead-letter exchange, a user needs write on the exchange. To bind a queue, it needs write on the
-    queue, and read on the exchange and on the topic. So a node cannot bind its queue to another node's messages or dead
-    letters. Permission to configure includes deleting, but the inspect queue is the only shared part that a node may configure.
+    Declaring a queue requires write permission on its dead-letter exchange. Binding a queue requires write permission on the
+    queue, and read permission on the exchange and the topic. So a node cannot subscribe to another node's messages or dead
+    letters. The configure permission also allows deletion, but it covers only one shared object: the inspect queue.
 
-    A node must be able to redeclare and rebind anything that was deleted. So it can still change its own queues' arguments,
-    even to a dead-letter key in another node's name. It can also bind the shared queues and exchanges with its own id.
+    A node must be able to redeclare and rebind anything that was deleted. As a side effect, it can change its queues'
+    arguments, and even set a dead-letter key that names another node. It can also bind shared queues and exchanges to its id.
     """
     own = "|".join(re.escape(queue) for queue in (inbox(node), replies(node)))
     shared = "|".join(re.escape(name) for name in (EXCHANGE, DEAD_EXCHANGE, DEAD_QUEUE, INSPECT_QUEUE))
@@ -213,7 +213,7 @@ def operator_limits() -> BrokerLimits:
 
 
 def vhost_limits(members: Sequence[NodeId]) -> BrokerLimits:
-    """Returns limits that allow for all users' connections, every queue of ``for_cluster``, and a few queues added by hand."""
+    """Returns the vhost's limits. They cover all users' connections, the cluster's queues, and a few spare queues."""
     queues = len(for_cluster(members, 1).queues) + 1
     return BrokerLimits(len(members) * NODE_CONNECTIONS_MAX + OPERATOR_CONNECTIONS_MAX, queues=queues + SPARE_QUEUES_MAX)
 
@@ -258,7 +258,7 @@ def definitions(
 
 
 def definitions_of_new(node: str, password: str, members: Sequence[NodeId]) -> dict[str, Any]:
-    """Returns the definitions to import into a running broker for a new node: its user and higher limits, but no queues."""
+    """Returns the definitions that add a node to a running broker. They add a user and raise the limits, but add no queue."""
     alone = definitions([NodeId(node)], {node: password}, 0)
     alone["parameters"][0]["value"] = dict(vhost_limits(members))
     return {part: alone[part] for part in ("users", "permissions", "topic_permissions", "parameters")}
@@ -270,7 +270,7 @@ def _word(node: NodeId) -> str:
 
 
 def _any_key(node: NodeId) -> str:
-    """Matches every message for ``node``. A dead letter keeps its original key."""
+    """Returns a binding key that matches all messages to ``node``. It matches dead letters too, as their keys do not change."""
     return f"*.{_word(node)}.*"
 
 
@@ -285,12 +285,12 @@ def _bounds(length: int, size_bytes: int, age_ms: int) -> dict[str, Any]:
 
 
 def _kind(queue_type: QueueType, deliveries_max: int, *, dead_letters: bool = False) -> dict[str, Any]:
-    """Returns explicit arguments for this queue type. RabbitMQ 3.10 and 4.x both support them, but their defaults differ."""
+    """Returns the queue arguments for this queue type. They are explicit because RabbitMQ 3.10 and 4.x differ in defaults."""
     dead_lettering = {"x-dead-letter-exchange": DEAD_EXCHANGE} if dead_letters else {}
     if queue_type == "classic":
         return {"x-queue-type": "classic", **dead_lettering}
     if dead_letters:
-        # at-least-once is meant for messages that must not be lost, and requires a different x-overflow.
+        # These messages may be lost, so at-least-once is unnecessary. It would also require a different x-overflow.
         dead_lettering["x-dead-letter-strategy"] = "at-most-once"
     return {
         "x-queue-type": "quorum",

@@ -74,8 +74,8 @@ def serve(
 
 def main(arguments: list[str] | None = None) -> int:
     """Runs the command. Every expected failure becomes one line on stderr and an exit code."""
-    if arguments is None:  # a caller that passes arguments shares this process, so leave its GC enabled
-        gc.disable()  # ``resume_collection`` enables it again
+    if arguments is None:  # if arguments are passed, the process belongs to the caller, so the GC must stay on
+        gc.disable()  # ``resume_collection`` re-enables the GC after the imports
     try:
         app(arguments, standalone_mode=True)
     except SystemExit as ended:

@@ -115,7 +115,7 @@ def edited(access: Snapshot, patch: Mapping[str, object]) -> Changed:
 def new_hook(
     access: Snapshot, name: HookName, url: str, repos: Sequence[str], by: str, now_ms: int, format_: Format | None = None
 ) -> Hook:
-    """Builds a hook. The caller has checked ``ADMIN`` on ``repos`` with ``rules.decide``. Raises ``RecordRefused``."""
+    """Builds a hook. The caller must first check that the creator has ``ADMIN`` on ``repos``. Raises ``RecordRefused``."""
     try:
         hook = Hook(url, tuple(dict.fromkeys(repos)), by, now_ms, format_)
     except ValueError as error:
@@ -127,8 +127,8 @@ def new_hook(
 
 
 def stamped(access: Snapshot, changed: Changed, by: str, *, cluster_admin: bool = False) -> Changed:
-    """Records which account added or changed each CI job and SSH key. Only a cluster admin may name a different account as the
-    author; imports rely on this."""
+    """Sets the author (``by``) of each added or changed CI job and SSH key. A cluster admin may specify a different author,
+    which imports need to do."""
 
     def stamp(before: Mapping[str, Given], after: Mapping[str, Given]) -> dict[str, Given]:
         return {
@@ -163,7 +163,7 @@ def check_issuers(access: Snapshot, changed: Changed, known: Sequence[str]) -> N
 
 
 def right_for(access: Snapshot, by: Credential, patch: Mapping[str, object]) -> Right:
-    """Returns the right that a patch needs on each name. An account's token may revoke itself and the token it replaced."""
+    """Returns the right required on each patched record. ``READ`` lets an account's token revoke itself and its predecessor."""
     held = access.tokens.get(by.sha256)
     if held and access.user(held.holder):
         for names in ([held.name], [held.name, f"{held.name}~"]):
@@ -173,8 +173,8 @@ def right_for(access: Snapshot, by: Credential, patch: Mapping[str, object]) -> 
 
 
 def needs_cluster_admin(access: Snapshot, changed: Changed) -> bool:
-    """Whether the change needs a cluster admin: it adds or removes an account or group, changes an account's flags, links a
-    login, changes a quota, adds a token generated elsewhere, or writes a hook (a hook record could name any creator)."""
+    """Whether the change needs a cluster admin. Only a cluster admin may add or remove accounts and groups, change account
+    flags or quotas, link logins, or add externally generated tokens. Hooks count too, as they could name any creator."""
     return any(_needs_cluster_admin(access.records.get(name), after) for name, after in changed.items())
 
 
@@ -230,7 +230,7 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
 
 
 def _check(access: Snapshot, changed: Changed) -> None:
-    """Checks constraints that span records. Only additions are checked, so that a right can always be revoked."""
+    """Checks the constraints that involve several records. Removals are not checked, so that a right can always be revoked."""
     after_all = {**access.records, **changed}
     if len(after_all) > max(RECORDS_MAX, len(access.records)):
         raise RecordRefused(f"a cluster can have at most {RECORDS_MAX} records")
@@ -295,7 +295,7 @@ def _check_links(access: Snapshot, changed: Changed, name: str, subjects: set[tu
 
 def _check_size(name: str, record: Record | None) -> None:
     if isinstance(record, User):
-        record = msgspec.structs.replace(record, disabled=True)  # always count this flag, so disabling never fails
+        record = msgspec.structs.replace(record, disabled=True)  # reserve space for the flag, so that disabling never fails
     if record is not None and len(encode(record)) > RECORD_BYTES_MAX:
         raise RecordRefused(f"{name} has more than {RECORD_BYTES_MAX} bytes of settings: grant roles to groups instead")
     if len(tokens_of(record)) > TOKENS_MAX:

@@ -46,7 +46,7 @@ class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
     format: Format | None = None
     """The payload format. ``None`` selects gitquorum's own."""
     secret: Annotated[str, msgspec.Meta(max_length=4 * SECRET_BYTES_MAX)] = ""
-    """The creator's own secret, encrypted by ``crypto/hook_keys.py``. If the field is empty, a derived secret is used."""
+    """The secret that the hook's creator chose, encrypted by ``crypto/hook_keys.py``. If it is empty, a secret is derived."""
     content_type: Literal["json", "form", ""] = "json"
     """The body's encoding. As on GitHub, empty means ``form``. An empty value is kept, as Terraform expects to read it back."""
     active: bool = True
@@ -88,7 +88,7 @@ def split_url(url: str) -> tuple[str, str]:
 
 
 def check_pattern(pattern: str) -> str:
-    """Validates a pattern, and returns its target (repository, owner or ``*``) for the admin check. Raises ``NameRefused``."""
+    """Validates a pattern. Returns the repository, owner or ``*`` that the creator must administer. Raises ``NameRefused``."""
     try:
         if pattern == ALL:
             return pattern

@@ -1,6 +1,6 @@
-"""Describes a change of ``gitquorum/access`` as the state of each record before and after.
+"""Describes a change to ``gitquorum/access`` by listing the old and the new version of each changed record.
 
-The changes come from that repository's history, and old records stay in its packs. The caller reads both from the repository.
+The caller reads the changes from that repository's history, and the old records from its packs.
 """
 
 from collections.abc import Iterator, Mapping
@@ -59,7 +59,7 @@ def holder_of(actor: str) -> str:
 
 
 def concerns(change: RecordChange, account: str) -> bool:
-    """Whether the account made this change, or the change modifies the account's record or grants."""
+    """Whether the change was made by this account, or modifies this account's record or grants."""
     if change.name == account or holder_of(change.actor) == account:
         return True
     return _given(change.before, account) != _given(change.after, account)

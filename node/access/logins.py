@@ -38,7 +38,7 @@ def is_jwt(secret: str) -> bool:
 
 
 def claimed(secret: str) -> Claimed | None:
-    """Reads the issuer and key id without verifying them. Returns ``None`` if the secret is not a JWT."""
+    """Reads a JWT's issuer, key id and claims without verifying them. Returns ``None`` if ``secret`` is not a JWT."""
     try:
         parts = jwt.decode_complete(secret, options={"verify_signature": False})
     except (jwt.PyJWTError, ValueError, RecursionError):
@@ -71,7 +71,7 @@ def credential(secret: str, name: str, url: str, audience: str, key: jwt.PyJWK, 
             options={
                 "require": ["iss", "aud", "sub", "iat", "exp"],
                 "enforce_minimum_key_length": True,
-                "verify_iat": False,  # the library would use the system clock, so the times are checked below instead
+                "verify_iat": False,  # PyJWT would use the system clock, so ``_out_of_time`` checks the timestamps instead
                 "verify_nbf": False,
                 "verify_exp": False,
             },

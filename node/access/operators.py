@@ -1,9 +1,9 @@
 """An operator is any user who can read a node's private key. Operators need no record, quorum or broker, so they have access
 before the first account exists and after the last token is lost.
 
-The key signs a secret that is valid for a few minutes, on one node or on all nodes. Commands send each node its own secret. So
-a process listening on a stopped node's port cannot capture a secret that works elsewhere. The secret grants no new
-power, because whoever holds the key can already vote.
+The key signs a secret that is valid for a few minutes, either on one node or on all nodes. Commands send a different secret to
+each node. If another process listens on a stopped node's port, it therefore captures a secret that no other node accepts. The
+secret grants no new power, because whoever holds the key can already vote.
 """
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
@@ -25,7 +25,7 @@ PAGE_VALID_S = 60
 
 
 def secret(cluster: str, node: NodeId, now_s: int, sign: Callable[[bytes], bytes], to: str = "") -> str:
-    """Creates a secret. ``sign`` uses the key of ``node``. If ``to`` is not empty, only that node accepts the secret."""
+    """Creates an operator secret, signed with the node's key. If ``to`` names a node, only that node accepts the secret."""
     signature = sign(_statement(cluster, node, now_s, to))
     return PREFIX + urlsafe_b64encode(b"%b %d %b %b" % (node.encode(), now_s, to.encode(), signature)).decode()
 

@@ -1,7 +1,7 @@
 """Protected refs: who may push to a branch, rewind it, delete it or move a tag.
 
 All rules that match a ref must allow its update, so adding a rule never grants anything. Rules cannot be bypassed: an admin
-must change the rule first, and history records that change. A token or key that is limited to some refs acts as another rule.
+must change the rule first, and history records that change. A token's or key's ref limit is enforced like an additional rule.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -61,9 +61,9 @@ def refused(
         return protected(ref)
 
     def hides(update: RefUpdate) -> str:
-        """Refuses a ref that would shadow a protected ref's short name. Admins are exempt, so that restore and import work.
+        """Refuses a ref whose short name would shadow a protected ref. Admins are exempt, so that restores and imports work.
 
-        Anyone may tag a branch's tip with the branch's name, as release scripts do: the name still resolves to the same commit.
+        Release scripts often name a tag after a branch. Anyone may do that if the tag points to the branch's tip.
         """
         for hidden in () if update.deletes or has >= Right.ADMIN else _hidden_by(update.ref):
             if hidden not in refs or refs[hidden].oid == (update.peeled or update.new):
@@ -107,5 +107,5 @@ def _needs(how: str, names: Sequence[str], who: Who) -> str:
 
 
 def _is(access: Snapshot, who: Who, has: Right, name: str) -> bool:
-    """Whether this client has the role ``name``, is the account ``name``, or is a member of the group ``name``."""
+    """Whether ``name`` matches the client. It can be the name of a role, an account or a group."""
     return has >= RIGHTS[name] if name in RIGHTS else who.holder == name or who.holder in access.members(name)

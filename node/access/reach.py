@@ -1,6 +1,6 @@
-"""Narrows a listing to the names that a client could have access to, so that the whole list need not be read.
+"""Finds the repository names that a client might have access to, so that a list request need not read all entries.
 
-This module mirrors the sources of rights in ``rules.rights``, but grants nothing: a listing still checks every name.
+This module follows the same logic as ``rules.rights``, but grants nothing. The caller still checks the rights on every name.
 """
 
 from bisect import bisect_left
@@ -16,7 +16,7 @@ from node.access.snapshot import Snapshot
 PUBLIC = ""
 
 Grants = Mapping[str, Sequence[str]]
-"""Maps each account and group to the sorted names of its granted repositories. ``PUBLIC`` maps to the public repositories."""
+"""Maps each account or group to the sorted names of the repositories granted to it. ``PUBLIC`` maps to the public ones."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,19 +26,19 @@ class Reach:
     owners: frozenset[str] | None = None
     """Owner prefixes, such as ``acme/``. Every name with one of these prefixes is included. ``None`` includes all names."""
     names: tuple[Sequence[str], ...] = ()
-    """Sorted lists of further names."""
+    """Individual repository names that are also included, as several sorted lists."""
 
     @classmethod
     def of(cls, access: Snapshot, grants: Grants, holder: str) -> "Reach":
-        """Returns the public names, and those owned by or granted to ``holder`` or its groups. Ignores cluster admin status."""
+        """Collects the repositories that are public, or owned by or granted to a holder or its groups. Ignores admin status."""
         holders = (holder, *access.groups.get(holder, ()))
         own = [holder] if "/" in holder else []
         owners = frozenset(f"{each}/" for each in holders if each and not own)
         return cls(owners, (own, *(grants.get(each, ()) for each in {*holders, PUBLIC})))
 
     def parts(self, prefix: str, after: str) -> Iterator[tuple[str, bool]]:
-        """Yields sorted (text, is_prefix) pairs. Together they cover each name that sorts after ``after`` exactly once.
-        ``prefix`` is empty or selects one owner."""
+        """Yields the set's names and owner prefixes as sorted (text, is_prefix) pairs. Each name that sorts after ``after``
+        is covered exactly once. A non-empty ``prefix`` limits the result to one owner."""
         if self.owners is None or prefix in self.owners:
             yield prefix, True
             return

@@ -49,7 +49,7 @@ RESERVED = frozenset(
 """Names that no account or group may use, because they have a special meaning in records, history or URLs."""
 
 KEYS_TAG = RefName("refs/tags/keys")
-"""A tag that every addition of an SSH key updates, so concurrent changes cannot give a key two holders (S3). Not a record."""
+"""Adding an SSH key always updates this tag, so concurrent additions cannot give a key two holders (S3). It is not a record."""
 
 
 RULES_MAX = 100
@@ -280,14 +280,14 @@ def encode(record: Record) -> bytes:
 
 
 def for_logs(record: Record, *, hashes: bool = False) -> dict[str, Any]:
-    """Returns the record as JSON without secrets. It omits a hook's URL path, and the token hashes unless ``hashes`` is set."""
+    """Returns the record as JSON for logs. Secrets and a hook's URL path are omitted. Token hashes are included on request."""
     if isinstance(record, Hook):
         return {**as_json(record, hashes=False), "url": record.target}
     return as_json(record, hashes=hashes)
 
 
 def as_json(record: Record, *, hashes: bool) -> dict[str, Any]:
-    """Returns the record as JSON. Token hashes and encrypted secrets are included only for backups by cluster admins."""
+    """Returns the record as JSON. ``hashes`` adds token hashes and encrypted secrets, for a cluster admin's backup."""
     shown: dict[str, Any] = msgspec.to_builtins(record)
     if not hashes:
         for token in tokens_of(record):
@@ -314,7 +314,7 @@ def fingerprints_of(record: Record | None) -> set[str]:
 
 
 def subjects_of(record: Record | None) -> set[tuple[str, str]]:
-    """Returns the (issuer, subject) pairs that this record allows to sign in."""
+    """Returns the (issuer, subject) pairs of an account's logins, or of a repository's CI jobs."""
     match record:
         case User(links=links):
             return set(links.items())

@@ -17,7 +17,7 @@ from node.protocol.model.names import NameRefused, check_writable_ref
 LIMIT_PATTERNS_MAX = 20
 
 WILDCARDS_LEVEL = 3
-"""The minimum cluster level for patterns that are not plain (a ref, or a prefix followed by one ``*``)."""
+"""Below this cluster level, only plain patterns are allowed. A plain pattern is a ref name, or a prefix followed by ``*``."""
 WILDCARDS_LENGTH_MAX = 200
 """The maximum length of a pattern that is not plain. It bounds the matching work per character of a ref name."""
 
@@ -27,7 +27,7 @@ _ANY_PARTS = re.compile(r"(?<=/)\*\*/")
 def lookup(values: Mapping[str, str]) -> Callable[[str], str]:
     """Returns a function that maps a ref to the value of a matching pattern, or to an empty string if no pattern matches.
 
-    The function does one lookup per prefix length instead of one per plain pattern, because a push may have 25,000 refs.
+    A push may have 25,000 refs. For speed, the function looks up each ref's prefixes instead of trying every plain pattern.
     """
     lengths = {len(pattern) - 1 for pattern in values if pattern.endswith("*") and is_plain(pattern)}
     others = [(_compiled(pattern).match, value) for pattern, value in values.items() if not is_plain(pattern)]
@@ -86,7 +86,7 @@ def overlap(one: str, other: str) -> bool:
 
 
 def _steps(pattern: str) -> list[str]:
-    """Splits a pattern into steps: a character, ``*``, ``**`` (any text), or ``**/`` (the next two steps are optional)."""
+    """Splits a pattern into single characters and wildcards. A ``**/`` step marks the next two steps as optional."""
     steps = []
     for step in re.findall(r"\*\*/|.", pattern.rstrip("*")):
         steps += [step, "**", "/"] if step == "**/" else [step]
@@ -99,7 +99,7 @@ def _skips(steps: list[str], at: int) -> list[int]:
 
 
 def _reads(steps: list[str], at: int, character: str) -> Iterator[int]:
-    """Yields the position after consuming the character at position ``at``, or nothing if the character does not match."""
+    """Matches ``character`` against the step at index ``at``. If it matches, yields the index where matching continues."""
     step = steps[at] if at < len(steps) else ""
     if step == character:
         yield at + 1

@@ -25,7 +25,7 @@ CLUSTER = OwnerId("*")
 """A placeholder for the whole cluster, used where a repository, an account or a group is expected."""
 
 SELF = OwnerId("-")
-"""A placeholder for the caller itself. Every valid credential has all rights on this target."""
+"""The target that stands for the caller itself. Every valid credential has all rights on this target."""
 
 Target = Name | RepositoryName
 """The object on which a right is required. A repository is given by its id, or as a name returned by ``Access.resolve``."""
@@ -49,19 +49,19 @@ class Right(IntEnum):
     """Manage settings, grants and tokens, and delete the repository. An admin of an account or group may also create
     repositories under it, and a cluster admin may do everything."""
     OPERATOR = 5
-    """Operations that require a node's private key."""
+    """The right to run operations that require a node's private key."""
 
     def __str__(self) -> str:
         return "read" if self is Right.FETCH else self.name.lower()
 
 
 RIGHTS = {"read": Right.READ, "write": Right.WRITE, "admin": Right.ADMIN, "all": Right.ADMIN}
-"""Rights by the names that records use."""
+"""Maps the role and scope names used in records to rights."""
 
 
 def rights(access: Snapshot, holder: str, on: Name) -> Iterator[tuple[Right, str]]:
-    """Yields each right of ``holder`` on a target, with its reason. ``holder`` is an account, a repository (for its tokens)
-    or the cluster (for operators). The target is a repository, an account, a group, a hook or the cluster."""
+    """Yields a (right, reason) pair for each right that ``holder`` has on the target ``on``. The holder is an account, a
+    repository (for its tokens) or the cluster (for operators). The target is a repository, account, group, hook or cluster."""
     owner, user, settings = on.partition("/")[0], access.user(holder), access.named(on)
     if on == SELF:
         yield (Right.ADMIN if holder else Right.NONE), "yourself"
@@ -120,11 +120,11 @@ class Credential:
     unsure: str = ""
     """Why this node cannot verify the credential at the moment."""
     maker: str = ""
-    """Set when a webhook reads on behalf of its creator, to the creator's name. A client cannot set this field."""
+    """The name of a webhook's creator, when the webhook reads with that creator's rights. A client cannot set this field."""
     actor: str = ""
     """The pusher's ``Who.name``, as recorded by an outpost (H6). A client cannot set this field."""
     expired: Token | Key | None = None
-    """The token or key that ``actor`` pushed with. Set only if it expired after the push and was then removed or replaced."""
+    """The token or key used for the push, if it has since expired and been removed or replaced."""
     key: str = ""
     """The fingerprint of an SSH key whose signature was verified (S1). Over HTTP, this field is set only from a ticket."""
     only: tuple[RepoId, Right] | None = None
@@ -171,7 +171,7 @@ ANONYMOUS = Who("anonymous", Right.FETCH)
 
 
 def identify(access: Snapshot, credential: Credential, now: datetime, on: Name = CLUSTER, shown: str = "") -> Who:
-    """Identifies a credential's holder. ``on`` is used only for CI jobs, because one job may access several repositories."""
+    """Identifies a credential's holder. A CI job may have access to several repositories, so ``on`` selects one of them."""
     if credential.operator:
         return Who(f"operator/{credential.operator}", Right.OPERATOR, CLUSTER)
     if credential.flaw or credential.unsure:
@@ -213,7 +213,7 @@ def _holder_of_key(access: Snapshot, fingerprint: str, now: datetime) -> Who:
 
 
 def _actor(access: Snapshot, actor: str, expired: Token | Key | None) -> Who:
-    """Identifies the author of an outpost's push. The credential must still exist, unless it expired after the push."""
+    """Identifies who pushed to an outpost. The pusher's credential must still exist, or must have expired after the push."""
     holder, _, name = actor.rpartition("/")
     if holder == "operator":
         return Who(actor, Right.OPERATOR, CLUSTER)
@@ -246,7 +246,7 @@ def _hook_of(access: Snapshot, maker: str) -> Who:
 
 
 def _signed_in(access: Snapshot, login: Login, on: Name, shown: str) -> Who:
-    """Returns the account that is linked to the login. If there is none, looks for a matching CI job in a repository."""
+    """Identifies a login as its linked account or, if no account is linked, as a matching CI job."""
     issuer, subject = login.issuer, login.subject
     records = sorted(access.subjects.get((issuer, subject), ()))
     for name in records:
@@ -278,7 +278,7 @@ class Ruling(Enum):
     """The client is answered exactly as if the repository did not exist."""
     FORBIDDEN = "forbidden"
     UNKNOWN = "unknown"
-    """This node cannot decide, because a record is unreadable or an issuer's keys are missing. Another node might succeed."""
+    """A record is unreadable or an issuer's keys are missing, so this node cannot decide. Another node might be able to."""
 
 
 class Decision(NamedTuple):
@@ -289,9 +289,9 @@ class Decision(NamedTuple):
 
 
 def decide(access: Snapshot, credential: Credential, now: datetime, right: Right, on: Target = CLUSTER) -> Decision:
-    """Whether a client has ``right`` on a repository, an account, a group or the cluster.
+    """Decides whether a client has ``right`` on a repository, an account, a group or the cluster.
 
-    Creating a repository requires ``ADMIN`` on the owner, because the name may still carry a deleted repository's grants.
+    Creating a repository requires ``ADMIN`` on the owner. Grants on the name may be left over from a deleted repository.
     """
     key, shown = (on, on) if isinstance(on, str) else (on.key, requested_name(on).key)
     on = access.lists.subject(key) if access.lists.enabled else key
@@ -330,12 +330,12 @@ def warning(who: Who, now: datetime) -> str:
 
 
 def hidden(who: Who, repository: Name) -> Decision:
-    """Returns the refusal for a repository that is hidden from the client. A nonexistent repository gets the same refusal."""
+    """Builds a refusal that does not reveal whether the repository exists."""
     return Decision(Ruling.HIDDEN, who, f"no {repository} here, or {who.holder or who.name} may not read it")
 
 
 def right_of(access: Snapshot, who: Who, on: Name) -> Right:
-    """Returns a client's right, for filtering lists. ``who`` comes from the same snapshot. A repository is given by its ID."""
+    """Returns a client's right on ``on``, for filtering lists. Pass a repository's ID, and a ``who`` from this snapshot."""
     return min(who.may, _highest(access, who.holder, access.lists.subject(on) if access.lists.enabled else on))
 
 
@@ -359,7 +359,7 @@ def accounts_of(access: Snapshot, repository: RepoId) -> Iterator[tuple[str, Rig
 
 
 def roles_of(access: Snapshot, repository: RepoId, now: datetime) -> Iterator[tuple[str, Right, str]]:
-    """Yields (name, right, reason) for the accounts (sorted), then the repository's tokens, keys and jobs, then the public."""
+    """Yields (name, right, reason) for everyone with access, in this order: sorted accounts, tokens, keys, jobs, the public."""
     yield from accounts_of(access, repository)
     settings = access.named(access.lists.subject(repository))
     for name, token in settings.tokens.items():

@@ -1,8 +1,8 @@
-"""A browser session: a reference to a credential and an expiry time, signed by the node where the user signed in.
+"""Browser sessions. A session cookie identifies a credential and has an expiry time. The issuing node signs the cookie.
 
 Every node can verify a session, and no node stores it. The cookie contains only the token's SHA-256, because browsers send
 cookies to all ports of a host. The token is looked up on every request, so revoking it ends the session on all nodes.
-The cookie of a company login contains the issuer and the subject, whose account is also looked up on every request.
+For a company login, the cookie contains the issuer and the subject. The linked account is also looked up on every request.
 """
 
 from urllib.parse import quote, unquote
@@ -22,7 +22,7 @@ LOGIN_LEVEL = 3
 ATTEMPT, ATTEMPT_S = Form("sign-in", 7), 600
 """The cookie for a sign-in in progress at an issuer (``api/web/sign_in.py``), and the cookie's lifetime."""
 CONFIRMATION, CONFIRMATION_S = Form("confirmation", 2), 300
-"""The cookie that proves a repeated sign-in (issuer and subject), and its lifetime. Forms that widen access require it."""
+"""The cookie that proves that the user has just signed in again, and its lifetime. Forms that widen access require it."""
 
 _FORM = Form("session", 2)
 _LOGIN = Form("login", 3)
@@ -33,11 +33,11 @@ def lifetime_s(credential: Credential) -> int:
 
 
 def begin(credential: Credential, cluster: str, node: NodeId, now_s: int, sign: Sign) -> str:
-    """Returns the session cookie for a token, a login or an operator. ``sign`` uses the key of ``node``."""
+    """Returns a session cookie for a token, a login or an operator. The cookie is signed with the node's key."""
     ends_s = now_s + lifetime_s(credential)
     if (login := credential.login) is None:
         return _FORM.seal((credential.sha256, credential.operator or ""), cluster, node, ends_s, sign)
-    if credential.sha256:  # the JWT was pasted, and its session must not outlive it
+    if credential.sha256:  # the user signed in by pasting a JWT, so the session must end when the JWT expires
         ends_s = min(ends_s, int(float(dict(login.claims)["exp"])) + CLOCKS_S)
     return _LOGIN.seal((credential.sha256, login.issuer, quote(login.subject)), cluster, node, ends_s, sign)
 

@@ -21,7 +21,7 @@ class Form:
     words: int
 
     def seal(self, words: Sequence[str], cluster: str, node: NodeId, ends_s: int, sign: Sign) -> str:
-        """Signs and encodes ``words``, which must not contain spaces. ``sign`` uses the key of ``node``."""
+        """Signs ``words`` with the node's key, and encodes the result. The words must not contain spaces."""
         said = " ".join((node, str(ends_s), *words)).encode()
         return urlsafe_b64encode(b"%b %b" % (said, sign(self._statement(cluster, said)))).decode().rstrip("=")
 

@@ -31,7 +31,7 @@ Entry = TypeVar("Entry")
 
 _NOTHING_SET = RepositoryRecord()
 _UNREADABLE = RepositoryRecord(archived=True)
-"""Replaces an unreadable record. The repository becomes private and refuses pushes, as its protection rules are unknown."""
+"""The settings used if a record is unreadable. The rules are unknown, so the repository is private and refuses pushes."""
 
 
 class HeldToken(NamedTuple):
@@ -52,7 +52,7 @@ class Snapshot:
     tokens: Mapping[str, HeldToken] = field(default_factory=dict, repr=False)
     """The tokens, indexed only by the SHA-256 of the secret, so that a public key or a name is never accepted as a password."""
     subjects: Mapping[tuple[str, str], frozenset[str]] = field(default_factory=dict, repr=False)
-    """Maps each (issuer, subject) pair to its records. It is separate from ``tokens``, so no subject works as a password."""
+    """The records for each (issuer, subject) pair. Subjects stay out of ``tokens``, so they cannot serve as passwords."""
     groups: Mapping[str, Sequence[str]] = field(default_factory=dict, repr=False)
     """The groups that each account is a member of."""
     unreadable: Mapping[RefName, str] = field(default_factory=dict)

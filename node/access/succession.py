@@ -33,7 +33,7 @@ class Held(NamedTuple):
                 return "login", self.label, subject
 
     def within(self, record: Record | None) -> "Held | None":
-        """Finds this credential in another version of the record. Jobs may share an identity, so their labels are compared."""
+        """Finds this credential in another version of the record. A CI job must match in both identity and label."""
         if isinstance(self.value, Job):
             found = held(record, self.label)
             return found if found and found.identity == self.identity else None
@@ -45,10 +45,10 @@ def held(record: Record | None, label: str) -> Held | None:
 
 
 def expired(credential: Held, before: Record | None, after: Record | None, at: datetime) -> Token | None:
-    """Returns the token if this change merely purges it as expired. (Creating a token purges all expired tokens.)
+    """Returns the token if this change removed it only because it had expired. Creating a token purges all expired tokens.
 
-    The purge uses the cluster's clock, whereas history records one node's clock. Any other removal is deliberate, and
-    counts as a revocation even after the expiry."""
+    The purge uses the cluster's clock, but history records one node's clock, so some skew is allowed. Any other removal is
+    deliberate and counts as a revocation, even if the token had expired."""
     value = credential.value
     if not isinstance(value, Token) or credential.within(after):
         return None
@@ -60,7 +60,7 @@ def expired(credential: Held, before: Record | None, after: Record | None, at: d
 def successor(credential: Held, before: Record | None, after: Record | None) -> Held | None:
     """Returns the credential's new version after a change, or ``None`` if the change revoked the credential.
 
-    A second rotation replaces ``laptop~``. That does not count as a revocation, so the new ``laptop~`` token is returned."""
+    Rotating ``laptop`` again overwrites ``laptop~``. That is not a revocation, so the new ``laptop~`` token is returned."""
     if found := credential.within(after):
         return found
     rotated = held(before, credential.label.removesuffix("~")) if credential.label.endswith("~") else None

@@ -1,6 +1,6 @@
-"""A ticket gives git-lfs read or read-write access to one repository for an hour. The credential behind the ticket is still
-checked on every request. Only that repository's Git LFS endpoints accept the ticket. Through those endpoints, the ticket can
-also download large files from related repositories (forks and parents), if its credential may read them (L3)."""
+"""A ticket lets git-lfs read, or read and write, one repository for an hour. Every request also checks the credential that the
+ticket was issued for. Only the repository's Git LFS endpoints accept the ticket. These endpoints also serve large files from
+the repository's forks and parents, if the credential may read those repositories (L3)."""
 
 from node.access.rules import Credential, Right
 from node.access.signed import Form, Sign, Verify
@@ -13,8 +13,8 @@ _FORM = Form("ticket", 5)
 
 
 def issue(by: Credential, repository: RepoId, right: Right, cluster: str, node: NodeId, now_s: int, sign: Sign) -> str:
-    """Issues a ticket for a token, SSH key or operator. Returns an empty string if the credential ``by`` is a login or a
-    ticket, because the new ticket could outlive such a credential."""
+    """Issues a ticket for a token, an SSH key or an operator. Returns an empty string for a login or another ticket, because
+    the new ticket could outlive that credential."""
     if by.only or not (by.sha256 or by.key or by.operator):
         return ""
     words = by.sha256, by.key, by.operator or "", repository, right.name

@@ -23,14 +23,14 @@ Changes = dict[str, bool]
 
 
 class Kind(StrEnum):
-    """The kinds of index term. Each kind covers a subset of the entries and defines their sort order."""
+    """The kinds of index terms. Each kind selects some of the entries and sorts them in its own order."""
 
     ID = "i"
     """Every repository, by its id."""
     NAME = "n"
     """Live repositories, by their name in lower case."""
     ALIAS = "a"
-    """Current and former names that differ from the repository's id, sorted by that id."""
+    """Each repository's current and former names, sorted by its id. A name that equals the id is omitted."""
     TRASH = "t"
     """Repositories in the trash, by their id."""
     TRASH_OWNER = "w"
@@ -67,7 +67,7 @@ class Index:
         return self._between(f"{kind}{after.partition(' ')[0]}!", chr(ord(kind) + 1), limit)
 
     def having(self, kind: Kind, text: str, after: str, limit: int) -> list[RepoId]:
-        """Returns one page of the keys indexed under exactly this text. The text must differ from those keys."""
+        """Returns one page of the keys that are indexed under ``text``. A key that equals ``text`` is not found."""
         return [key for _, key in self._between(f"{kind}{text} {after}", f"{kind}{text}!", limit)]
 
     def update(self, changes: Changes) -> None:
@@ -80,7 +80,7 @@ class Index:
             self._added[at : at + (self._added[at : at + 1] == [term])] = [term] * present
 
     def mark_saved(self, changes: Changes) -> None:
-        """Forgets the changes that were just written to the file. A term that has changed again stays unsaved."""
+        """Removes the saved changes from ``unsaved``, except for terms that have changed again since the save."""
         self.unsaved = {term: present for term, present in self.unsaved.items() if changes.get(term) != present}
         self._sort()
 

@@ -61,8 +61,8 @@ def activate(nodes: NodeList, node: NodeId) -> NodeList:
 
 
 def mark_gone(nodes: NodeList, node: NodeId) -> NodeList:
-    """Marks a node as gone, if other nodes of its region can take its copies. Only one node per region can be gone at a time,
-    so that a network switch failure does not trigger enough copying to fill the remaining disks."""
+    """Marks a node as gone, provided that other nodes in its region can store its copies. Only one node per region can be gone
+    at a time. Otherwise a failed network switch could trigger so much copying that the remaining disks fill up."""
     region = nodes.region_of(node)
     active, needed = nodes.within(region, "active"), nodes.replicas if region == nodes.home else max(1, nodes.read_replicas)
     if node not in active or nodes.within(region, "gone") or needed is None or len(active) <= needed:
@@ -78,7 +78,7 @@ def drain(nodes: NodeList, node: NodeId) -> NodeList:
 
 
 def _check_home_can_spare(nodes: NodeList, node: NodeId, change: str) -> None:
-    """Checks that enough nodes remain in the home region. Other regions may be emptied; their repositories move home."""
+    """Checks that enough nodes remain in the home region. Other regions need none, as the home region takes over for them."""
     active, needed = nodes.within(nodes.home, "active"), nodes.replicas or ACTIVE_MIN
     if node in active and len(active) <= needed:
         raise NodeChangeRefused(
@@ -142,7 +142,7 @@ def set_home(nodes: NodeList, region: str) -> NodeList:
 
 
 def check_known(nodes: NodeList, region: str, advice: str) -> None:
-    """Refuses an unknown region name in a cluster with several regions, because it is probably mistyped."""
+    """Refuses an unknown region name as a likely typo. The check applies only if the cluster has several regions."""
     records = (*nodes.nodes.values(), *(each.record for each in nodes.invitations.values()))
     known = {record.region or nodes.home for record in records}
     if region and len(known) > 1 and region not in known:

@@ -10,7 +10,7 @@ from node.protocol.model.ids import NodeId
 from node.protocol.model.names import check_node_id
 
 CONTINUE_ADVICE = "repeat the request at once to check the others"
-"""Appended to the error message of a node removal if only part of a long repository list has been checked so far."""
+"""The advice shown when a node cannot be removed yet, because only some of the many repositories have been checked."""
 
 NODES_KEY = "nodes"
 LIST_BYTES_MAX = 60 * 1024
@@ -32,7 +32,7 @@ class NodeRecord(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_d
     region: str = ""
     """The node's region. Empty means the cluster's home region."""
     former_urls: tuple[str, ...] = ()
-    """The node's previous addresses. If the ``members`` setting still lists a previous address, ``url`` is used instead."""
+    """The node's previous addresses. If the ``members`` setting contains one of them, ``url`` overrides the setting."""
 
     def address(self, configured: str | None) -> str:
         return self.url if configured is None or configured in self.former_urls else configured
@@ -52,7 +52,7 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     """The nodes of a cluster, and how many of them store each repository."""
 
     version: int
-    """Increases with each change. 0 means that no list is stored yet, and this object represents the ``members`` setting."""
+    """Increases with each change. Version 0 is never stored: it is built from the ``members`` setting."""
     nodes: Mapping[NodeId, NodeRecord]
     founders: tuple[NodeId, ...]
     """The first voters of ``gitquorum/access``, and of every repository that is older than the list."""
@@ -75,14 +75,14 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         return len(self.nodes) > len(self.founders)
 
     def supersedes(self, other: "NodeList") -> bool:
-        """Whether this is a later list of the same cluster (I5).
+        """Whether this node list is newer than ``other`` (I5).
 
-        The higher version wins, unless it lacks a member: a founder may have edited an old list after being rolled back.
+        The higher version wins, unless that list lacks an admitted node. A rolled-back founder may have edited an old list.
         """
         return not other.has_admitted_more(self) and (self.version > other.version or self.has_admitted_more(other))
 
     def has_admitted_more(self, other: "NodeList") -> bool:
-        """Whether this list has an admitted node that is missing from ``other``. Only joining nodes are ever dropped."""
+        """Whether this list has an admitted node that ``other`` lacks. Admitted nodes are never dropped from a list."""
         return not self.admitted <= other.nodes.keys()
 
     @property

@@ -2,7 +2,7 @@
 
     starting ──▶ active ──▶ removing ──▶ erased, or abandoned if an operator accepts the loss
 
-The settings are in the home repository's listing. The outpost has its own listing, which gives it an id and voters but no name.
+An outpost's settings are stored in its home repository's listing. The outpost's own listing has an id and voters, but no name.
 """
 
 from hashlib import sha256
@@ -32,12 +32,12 @@ def changed(lists: Lists, home: RepoId, outpost: Outpost) -> Tags:
 
 
 def erased(access: Snapshot, home: RepoId, outpost: Outpost, step: Transition) -> Tags:
-    """Starts erasing an outpost. ``transitions.py`` then deletes it like any other repository (N6)."""
+    """Marks an outpost for erasure. ``transitions.py`` then deletes the outpost like any other repository (N6)."""
     return _with(access.lists, home, outpost.region) | naming.deleted(access, outpost.id, step)
 
 
 def abandoned(lists: Lists, home: RepoId, outpost: Outpost) -> Tags:
-    """Abandons an outpost, even if its voters are unreachable. Voters that come back keep the outpost's folders on disk."""
+    """Abandons an outpost, even if its voters are unreachable. A voter that returns later does not delete its copy."""
     own = lists.get(outpost.id)
     assert own is not None, "both listings are written together"
     return _with(lists, home, outpost.region) | naming.listed(lists, outpost.id, replace(own, state="abandoned"))

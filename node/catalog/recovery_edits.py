@@ -1,7 +1,7 @@
 """Pure functions that apply a recovery to the list of repositories, in the style of ``repository_edits.py``.
 
-A recovery abandons an ID. If a copy is left, the data continues under a new ID, the *successor*, which takes over the name, the
-former names, the state and the outposts in the same write. ``recovery/recoverer.py`` describes the steps before that write.
+A recovery abandons an ID. If a copy survives, it gets a new ID, called the *successor*. One atomic write moves the name, former
+names, state and outposts to the successor. ``recovery/recoverer.py`` describes the steps before that write.
 """
 
 import re
@@ -30,7 +30,7 @@ def successor_id(repository: str, seed: str) -> RepoId:
 
 
 def may_succeed(later: str, earlier: str) -> bool:
-    """Whether ``later`` looks like an ID that was derived from ``earlier`` by one or more recoveries."""
+    """Whether one or more recoveries could have turned the ID ``earlier`` into the ID ``later``."""
     suffix = f"-[0-9a-f]{{{SUFFIX_DIGITS}}}"
     shortened = "(-[0-9a-f]*)?" if len(later.partition("/")[2]) == SEGMENT_MAX else ""
     return bool(re.fullmatch(f"{re.escape(successor_prefix(earlier)[:-1])}({suffix})*{shortened}{suffix}", later))
@@ -50,7 +50,7 @@ def abandoned(lists: Lists, repositories: Iterable[RepoId]) -> Tags:
 
 
 def succeeded(lists: Lists, old_id: RepoId, new_id: RepoId, names: Iterable[str]) -> Tags:
-    """Abandons ``old_id`` in favor of ``new_id``. Settings and hooks are keyed by name, so they need no change."""
+    """Replaces ``old_id`` with ``new_id`` after a recovery. Settings and hooks are keyed by name, so they need no change."""
     before, new = _listing(lists, old_id), _listing(lists, new_id)
     tags = abandoned(lists, [old_id])
     tags |= listed(lists.updated(tags), new_id, replace(before, nodes=new.nodes, placed_by=new.placed_by, pending=False))
@@ -64,7 +64,7 @@ def succeeded(lists: Lists, old_id: RepoId, new_id: RepoId, names: Iterable[str]
 
 
 def detached(lists: Lists, outpost: RepoId, new_id: RepoId, name: str) -> Tags:
-    """Abandons an outpost, and turns its successor into a private repository called ``name``. The name must be unused."""
+    """Abandons an outpost, and lists its recovered copy as a separate private repository. ``name`` must be unused."""
     tags = abandoned(lists, [outpost])
     own = replace(_listing(lists, new_id), name=name, state="live", follows="")
     return tags | listed(lists.updated(tags), new_id, own) | {tag_of(name.lower()): None}

@@ -1,8 +1,8 @@
 """The list of repositories and the cluster's own records, as stored in ``gitquorum/access``.
 
 A repository's id never changes. It is the original name in lower case, plus a random suffix if that id is already taken. Ids
-and names share one set of tags, so one compare-and-set decides who gets a name. A repository that was never renamed has one
-entry, and all such entries with the same first voters share one blob.
+and names use the same tags, so one compare-and-set decides who gets a name. A repository that was never renamed has a single
+entry. Such entries share a blob if their repositories had the same first voters.
 
 This module treats cluster records, such as the list of nodes, as opaque blobs.
 """
@@ -26,7 +26,7 @@ from node.protocol.model.table import Table
 ENTRY_PREFIX, CLUSTER_PREFIX = LIST_PREFIXES = "refs/tags/list/", "refs/tags/cluster/"
 
 ON_DISK_LEVEL, IN_MEMORY_MAX = 3, 5000
-"""The list is kept on disk if the cluster has reached the level and ``gitquorum/access`` exceeds the ref count (N7)."""
+"""From this cluster level on, the list is kept on disk if ``gitquorum/access`` has more than ``IN_MEMORY_MAX`` refs (N7)."""
 
 ENABLED = "lists/enabled"
 """A cluster record with the founding members' ids. Once it exists, each repository is listed before it is created (N1)."""
@@ -37,7 +37,7 @@ TRASH_DAYS = "trash-days"
 ENABLED_TAG, COMPLETE_TAG = RefName(CLUSTER_PREFIX + ENABLED), RefName(CLUSTER_PREFIX + COMPLETE)
 
 State = Literal["live", "trash", "outpost", "erasing", "erased", "abandoned", "recovering"]
-"""A repository's state. See ``recovery/recoverer.py`` for the last two. Abandoned repositories are never moved or restored."""
+"""A repository's state. Recovery sets "abandoned" and "recovering". Abandoned repositories are never moved or restored."""
 Action = Literal["renamed", "trashed", "undeleted", "erased"]
 
 
@@ -54,14 +54,14 @@ class Transition(_Strict, frozen=True):
     by: str
     at_ms: int
     version: int
-    """The list version that the transition was computed from. If the repository's last label has a higher version, this
-    transition needs no further label."""
+    """The list version on which this transition is based. If the repository has a ``Label`` with a higher version, the
+    transition is already recorded there."""
     key: str | None = None
     """The client's ``Idempotency-Key``."""
 
 
 class Event(msgspec.Struct, frozen=True):
-    """The text of a label, for webhooks and history."""
+    """Describes a change of name or state for webhooks and history. It is stored as the text of a ``Label``."""
 
     action: Action
     name: str
@@ -94,7 +94,7 @@ class Outpost(_Strict, frozen=True):
     writes: Writes = "cut-off"
     policy: Policy = "keep-both"
     state: Literal["starting", "active", "removing"] = "starting"
-    """Clients use the outpost only while it is active: after it copies the home repository's refs, until its removal (H11)."""
+    """Clients use only active outposts. An outpost becomes active once it has copied the home repository's refs (H11)."""
 
 
 class Listing(_Strict, frozen=True):
@@ -110,12 +110,12 @@ class Listing(_Strict, frozen=True):
     home: str = ""
     """The region whose nodes vote on the repository. Set only if it differs from the cluster's home region."""
     follows: str = ""
-    """The id of the earlier repository with the same name, if this repository was created under a reused name."""
+    """If this repository reuses a name, the id of the repository that had the name before."""
     last: Transition | None = None
     pending: bool = False
-    """True until the ``last`` transition is known to have its label. Meanwhile the previous name stays reserved (N5)."""
+    """True until a ``Label`` is known to record the last transition. The previous name stays reserved until then (N5)."""
     settings: RepositoryRecord | None = None
-    """The repository's settings, kept here while it is in the trash."""
+    """The repository's settings. They are stored here only while the repository is in the trash."""
     until_ms: int = 0
     """For a repository in the trash, the time at which it will be erased."""
     outposts: tuple[Outpost, ...] = ()
@@ -136,7 +136,7 @@ class Listing(_Strict, frozen=True):
 
 
 class Entry(_Strict, frozen=True):
-    """The list entry for one ``owner/name``, which can be both an id and a name."""
+    """The list entry for one ``owner/name`` key. The key can serve as a repository's id, as a name, or as both."""
 
     listing: Listing | None = None
     leads_to: str = ""
@@ -147,16 +147,16 @@ class Entry(_Strict, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Resolved(RepositoryName):
-    """A resolved name: the repository's current name, with its id as ``key``."""
+    """The result of a name lookup. It contains the repository's current name, and its ``key`` is the repository's id."""
 
     id: RepoId
     asked: RepositoryName
     """The name used in the request. Error messages mention only this name, because the current name may be private."""
     unconfirmed: bool = False
-    """True if the name may now belong to another repository, because no majority was reachable to confirm the lookup."""
+    """True if no majority was reachable to confirm the lookup. The name may then belong to another repository by now."""
     has_outposts: bool = False
     outpost: Outpost | None = None
-    """The outpost that serves this request, if any. ``id`` is then the outpost's id."""
+    """The outpost that serves this request, if any. If it is set, ``id`` is the outpost's id."""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "key", self.id)
@@ -203,7 +203,7 @@ class Lists:
 
     @property
     def founders(self) -> VoterSet:
-        """The founding members. Available only if the list is enabled."""
+        """The cluster's founding members. They are known only once the list of repositories is enabled."""
         return VoterSet.of(msgspec.json.decode(self.cluster[ENABLED]))
 
     @property
@@ -240,7 +240,7 @@ class Lists:
         return next((each for each in home.outposts if each.id == repository), None) if home else None
 
     def named(self, register: Register) -> RepositoryName:
-        """Returns the repository's current name in resolved form, like ``resolve``."""
+        """Returns the repository's current name. The result has the same type as the result of ``resolve``."""
         name = RepositoryName.parse(self.shown(register))
         return Resolved(name.owner, name.name, register.repository, name) if self.enabled else name
 
@@ -255,8 +255,8 @@ class Lists:
         return listing.state == "live" if listing else not self.complete or repository == REGISTER.key
 
     def subject(self, repository: str) -> RepoId:
-        """Returns the name under which a repository's rights are looked up (N4). For a deleted repository, only the owner's
-        rights apply, because the repository's name may be reused."""
+        """Returns the name used to look up a repository's rights (N4). A deleted repository's name may be reused, so only the
+        owner prefix is returned for a deleted repository."""
         listing = self.entries.get(repository, NO_ENTRY).listing
         if listing and listing.outpost_of:
             return self.subject(listing.outpost_of)
@@ -288,12 +288,12 @@ def requested_name(name: RepositoryName) -> RepositoryName:
 
 
 def folder_of(name: RepositoryName) -> str:
-    """Returns the folder name of a new repository: its name if that matches the id (ignoring case), otherwise the id."""
+    """Returns a new repository's folder name. This is the id, but in the name's letter case if the id and the name match."""
     return str(name) if str(name).lower() == name.key else name.key
 
 
 def is_right(tag: str) -> bool:
-    """Whether a tag of ``gitquorum/access`` is an account, a group, a hook or a repository's settings."""
+    """Whether a tag in ``gitquorum/access`` stores an access record: an account, a group, a hook or repository settings."""
     return tag != KEYS_TAG and not tag.startswith(LIST_PREFIXES)
 
 

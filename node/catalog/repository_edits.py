@@ -36,15 +36,15 @@ class NameTaken(RecordRefused):
 
 
 class Unfinished(Exception):
-    """The last transition of this repository must be finished first."""
+    """The repository's previous rename or state change must finish before a new one can start."""
 
     def __init__(self, repository: RepoId) -> None:
         self.repository = repository
 
 
 def created(access: Snapshot, name: RepositoryName, listing: Listing, suffix: str, *, reuse: bool = True) -> Tags:
-    """Adds a new repository to the list (N1), without inheriting any settings. If ``reuse`` is set, the repository takes over
-    the id, voters and version of an erased repository of the same name. Raises ``NameTaken`` and ``Unfinished``."""
+    """Adds a new repository with default settings to the list (N1). If an erased repository had the same name and ``reuse``
+    is set, the new repository reuses its id, voters and version. Raises ``NameTaken`` and ``Unfinished``."""
     lists, repository = access.lists, name.key
     _check_free(lists, name)
     reuse &= lists.home_id(name.key) == name.key
@@ -70,7 +70,7 @@ def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Tr
     settings = _carried(_settings(access, before), before, name, keep_access=keep_access)
     after = dataclasses.replace(access, records={**access.records, name.key: settings or RepositoryRecord()})
     for hook_name, hook in access.hooks.items():
-        # A hook would reveal the new name to the hook's creator, who may have no right to know that name.
+        # Update a hook only if its creator has a right on the renamed repository. Otherwise the hook would leak the new name.
         if before.key in hook.repos and (hook.by == OPERATOR or any(rights(after, hook.by, name.key))):
             repos = dict.fromkeys(name.key if each == before.key else each for each in hook.repos)
             tags[tag_of(hook_name)] = encode(replace(hook, repos=tuple(repos)))
@@ -80,7 +80,7 @@ def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Tr
 def deleted(access: Snapshot, repository: RepoId, step: Transition) -> Tags:
     """Erases a repository, or trashes it and removes its outposts (N6). Raises ``Unfinished`` and ``RecordRefused``."""
     before = _settled(access.lists, repository)
-    if before.outposts and step.action == "erased":  # the outposts' pushes must reach the home repository first (H11)
+    if before.outposts and step.action == "erased":  # outposts must first sync their pushes to this repository (H11)
         regions = ", ".join(each.region for each in before.outposts)
         undelete = "undelete it, and " * (before.state == "trash")
         raise RecordRefused(
@@ -97,8 +97,8 @@ def deleted(access: Snapshot, repository: RepoId, step: Transition) -> Tags:
 
 
 def undeleted(access: Snapshot, repository: RepoId, name: RepositoryName, step: Transition) -> Tags:
-    """Restores a repository from the trash, without the keys and tokens that now belong to another holder. Raises
-    ``NameTaken`` and ``Unfinished``."""
+    """Restores a repository from the trash. Its keys and tokens are dropped if another holder has them by now.
+    Raises ``NameTaken`` and ``Unfinished``."""
     before = _settled(access.lists, repository)
     _check_free(access.lists, name)
     after = replace(before, name=str(name), state="live", settings=None, until_ms=0, last=step, pending=True)
@@ -113,7 +113,7 @@ def undeleted(access: Snapshot, repository: RepoId, name: RepositoryName, step: 
 
 
 def finished(lists: Lists, repository: RepoId, step: Transition) -> Tags:
-    """Completes ``step`` once its label is written and any data is erased. Returns no tags if it is already complete."""
+    """Marks a transition as finished, unless it already is. The caller must first write the ``Label`` and erase any data."""
     listing = lists.get(repository)
     if listing is None or not listing.pending or listing.last != step:
         return {}
@@ -123,7 +123,7 @@ def finished(lists: Lists, repository: RepoId, step: Transition) -> Tags:
 
 
 def listed(lists: Lists, repository: RepoId, listing: Listing) -> Tags:
-    """Stores a listing. For a live repository, also points the name at the repository's id."""
+    """Stores a listing. If the repository is live, this also maps its name to its id."""
     stored = replace(listing, name="") if listing.name == repository else listing
     entries = {repository: replace(_next(lists, repository), listing=stored)}
     if listing.state == "live":
@@ -133,7 +133,7 @@ def listed(lists: Lists, repository: RepoId, listing: Listing) -> Tags:
 
 
 def touched(lists: Lists, name: str) -> Tags:
-    """Rewrites a name's entry, so that a change of settings conflicts with a concurrent rename or deletion (N4)."""
+    """Bumps a repository's revision, so that a settings change conflicts with a concurrent rename or deletion (N4)."""
     repository = lists.holder(name)
     return {entry_tag(repository): msgspec.json.encode(_next(lists, repository))} if repository else {}
 
@@ -166,7 +166,7 @@ def _settings(access: Snapshot, listing: Listing) -> RepositoryRecord | None:
 def _carried(
     settings: RepositoryRecord | None, before: Listing, name: RepositoryName, *, keep_access: bool
 ) -> RepositoryRecord | None:
-    """Returns the settings to keep under the new name. Access granted by the previous owner does not pass to a new owner."""
+    """Returns the settings to store under the new name. If the owner changes, grants and credentials are dropped by default."""
     if settings is None or keep_access or before.key.partition("/")[0] == name.owner_id:
         return settings
     return replace(settings, grants={}, tokens={}, keys={}, jobs={})

@@ -1,7 +1,7 @@
 """The entries of a long list of repositories, read on demand (N7).
 
-A lookup takes two steps: it finds the object ID of the entry's tag in the register's refs, then reads that blob from the index
-file. Both are immutable, so the entries never change either, and always have the same version as the rights (N4).
+A lookup first finds the entry's tag in the register's refs. It then reads the tagged blob from the index file. The refs and the
+blobs are immutable, so the entries never change, and their version always matches the version of the access records (N4).
 """
 
 from collections.abc import Callable, Iterator, Mapping

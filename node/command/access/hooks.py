@@ -27,7 +27,7 @@ Format = Annotated[
 def add(url: NodeUrl, name: Name, receiver: Url, repos: Repos, output: Output, format_: Format = "gitquorum") -> None:
     """Add a webhook, and print its signing secret once."""
     wish = {"name": _checked(name), "url": receiver, "repos": [pattern.lower() for pattern in repos]}
-    if format_ != "gitquorum":  # older nodes refuse the field
+    if format_ != "gitquorum":  # omit the default, because older nodes refuse the ``format`` field
         wish["format"] = format_
     try:
         made = settled(write(url, "POST", "/hooks", wish, check_with=LIST_COMMAND), f"the hook {name} was not added")

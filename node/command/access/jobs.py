@@ -45,13 +45,13 @@ def show(url: str, name: str, output: Output) -> None:
 def admit(
     url: str, name: str, job: str, output: Output, *, issuer: str | None, subject: str | None, claims: Sequence[str], may: str
 ) -> None:
-    """Grants access to a job, replacing any job with the same name."""
+    """Lets a CI job access a repository. An existing job with the same name is replaced."""
     if issuer is None or subject is None:
         raise CommandError(f"missing issuer or subject; usage: gitquorum repo job {name} {job} ISSUER SUBJECT", Exit.USAGE)
     wanted = dict(claim.partition("=")[::2] for claim in claims)
     if not all(wanted.values()):
         raise CommandError("--claim needs a name and a value: --claim repository_id=456", Exit.USAGE)
-    old = dict.fromkeys(_jobs(url, name).get(job, {}).get("claims", {}))  # a merge patch keeps old claims unless they are null
+    old = dict.fromkeys(_jobs(url, name).get(job, {}).get("claims", {}))  # set the old claims to null to delete them
     _set(url, name, job, {"issuer": issuer, "sub": subject, "claims": {**old, **wanted}, "may": may}, output)
 
 

@@ -63,7 +63,7 @@ def _settings(record: Record) -> dict[str, Any]:
     """Flattens a record into a dict of settings. Each entry of a nested dict, such as a grant, becomes a separate setting."""
     found: dict[str, Any] = {}
     for name, value in record.items():
-        if name == "tokens":  # add a default: an empty dict would make the token look like a protection rule
+        if name == "tokens":  # always include "may", because an empty dict would be mistaken for a protection rule
             found |= {f"token {each}": {"may": "write", **token} for each, token in value.items()}
         elif isinstance(value, dict):
             found |= {f"{ONE_OF.get(name, name)} {each}": setting for each, setting in value.items()}

@@ -86,9 +86,9 @@ def portions(patch: Record, existing: Mapping[str, Record]) -> Iterator[Record]:
 
 
 def made_by(url: str, who: str) -> tuple[list[Record], list[str]]:
-    """Returns the valid tokens, keys and CI jobs created by an account or by one of its tokens, plus a text description.
+    """Finds the valid tokens, keys and CI jobs that an account or token has created. Also returns lines that describe them.
 
-    The account's own tokens are omitted. A failed lookup is only reported in the text, so it cannot block a revocation."""
+    The account's own tokens are omitted. If the lookup fails, the lines report the error, so that a revocation can go ahead."""
     try:
         everything = records(url)
     except (CommandError, NodeSilent) as error:
@@ -119,7 +119,7 @@ def _is_by(held: Record, who: str) -> bool:
 
 
 def change(url: str, patch: dict[str, Any], failed: str, *, check_with: str) -> bool:
-    """Applies a patch and returns whether anything changed. Errors include the ``failed`` text and the ``check_with`` hint."""
+    """Applies a patch and returns whether anything changed. ``failed`` and ``check_with`` are texts for error messages."""
     answer = write(url, "PATCH", "/access", patch, check_with=check_with)
     if answer.status == 404:
         raise CommandError(f"{failed}: there is no such repository, or you may not read it", Exit.NOT_FOUND)
@@ -135,5 +135,5 @@ def check_kind(url: str, name: str, kind: str) -> None:
 
 
 def owned_by(url: str, owner: str) -> list[str]:
-    """Returns the repositories under an account's or group's name. They may predate the account or group."""
+    """Returns the repositories that an account or group owns. They may have been created before their owner was."""
     return [repo["repo_id"] for repo in each_listed(url, owner=owner)]

@@ -169,7 +169,7 @@ def show_protected(url: str, name: str, output: Output) -> None:
 
 
 def _shown(url: str, name: str, part: str = "") -> dict[str, Any]:
-    """Fetches details for a warning after a change. Returns ``{}`` on failure, because the change itself has succeeded."""
+    """Fetches the details needed for a warning. Returns ``{}`` on failure, because the command has already succeeded."""
     try:
         answer = get(url, path_of(repository_name(name)) + part)
     except NodeSilent:

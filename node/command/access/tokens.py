@@ -205,7 +205,7 @@ def revoke_command(
 def revoke(url: str, holder: Holder, name: str, output: Output) -> None:
     """Revokes a token. If it was rotated, also revokes the old token, which would otherwise keep working for a day."""
     failed, check_with = f"{holder.name}'s token {name} still works", f"gitquorum token list{holder.option}"
-    left, said = made_by(url, f"{holder.name}/{name}")  # look up first: the lookup may use the token being revoked
+    left, said = made_by(url, f"{holder.name}/{name}")  # query before revoking, as the query may need this token
     if not change(url, {holder.name: {"tokens": {name: None, f"{name}~": None}}}, failed, check_with=check_with):
         raise CommandError(f"{holder.name} has no token {name}; see: {check_with}", Exit.NOT_FOUND)
     result = {"revoked": f"{holder.name}/{name}", "left": left}
@@ -214,7 +214,7 @@ def revoke(url: str, holder: Holder, name: str, output: Output) -> None:
 
 def revoke_all(url: str, holder: Holder, output: Output) -> None:
     failed, check_with = f"{holder.name}'s tokens still work", f"gitquorum token list{holder.option}"
-    left, said = made_by(url, holder.name)  # look up first: the lookup may use one of the tokens being revoked
+    left, said = made_by(url, holder.name)  # query before revoking, as the query may need one of these tokens
     with suppress(CommandError, NodeSilent):  # ``made_by`` has already reported the error
         if records(url).get(holder.name, {}).get("keys"):
             said.append(f"SSH keys still work, and a token may have added one; see: gitquorum key list{holder.option}")

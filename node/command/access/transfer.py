@@ -1,7 +1,7 @@
 """``gitquorum access export | import``: all accounts, groups, rights and hooks as one JSON document.
 
-An import makes the cluster match the document. It shows the difference first, and applies it only with ``--yes``. Only
-differences are sent, so concurrent changes are kept.
+An import makes the cluster match the document. It first shows the differences, and applies them only with ``--yes``. It sends
+only those differences, so it does not overwrite concurrent changes to other settings.
 """
 
 import json
@@ -28,15 +28,15 @@ FILE_BYTES_MAX = 64 * 1024**2
 VALUE_LENGTH_MAX = 60
 
 CLOSING = (("disabled", True), ("archived", True), ("admin", None), ("public", None))
-"""Patch entries that only revoke access. Most other removals widen access, such as removing a rule or a token's expiry."""
+"""The (field, value) pairs that can only revoke access. Other removals, such as of a rule or an expiry, often widen access."""
 GIVING = ("tokens", "keys", "links", "jobs", "grants", "members")
 """Removing a whole entry from one of these fields can revoke access, but never widen it."""
 
 
 def export(url: NodeUrl) -> None:
     """Print all records as JSON: accounts, groups, repository settings and token hashes."""
-    # The output includes the full URLs of hooks, and token hashes so that tokens work again after an import. The secrets
-    # themselves are stored nowhere. An imported hook keeps its secret if ``hook_key`` is the same.
+    # The output includes full hook URLs. It also includes token hashes, so that tokens still work after an import. The secrets
+    # themselves are not stored. An imported hook keeps its secret if the cluster has the same ``hook_key``.
     _check_admin(url)
     found = dict(sorted(records(url).items()))
     Output(as_json=True).result(found)
@@ -97,7 +97,7 @@ def _living(everything: dict[str, Record]) -> dict[str, Record]:
 def possible_of(
     wanted: dict[str, Record], there: AbstractSet[str], removed: AbstractSet[str]
 ) -> tuple[dict[str, Record], list[str]]:
-    """Returns the restorable records, and the names of the skipped records (missing repositories and removed names)."""
+    """Returns the records to import, and the names to skip. Missing repositories and removed accounts or groups are skipped."""
     left_out = [name for name in wanted if name in removed or ("/" in name and name not in there)]
     return {name: _without(each, removed) for name, each in wanted.items() if name not in left_out}, left_out
 
@@ -117,7 +117,7 @@ def _without(record: Record, removed: AbstractSet[str]) -> Record:
 
 
 def steps_of(patch: Record, before: dict[str, Record]) -> list[Record]:
-    """Splits a patch into requests. Revocations are sent first, and accounts are sent before the records that refer to them."""
+    """Splits a patch into ordered requests. Revocations come first, and each account precedes the records that mention it."""
     steps = list(portions(dict(sorted(patch.items(), key=lambda item: _order(*item))), before))
     if len(steps) == 1:
         return steps
@@ -137,7 +137,7 @@ def _revocations(patch: Record) -> Record:
 
 
 def _dry_run_steps(steps: list[Record], before: dict[str, Record]) -> None:
-    """Applies the steps to a local copy with the node's validation, so that a bad file cannot stop an import halfway."""
+    """Tries the steps on a local copy, validating them as a node would. This way a bad file cannot stop an import halfway."""
     copy = Snapshot().updated({tag_of(name): json.dumps(each).encode() for name, each in before.items()})
     for step in steps:
         try:

@@ -41,7 +41,7 @@ def add(
     if admin:
         set_admin(url, account, True)
     token = tokens.issue(url, account, tokens.FIRST, "all", tokens.ACCOUNT_DAYS)
-    older = _owned_by(url, account)  # must not raise, because the secret is shown only once
+    older = _owned_by(url, account)  # this call must not raise, or the new token would never be shown
     lines = [
         f"{account} can use git now. Git will ask for",
         f"  Username: {account}",
@@ -55,7 +55,7 @@ def add(
 
 
 def _is_blank(url: str, account: str, admin: bool) -> bool:
-    """Whether the account still looks newly created, so that it is safe to treat it as new."""
+    """Whether the account has no credentials, grants, groups or repositories, so that it is safe to treat it as new."""
     everything = records(url)
     if everything.pop(account, None) not in ({"kind": "user"}, {"kind": "user", "admin": admin}):
         return False
@@ -140,7 +140,7 @@ def disable(url: NodeUrl, name: Account, output: Output) -> None:
     account = owner_name(name)
     change(url, {account: {"disabled": True}}, f"{account} is not locked out", check_with=LIST_COMMAND)
     late = f"a node that is cut off from the others may still accept {account}'s tokens for up to {OUTDATED_S} s"
-    known, said = made_by(url, account)  # the user may know these secrets, and they still work
+    known, said = made_by(url, account)  # credentials that this user created for others remain valid
     output.result(
         {"account": account, "disabled": True, "may_know": known}, "\n".join([f"{account} is locked out; {late}", *said])
     )

@@ -57,7 +57,7 @@ class AuditFilter:
     account: str = ""
     """Selects the changes made by this account or to this account."""
     repository: str = ""
-    """Selects the changes of this repository and of its rights."""
+    """Selects the changes to this repository, including changes to its permissions."""
     ids: frozenset[str] = frozenset()
     """The ids of all repositories that have ever used the selected name."""
 
@@ -115,7 +115,7 @@ def audit(
 
 
 def proofs_for(config: Config, nodes: NodeList | None, earlier: Sequence[Sequence[str]] = ()) -> Proofs:
-    """Builds the verifier. The node list may be forged, so it is used only if ``members`` does not identify the founders."""
+    """Builds the verifier. ``nodes`` may be forged, so it is used only if the configuration does not identify the founders."""
     if nodes and config.existing_cluster:
         Output().warning(f"{config.me} has existing_cluster set, so the founders and keys in its nodes.json are trusted too")
         (proofs := Proofs(config, earlier)).trust(nodes)
@@ -163,7 +163,7 @@ def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Audit
 
 
 def _changes_rights(change: Change) -> bool:
-    """Whether a change affects rights. Changes without a ``value`` are ignored: release c5eb477 let anyone write them."""
+    """Whether a change affects rights. A change without a ``value`` is ignored, because anyone could write one in c5eb477."""
     return change.repository == REGISTER.key and change.kind is ChangeKind.UPDATE and bool(change.value)
 
 
@@ -217,7 +217,7 @@ def _of_record(change: RecordChange) -> Line:
     """Describes a change to a record, both in words and in machine-readable form. Secrets are omitted."""
     before, after = (None if record is None else for_logs(record, hashes=True) for record in (change.before, change.after))
     common = _line(change.at_ms, change.actor, change.node, REGISTER.key, change.version)
-    said = "" if change.problem else "; ".join(words(before, after))  # hashes are compared to detect a replaced secret
+    said = "" if change.problem else "; ".join(words(before, after))  # a changed hash reveals a replaced secret
     before, after = (None if record is None else for_logs(record) for record in (change.before, change.after))
     return {**common, "what": change.name, "change": said, "problem": change.problem, "before": before, "after": after}
 

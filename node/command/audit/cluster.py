@@ -1,4 +1,4 @@
-"""The cluster-wide part of an audit: lists changes to nodes and settings, and repositories stored only on other nodes."""
+"""The cluster-wide part of an audit. It reports node and setting changes, and names the repositories that this node lacks."""
 
 import sqlite3
 from collections.abc import Iterator, Mapping
@@ -26,7 +26,7 @@ def settings_changed(update: RefUpdate, blobs: Mapping[Oid, bytes]) -> Iterator[
 
 
 def _settings(key: str, blob: bytes | None) -> dict[str, str]:
-    if blob is None or (key.startswith("lists/") and key != ENABLED):  # skip the intermediate steps of enabling lists
+    if blob is None or (key.startswith("lists/") and key != ENABLED):  # skip progress markers of the list's setup
         return {}
     if key != NODES_KEY:
         return {f"cluster {key}": blob.decode(errors="replace")}
@@ -39,7 +39,7 @@ def _settings(key: str, blob: bytes | None) -> dict[str, str]:
 
 
 def elsewhere(db: sqlite3.Connection, lists: Lists) -> Iterator[str]:
-    """Yields the ids of listed repositories (even deleted ones) that have no history in this journal."""
+    """Yields the ids of the listed repositories that have no history on this node. Deleted repositories are included."""
     stored = "SELECT 1 FROM registers WHERE repository = ? AND version > 0"
     return (key for key, entry in lists.entries.items() if entry.listing and not db.execute(stored, (key,)).fetchone())
 
