@@ -47,7 +47,7 @@ class SubPath:
             return send
         parts, count = scope["path"].split("/"), len(self._parts)
         if parts[:count] == self._parts and not self._is_owner(scope, "".join(parts[count : count + 1])):
-            scope["path"] = "/" + "/".join(parts[count:])  # raw_path is left as it is: the middleware only checks its escapes
+            scope["path"] = "/" + "/".join(parts[count:])  # raw_path keeps the prefix; it is used only to check escapes
 
         async def with_root(message: Message) -> None:
             if message["type"] == "http.response.start":
@@ -61,7 +61,7 @@ class SubPath:
         return with_root
 
     def _is_owner(self, scope: Scope, following: str) -> bool:
-        """Whether the path starts with an owner named like the prefix. If so, a proxy has already stripped the real prefix."""
+        """Whether the path's apparent prefix is really an owner's name. If so, a proxy has already stripped the prefix."""
         owner = self._parts[1].lower()
         if following in _ROUTES:
             return False

@@ -23,7 +23,7 @@ _log = logging.getLogger(__name__)
 
 
 class AmqpTransport:
-    """Sends claim, prepare, abort and commit through a broker."""
+    """Sends the protocol's messages (claim, prepare, abort and commit) through a broker."""
 
     name = "rabbitmq"
 
@@ -104,7 +104,7 @@ class AmqpTransport:
             self.counters[OUTDATED] += 1
             return True
         if self._publisher.link.user == self._codec.me and user != opened.sender:
-            # The broker verifies user_id. If this node's broker user is its node id, the same is expected of every node.
+            # The broker verifies user_id. If this node logs in under its node id, every other node must do so too.
             return self._refuse("wrong user", f"{opened.sender}'s message came from {user}")
         if self._mailbox is not None:
             self._mailbox.deliver(opened.sender, opened.messages)

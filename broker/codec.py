@@ -62,7 +62,7 @@ log = structlog.get_logger()
 
 
 class EnvelopeRefused(NodeError):
-    """An envelope or message that is refused, or cannot be encoded. ``reason`` is a key of ``Codec.refused``."""
+    """An envelope or a message was refused, or could not be encoded. ``Codec.refused`` counts refusals by ``reason``."""
 
     def __init__(self, reason: str, detail: str = "") -> None:
         super().__init__(f"{reason}: {detail}" if detail else reason)
@@ -143,7 +143,7 @@ class Codec:
         self._members = members
         self._wall_ms = wall_ms
         self._last: tuple[Message | None, bytes] = (None, b"")
-        """The last encoded message. It is cached because each prepare message is sent to several peers. Heartbeats evict it."""
+        """Caches the last encoded message, because each prepare goes to several peers. The next heartbeat replaces it."""
 
     def __repr__(self) -> str:
         return f"<Codec {self.me} of {self.cluster!r}, refused {dict(self.refused)}>"
@@ -151,10 +151,10 @@ class Codec:
     # ------------------------------------------------------------ sealing
 
     def seal(self, to: NodeId, tagged: TaggedMessage) -> Sealed:
-        """Sign one message to ``to``.
+        """Signs one message for the node ``to``.
 
         Raises:
-            EnvelopeRefused: the message exceeds its kind's size limit, or contains invalid Unicode. ``refused`` is unchanged.
+            EnvelopeRefused: the message is too large for its kind, or contains invalid Unicode. Not counted in ``refused``.
         """
         return self._seal(to, [(tagged, self._item(tagged))])
 

@@ -35,7 +35,7 @@ PROBE_S = 5.0
 """The interval between probes. Heartbeats are not enough: the broker keeps sending them while a channel or a queue hangs, for
 example on a frozen member of a RabbitMQ cluster. A probe times out after ``CALL_TIMEOUT_S``."""
 DELIVERY_BYTES_MAX = 512 * 1024**2
-"""RabbitMQ's maximum message size. A message above pika's limit would cause a disconnect, and be redelivered each time."""
+"""RabbitMQ's maximum message size. If pika's limit were lower, a large message would cause a disconnect on every delivery."""
 BACKOFF_FIRST_S = 0.1
 BACKOFF_LAST_S = 2.0
 """The longest pause between attempts. It is chosen so that writes resume within 5 s after a broker is back."""
@@ -55,7 +55,7 @@ def guarded(callback: Callable[..., None], count: Callable[[], None]) -> Callabl
     def call(*arguments: Any) -> None:
         try:
             callback(*arguments)
-        except Exception:  # any error: raising it here would take down all other traffic on this connection
+        except Exception:  # any exception that reached pika would abort the connection and all its other traffic
             count()
             _log.exception("callback failed")
 
@@ -84,13 +84,13 @@ class _Lookup:
 
 
 class _Services(_AsyncioIOServicesAdapter):
-    """pika's access to the event loop, with two corrections."""
+    """pika's adapter for the asyncio event loop, with fixes for two pika bugs."""
 
     def _schedule_and_wrap_in_io_ref(self, coro: Awaitable[Any], on_done: Callable[[Any], None]) -> Any:
         return _Lookup(coro, on_done)
 
     def create_streaming_connection(self, *arguments: Any, **named: Any) -> Any:
-        """Fails at once if the broker resets a new connection. pika alone would raise in the event loop, and then time out."""
+        """Fails at once if the broker resets a new connection. Unpatched, pika raises in the event loop and then times out."""
         try:
             return super().create_streaming_connection(*arguments, **named)
         except ValueError as error:
@@ -146,7 +146,7 @@ class Session:
     async def call(
         self, method: Callable[..., Any], *, what: str, channel: Any = None, timeout_s: float = CALL_TIMEOUT_S
     ) -> Any:
-        """Runs one AMQP method, given as ``method(callback)``. The call fails if the given spare ``channel`` closes."""
+        """Runs one AMQP method by calling ``method(callback)``. If ``channel`` is given, the call fails when it closes."""
         answer: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         if channel is not None:
             channel.add_on_close_callback(self.guard(lambda _, reason: _resolve(answer, LinkLost(_describe(reason)))))
@@ -173,7 +173,7 @@ class Session:
 
     async def close(self) -> None:
         """Closes the connection cleanly, within a time limit. All callbacks have run when it returns."""
-        with suppress(ConnectionWrongStateError):  # it is closed or closing already
+        with suppress(ConnectionWrongStateError):  # the connection is already closing or closed
             if not (self._connection.is_closed or self._connection.is_closing):
                 self._connection.close()
         await asyncio.wait({self._gone}, timeout=CLOSE_TIMEOUT_S)
@@ -229,12 +229,12 @@ class Link:
 
     @property
     def address(self) -> str:
-        """The address of the connected broker. While the link is down, it is the broker that ``problem`` refers to."""
+        """The address of the connected broker. While the link is down, the address of the broker that caused ``problem``."""
         return self._address
 
     @property
     def user(self) -> str:
-        """The broker user's name. ``Config`` ensures that it is the same for every broker."""
+        """The user name for logging in to the broker. ``Config`` ensures that all brokers use the same name."""
         credentials = self._brokers[0][1].credentials
         assert isinstance(credentials, pika.PlainCredentials), "a URL has no others"
         return str(credentials.username)
@@ -300,7 +300,7 @@ class Link:
         return 0.0 if since is None else loop.time() - since
 
     async def _watch(self, session: Session) -> str:
-        """Waits until the session is lost, and returns why. Skips probes while blocked, as the broker would not answer them."""
+        """Probes the broker until the session is lost, and returns the reason. Skips probes while the broker blocks us."""
         while True:
             await asyncio.wait({session.lost}, timeout=PROBE_S)
             if session.lost.done():

@@ -1,4 +1,4 @@
-"""The receiving half: one connection that declares the topology and consumes this node's inbox and replies.
+"""Receives messages from the broker. One connection declares the topology, and consumes this node's inbox and replies.
 
 Deliveries are acknowledged in batches, every ``ACKNOWLEDGE_S``, because each acknowledgement costs a write and wakes the
 broker. A delivery that is not a valid envelope is dead-lettered. A delivery may be repeated after a reconnect.
@@ -26,7 +26,7 @@ UNACKNOWLEDGED_MAX = PREFETCH // 4
 _log = logging.getLogger(__name__)
 
 Deliver = Callable[[str | None, bytes], bool]
-"""A function of the publisher's broker user and the message body. It returns false to dead-letter the message."""
+"""Called with the publisher's user name and the message body. Returns false to dead-letter the message."""
 
 
 class Consumer:
@@ -48,8 +48,8 @@ class Consumer:
         await self.link.stop()
 
     async def renew_inspect(self, *, empty: bool) -> None:
-        """Redeclares the inspect queue. Nodes may not purge the queue, so if ``empty`` is set, the queue and all nodes'
-        bindings to it are deleted first. Raises ``LinkLost``."""
+        """Redeclares the inspect queue. If ``empty`` is set, first deletes the queue, because nodes may not purge it. That
+        also deletes the bindings of all nodes. Raises ``LinkLost``."""
         if not self.link.up:
             raise LinkLost(self.link.problem)
         if empty and self._topology.inspect is not None:
@@ -100,7 +100,7 @@ class Consumer:
             _settle(partial(channel.basic_ack, tag, multiple=True))
 
     async def _declare_dead_letters(self, session: Session) -> None:
-        """Declares the dead-letter queue. It uses spare channels, because the protocol works without that queue."""
+        """Declares the dead-letter queue. The queue is optional, so separate channels keep errors from ending the session."""
         for queue in self._topology.queues:
             if not queue.shared:
                 continue
@@ -114,7 +114,7 @@ class Consumer:
                 _log.warning("no %s: %s", queue.name, error)
 
     async def _declare_inspect(self, session: Session) -> None:
-        """Declares or deletes the inspect queue. It uses spare channels, because the protocol works without that queue."""
+        """Declares or deletes the optional inspect queue. Separate channels keep errors from ending the session."""
         try:
             if self._topology.inspect is None:
                 await _delete(session, INSPECT_QUEUE)
@@ -169,10 +169,10 @@ def _close_spare(channel: Any) -> None:
 
 
 async def _make_missing(session: Session, act: Callable[[Any, Any, bool], None], what: str) -> None:
-    """Declares an exchange or queue only if it is missing. It uses spare channels, because "not found" closes the channel.
+    """Declares an exchange or queue only if it is missing. Uses separate channels, because "not found" closes the channel.
 
-    RabbitMQ 4.2.6 and 4.3.0 refuse the existence check to a user without ``configure``. Such a user could not declare anything
-    either, so the refusal is ignored. If the exchange or queue is missing, the binding that follows fails."""
+    RabbitMQ 4.2.6 and 4.3.0 refuse the existence check if the user lacks the ``configure`` permission. That refusal is ignored,
+    because such a user cannot declare anything anyway. A missing exchange or queue then causes an error when it is bound."""
     try:
         channel = await session.channel(spare=True)
         await session.call(lambda done: act(channel, done, True), what=f"looking for {what}", channel=channel)
@@ -201,7 +201,7 @@ async def _delete(session: Session, queue: str) -> None:
 
 
 def _settle(how: Callable[[], None]) -> None:
-    """Acknowledges or rejects a delivery. After a reconnect, this fails on the old channel, and the broker redelivers."""
+    """Acknowledges or rejects a delivery. If the connection was lost meanwhile, the call fails and the broker redelivers."""
     try:
         how()
     except AMQPError as error:

@@ -47,7 +47,7 @@ def committed_on(outcome: Outcome) -> list[NodeId]:
 
 
 def origin(outcome: Outcome, me: NodeId) -> NodeId:
-    """Returns the node that received the original request. For a retried request, it may differ from this node."""
+    """Returns the node that first received the request. After a retry, that may be another node."""
     requests = outcome.change.requests if outcome.change is not None else ()
     return next((request.node for request in requests if request.txn == outcome.txn), me)
 

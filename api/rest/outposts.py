@@ -113,7 +113,7 @@ class OutpostRoutes:
         return self._of(name)
 
     async def remove(self, request: Request, name: Name, region: Region, accept_loss: AcceptLoss = False) -> Response:
-        """Start removing an outpost. It stops accepting pushes, and is removed once its pushes have reached the home region.
+        """Start removing an outpost. The outpost refuses new pushes, and is removed once the home region has all its pushes.
 
         With accept_loss, the outpost's own id may be given instead of the repository's name."""
         await self._service.outposts.remove(name, region, by=by(request), accept_loss=accept_loss)
@@ -122,7 +122,7 @@ class OutpostRoutes:
         return self._of(name)
 
     async def everywhere(self, request: Request, cursor: Cursor = None, limit: Limit = 100) -> Response:
-        """The outposts of all repositories."""
+        """List the outposts of all repositories."""
         found = self._service.outposts.page(read_cursor(cursor), limit + 1)
         following = write_cursor(found[limit - 1].outpost.id) if len(found) > limit else None
         headers = link_next(request, cursor=following, limit=limit) if following else None

@@ -125,7 +125,7 @@ def read_cursor(cursor: str | None) -> str:
         return ""
     try:
         text = urlsafe_b64decode(cursor.encode("ascii") + b"=" * (-len(cursor) % 4)).decode("utf-8")
-    except ValueError:  # errors of binascii and Unicode are ValueErrors
+    except ValueError:  # includes binascii.Error and UnicodeError
         text = ""
     if not text or write_cursor(text) != cursor:
         raise problem("invalid-request", "The cursor is not valid. Use a cursor from an earlier response.")

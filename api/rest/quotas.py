@@ -44,7 +44,7 @@ class QuotaRoutes:
         add("/-/quotas/{owner}", self.of_owner, methods=["GET"], operation_id="showOwnerQuota", responses=responses)
 
     async def of_repository(self, name: Name) -> Response:
-        """The usage and quota of a repository. Its owner's quota applies too."""
+        """The usage and quota of a repository. The repository also counts toward its owner's quota."""
         await self._service.reads.require_exists(name, Consistency.LINEARIZABLE)
         used, limit = await self._service.quotas.usage(name.key)
         return answer(Quota(name=str(name), used_bytes=used, quota_bytes=limit))

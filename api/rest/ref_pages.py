@@ -11,7 +11,7 @@ from node.protocol.model.register import Register
 REFS_INLINE_MAX = 5_000
 """With more refs than this, the names are sorted in a thread, and the sorted list is cached for the next page."""
 ORDERS_MAX = 2
-"""How many sorted lists are cached. A list of 100,000 names takes 1 MB, or 8 MB after its repository has left memory."""
+"""How many sorted lists are cached. A list of 100,000 names takes 1 MB, or 8 MB if the repository is no longer in memory."""
 
 
 class RefPages:

@@ -1,4 +1,4 @@
-"""``/repos``: create, list, show, sweep, delete; refs, replicas and history of a repository.
+"""``/repos``: creates, lists, shows, sweeps and deletes repositories, and shows their refs, replicas and history.
 
 A thin layer: it checks the request, calls the ``Service``, and translates the result into HTTP. Every read of one repository
 begins with ``Reads.read``, which provides the requested consistency. The list of repositories is always a ``local`` read.
@@ -331,7 +331,7 @@ class RepositoryRoutes:
         def readable(repository: RepoId) -> bool:
             access = self._service.access
             if repository == REGISTER.key and access.open and access.snapshot.lists.enabled:
-                return False  # in an open cluster, clients expect to see only repositories they created
+                return False  # hide this internal repository: clients of an open cluster expect only the ones they created
             return right_of(access.snapshot, who, repository) >= Right.FETCH
 
         directory, found = self._service.directory, list[Register]()
@@ -414,7 +414,7 @@ class RepositoryRoutes:
         return answer(shown, headers=read_headers(register, fresh.consistency))
 
     async def swept(self, request: Request, name: Name, fresh: Fresh) -> Response:
-        """Whether a sweep is running, and how large the repository is."""
+        """Show the repository's size, and whether a sweep of unreachable objects is running."""
         register = await self._read(request, name, fresh)
         packs = register.needs(0).packs
         shown = SweepState(

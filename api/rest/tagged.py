@@ -1,6 +1,6 @@
-"""Adds an ``ETag`` to a router's reads, answers 304 if the client's copy is current, and describes both in OpenAPI.
+"""Adds an ``ETag`` to GET responses, and answers 304 if the client's copy is current. Also documents this in OpenAPI.
 
-The authorizer and the handler run first, as for any request. So a 304 is as fresh as a 200, and needs the same right.
+The authorizer and the handler run first, as for any request. So a 304 is as fresh as a 200, and needs the same permission.
 """
 
 from collections.abc import Callable, Coroutine

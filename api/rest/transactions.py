@@ -105,7 +105,7 @@ def base_of(repo: str | None, version: int | None) -> Base | None:
 
 
 def _with_outcome(record: TransactionRecord | None, found: TransactionRecord | None) -> TransactionRecord | None:
-    """If the record's outcome is unknown, fills in the outcome that was derived from the transaction's base version."""
+    """Copies a known outcome from ``found`` into ``record``. ``found`` was derived from the transaction's base version."""
     if record is None or found is None or found.outcome is OutcomeKind.UNKNOWN:
         return record or found
     return replace(record, outcome=found.outcome, position=found.position, reason=found.reason, settled_by=found.settled_by)

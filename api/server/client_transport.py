@@ -78,7 +78,7 @@ class ClientTransport(asyncio.Transport):
             self._inner.write(b"".join((head, data)))
 
     def drop(self, size: int) -> None:
-        """Counts unwanted input that arrived while lingering."""
+        """Counts the input that is discarded during a lingering close. Aborts the connection if there is too much."""
         self._dropped_bytes += size
         if self._dropped_bytes > self._limits.linger_bytes_max:
             self._inner.abort()

@@ -36,13 +36,13 @@ from node.common.counts import Load
 from node.common.platform.system import TCP_NOTSENT_LOWAT
 
 PLUG_BYTES = 16 * 1024
-"""How many bytes of a file are sent by an ordinary write between sendfile calls, so that asyncio's flow control applies."""
+"""Between two sendfile calls, this many bytes are sent with an ordinary write, so that asyncio's flow control applies."""
 TLS_PLUG_BYTES = 128 * 1024
 """The size of each write over TLS, where the whole file is sent with ordinary writes."""
 
 UNSENT_BYTES = 64 * 1024
-"""How much unsent data the kernel may buffer before the socket stops being writable. By default the kernel buffers up to 4 MB,
-and reports the socket writable only after a third is sent, so a legitimate reader at 64 KiB/s would appear stalled for 20 s."""
+"""Limits the unsent data in a socket's kernel buffer. By default, the kernel buffers up to 4 MB, and accepts more only after
+it has sent a third of that. A legitimate client that reads 64 KiB/s would then appear stalled for 20 s."""
 
 RELAYED = "relayed"
 """Set in a request's ``state`` when this node only forwards the request to another node."""
@@ -82,8 +82,8 @@ class Connections:
         self.served: set[Any] = set()
         """uvicorn's own set of connections, minus those in ``leaving``."""
         self.sending = asyncio.Lock()
-        """A download holds this lock for one event loop iteration before sending each piece, so that many concurrent downloads
-        do not starve other events."""
+        """Keeps concurrent downloads from starving other tasks. Before a download sends a piece, it holds this lock for one
+        iteration of the event loop."""
 
     def admits(self) -> bool:
         admitted = len(self.served) <= self.limits.connections_max
@@ -95,7 +95,7 @@ class Connections:
         return Load(len(self.served), 0, self.limits.connections_max, self.refused)
 
     def by_side(self, peers_path: str) -> Counter[str]:
-        """Counts client and peer connections. A connection counts as a peer's if its last request was for ``peers_path``."""
+        """Counts client and peer connections. A peer connection is one whose last request was under ``peers_path``."""
         paths = ((each.scope or {}).get("path", "") for each in self.served)
         return Counter("peers" if path.startswith(peers_path) else "clients" for path in paths)
 
@@ -110,7 +110,7 @@ class Connections:
             connection.check(now, crowded)
 
     def release(self, connection: "Connection") -> bool:
-        """Frees a refused client's slot at once. Returns False if the limit on lingering connections has been reached."""
+        """Frees a refused client's slot at once. Returns False if too many refused connections are still open."""
         self.served.discard(connection)
         if len(self.leaving) >= self.limits.leaving_max:
             return False
@@ -133,7 +133,7 @@ class Connection(HttpToolsProtocol):
         connections: Connections,
     ) -> None:
         super().__init__(config, server_state, app_state, _loop)
-        # uvicorn tells the parser to tolerate data after "Connection: close". This server closes the connection instead.
+        # Treat data after "Connection: close" as an error that closes the connection. uvicorn would tolerate such data.
         self.parser.set_dangerous_leniencies(lenient_data_after_close=False)
         self._connections = connections
         self._served_app = self.app
@@ -165,7 +165,7 @@ class Connection(HttpToolsProtocol):
         connected = transport.get_extra_info("socket")
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connected.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES)
-        transport.set_write_buffer_limits(high=0)  # so that "writable" means that the write buffer is empty
+        transport.set_write_buffer_limits(high=0)  # the transport counts as writable only when its buffer is empty
         self._encrypted = transport.get_extra_info("sslcontext") is not None
         super().connection_made(ClientTransport(transport, self.loop, self._limits))
         self._connections.served = self.connections
@@ -246,7 +246,7 @@ class Connection(HttpToolsProtocol):
 
     def on_header(self, name: bytes, value: bytes) -> None:
         if self._phase is ConnectionPhase.BODY:
-            return  # ignore trailers: nothing reads them, and one must not be mistaken for a header
+            return  # ignore trailers: nothing reads them, and they must not be mistaken for headers
         super().on_header(name, value)
         if len(self.headers) > self._limits.header_count_max:
             raise self._refusing("headers-too-large", f"Send at most {self._limits.header_count_max} headers.")
@@ -256,7 +256,7 @@ class Connection(HttpToolsProtocol):
             raise self._refusing("bad-framing", flaw)
         if self._encrypted:
             self.scope["extensions"] = {"mutual_tls": {}} if self.transport.get_extra_info("mutual_tls") else {}
-        # The response task starts in the next event loop iteration; by then the phase may already be ANSWER.
+        # This call creates the response task. The whole body may be parsed before that task starts.
         super().on_headers_complete()
         self._enter(ConnectionPhase.BODY)
 
@@ -271,7 +271,7 @@ class Connection(HttpToolsProtocol):
 
     def on_response_complete(self) -> None:
         if self._phase is not ConnectionPhase.ANSWER:
-            # The rest of the body is not needed. The connection was closed after the response, and is lingering.
+            # The response ended before the request body did, so the connection is closing. Discard the rest of the body.
             self._phase = ConnectionPhase.DISCARDING
             self._leave()
         super().on_response_complete()
@@ -312,15 +312,15 @@ class Connection(HttpToolsProtocol):
             task = asyncio.current_task()
             if task is None or not task.cancelling():
                 raise
-            # The server is stopping, so end the task here. uvicorn would log a traceback, and send 500 for an unknown outcome.
+            # The server is stopping. If we re-raised, uvicorn would log a traceback and report an unknown outcome as 500.
             self.cycle.disconnected = True
             self.transport.abort()
 
     async def _send_file(self, file: IO[bytes], at: int, size: int) -> None:
-        """Sends part of a file as one piece of a response. Without TLS, sendfile fills the socket directly. The ordinary write
-        that follows waits for room, under the same limits as any other write.
+        """Sends part of a file as one piece of a response. Aborts the response if the file is closed meanwhile.
 
-        If the file is closed meanwhile, the response is aborted."""
+        Without TLS, sendfile calls alternate with ordinary writes. sendfile fills the socket directly. The ordinary write then
+        waits for buffer space, under the usual limits."""
         assert size, "an empty chunk would end the answer"
         async with self._connections.sending:
             await asyncio.sleep(0)
@@ -336,7 +336,7 @@ class Connection(HttpToolsProtocol):
                 self.transport.abort()
                 return
             if begun and not self._encrypted:
-                with suppress(OSError):  # the socket is full or closed; the write below handles both
+                with suppress(OSError):  # the write below handles a full or closed socket
                     connected = self.transport.get_extra_info("socket")
                     at += os.sendfile(connected.fileno(), file.fileno(), at, end - at)
             plug = os.pread(file.fileno(), min(plug_bytes, end - at), at)
@@ -350,7 +350,7 @@ class Connection(HttpToolsProtocol):
     # ------------------------------------------------------------ refusals
 
     def _refusing(self, slug: str, detail: str) -> ValueError:
-        """Returns the error that a callback raises to stop the parser. ``_on_parse_error`` then sends the refusal."""
+        """Returns an error for a parser callback to raise. The parser then stops, and ``_on_parse_error`` sends the refusal."""
         self._refusal = (slug, detail)
         return ValueError(detail)
 
@@ -390,7 +390,7 @@ class Connection(HttpToolsProtocol):
         self._leave()
 
     def _leave(self) -> None:
-        """Frees the connection's slot. Lingers if the limit allows, and otherwise aborts the connection."""
+        """Frees the connection's slot, and closes it gracefully. Aborts it instead if too many connections are closing."""
         if self._connections.release(self):
             self.transport.close()
         else:
@@ -399,7 +399,7 @@ class Connection(HttpToolsProtocol):
     # ------------------------------------------------------------ timeouts
 
     def check(self, now: float, crowded: bool) -> None:
-        """Closes the connection if the client is too slow. Called by the sweep."""
+        """Closes the connection if the client is too slow. ``Connections.sweep`` calls this periodically."""
         if self.transport.overdue(now):
             self.transport.abort()
         elif self.transport.is_closing() or self._phase in (ConnectionPhase.ANSWER, ConnectionPhase.DISCARDING):
@@ -444,7 +444,7 @@ class Connection(HttpToolsProtocol):
 
     @property
     def expects_request(self) -> bool:
-        """Whether a request is about to arrive. Draining waits for it, as clients retry only requests on reused connections."""
+        """Whether a request is about to arrive. Shutdown waits for it, because clients retry only on reused connections."""
         waits = self._phase is ConnectionPhase.HEAD or (self._phase is ConnectionPhase.IDLE and self.cycle is None)
         return waits and self.loop.time() - self._since < self._limits.first_request_s
 

@@ -16,7 +16,7 @@ class Limits:
     connections_max: int = 512
     """The maximum number of concurrent connections. Additional connections receive a 503 and are closed."""
     crowded_share: float = 0.5
-    """Once this fraction of ``connections_max`` is exceeded, clients get only ``crowded_patience_s`` to send their headers."""
+    """When more than this fraction of ``connections_max`` is in use, headers must arrive within ``crowded_patience_s``."""
     crowded_patience_s: float = 2.0
     leaving_max: int = 128
     """How many refused connections may stay open to receive their error response. Additional connections are reset."""
@@ -26,7 +26,7 @@ class Limits:
     keep_alive_s: float = 30.0
     """The idle timeout. It exceeds aiohttp's 15 s, so that a peer's pool never reuses a socket that is closing."""
     body_stall_s: float = 30.0
-    """In each period of this length (``Config.body_timeout_s``), a client must send at least ``body_bytes_min`` of its body."""
+    """A client must send at least ``body_bytes_min`` of its request body per interval. Set from ``Config.body_timeout_s``."""
     body_bytes_min: int = 1024
     write_stall_s: float = 30.0
     """In each period of this length, a client must read at least ``write_bytes_min`` of the pending output."""
@@ -42,7 +42,7 @@ class Limits:
     drain_s: int = 10
     """How long running requests may take to finish after SIGTERM. Requests that arrive after SIGTERM get at least as long."""
     first_request_s: float = 1.0
-    """How long a newly opened connection may take to send its request after SIGTERM."""
+    """How long a stopping server waits for the first request on a new connection."""
 
     def for_forwarding(self) -> "Limits":
         """Returns the higher limits for a forwarded request. The peer adds headers, a path prefix and a copy of the host name.

@@ -97,7 +97,7 @@ class RequestMiddleware:
 
 
 class _Answer:
-    """Wraps ``send`` to add the request id to the response, and to record its status and start time in the log entry."""
+    """Wraps ``send`` to add the request id to the response. Also records the response's status and start time for the log."""
 
     def __init__(self, send: Send, log_entry: RequestLogEntry) -> None:
         self._send = send
@@ -167,8 +167,8 @@ def as_problem(error: Exception) -> Problem:
 
 
 def check_path(scope: Scope) -> None:
-    """Rejects paths with an escaped slash, an escaped control character or invalid UTF-8, which a proxy could interpret
-    differently from this node. No valid name contains them, so the problem is ``bad-name``."""
+    """Rejects a path that contains an escaped slash, an escaped control character or invalid UTF-8. A proxy and this node
+    could interpret such a path differently. The error type is ``bad-name``, because no valid name has these characters."""
     raw: bytes = scope.get("raw_path") or scope["path"].encode("utf-8", "surrogateescape")
     if b"%" not in raw:
         return

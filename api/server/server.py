@@ -54,8 +54,8 @@ async def serve(
     cut: asyncio.Event | None = None,
 ) -> bool:
     """Serves until SIGTERM, SIGINT or ``stop``, then drains. Setting ``cut`` stops the server without waiting for requests.
-    Returns whether a signal was received at any point. Uses TLS if there is a ``certificate``. The port stays open while
-    ``busy()`` is true, because requests that arrived on another port may need it.
+    Returns whether a signal was received at any point. Uses TLS if there is a ``certificate``. This port stays open while
+    ``busy()`` is true, because requests on other ports may depend on this one.
 
     Raises:
         OSError: the address cannot be listened on.
@@ -143,7 +143,7 @@ class FrontServer(uvicorn.Server):
         self._exit()
         while True:
             self._abort()
-            await asyncio.sleep(0.05)  # cancelled tasks may still respond, and a new connection may be arriving
+            await asyncio.sleep(0.05)  # abort repeatedly: cancelled tasks may still respond, and new connections may arrive
 
     def _abort(self) -> None:
         for task in list(self.server_state.tasks):

@@ -19,7 +19,7 @@ HANDSHAKE_RECORD = 22
 RECORD_BYTES_MAX = 16 * 1024
 """The maximum payload of one TLS record."""
 UNREAD_BYTES_MAX = 1024**2
-"""Once this much output is unread, a client is disconnected if it triggers further TLS replies by sending KeyUpdate."""
+"""Above this much unread output, a client is disconnected if it makes TLS send more, which it can do with KeyUpdate."""
 
 log = structlog.get_logger(__name__)
 
@@ -30,7 +30,7 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
     def __init__(self, context: ssl.SSLContext, connection: asyncio.Protocol, peers: PeerTls | None = None) -> None:
         super().__init__()
         self._peers = peers
-        """The TLS contexts for peers. Cleared once the client's first message is complete."""
+        """The TLS contexts to use if the client is a peer. Set to ``None`` once the ClientHello is complete."""
         self._hello = bytearray()
         self._mutual = False
         self._context = context
@@ -90,9 +90,9 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
     # ------------------------------------------------------------ TLS
 
     def _choose_context(self, peers: PeerTls, data: bytes) -> bool:
-        """Requires a node certificate if the first record offers the peer protocol. Returns whether that record is complete.
+        """Requires a node certificate if the ClientHello offers the peer protocol. Returns False while the hello is incomplete.
 
-        ``ssl`` cannot start to require certificates in mid-handshake. A client gains nothing by being mistaken for a peer.
+        The choice is made now because ``ssl`` cannot change it mid-handshake. A client gains nothing by posing as a peer.
         """
         self._hello += data
         if self._hello[0] == HANDSHAKE_RECORD and len(self._hello) < 5 + int.from_bytes(self._hello[3:5]):
@@ -124,7 +124,7 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         except ssl.SSLWantReadError:
             return b"".join(pieces), False
         except ssl.SSLZeroReturnError:
-            pass  # ``ssl`` raises this error if this side has also shut down; treat it as an empty read
+            pass  # ``ssl`` raises this error if both sides have sent close_notify; treat it as the end of input
         return b"".join(pieces), True
 
     def _give_up(self, error: ssl.SSLError) -> None:

@@ -45,7 +45,7 @@ async def archive(call: Call) -> None:
         service = call.ssh_context.service
         arguments = [line.removeprefix(b"argument ") for line in packets(request) if isinstance(line, bytes)]
         named = (resolve(word.partition(b":")[0].decode(errors="replace"), register.refs) or "" for word in arguments)
-        if hidden := next((ref for ref in named if ref.startswith(HIDDEN_PREFIX)), ""):  # git would find the ref on disk
+        if hidden := next((ref for ref in named if ref.startswith(HIDDEN_PREFIX)), ""):  # git would not hide this ref
             raise BadFetchRequest(f"no such ref: {hidden}")
         conversion = _conversion(arguments) if service.archives.enabled(register) else None
         wanted = RemoteArchive(conversion.request if conversion else request, register.position.version)
@@ -66,7 +66,7 @@ async def archive(call: Call) -> None:
 
 
 def _conversion(arguments: Sequence[bytes]) -> _Conversion | None:
-    """Returns ``None`` if git will answer with a list of formats or an error, instead of an archive."""
+    """Rewrites the request to ask for a plain tar. Returns ``None`` if git would answer with a list of formats or an error."""
     form, level, kept, remaining = b"tar", None, [b"--format=tar"], iter(arguments)
     for argument in remaining:
         option, has_value, value = argument.partition(b"=")

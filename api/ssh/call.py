@@ -60,7 +60,7 @@ class Call:
 
     @asynccontextmanager
     async def request(self, route: str, *, pack: ObjectFormat | None = None, shows: bool = True) -> AsyncIterator[GitExchange]:
-        """Authorizes and logs each request separately (S2). ``shows`` marks responses that reveal refs or objects, for audit.
+        """Authorizes and logs one request (S2). Set ``shows`` if the response reveals refs or objects, so that it is audited.
 
         Raises:
             Failed: for every refusal.
@@ -100,7 +100,7 @@ class Call:
             ssh_context.request_log.end(log_entry, scope)
 
     async def read(self, exchange: GitExchange) -> Register:
-        """Rechecks access, then reads the repository. A client could stall its request until after its access is revoked."""
+        """Reads the repository. Rechecks access first, because access may have been revoked while the client stalled."""
         await self.check()
         return await reads.to_fetch(self.ssh_context.service, exchange, self.name, self.fresh)
 

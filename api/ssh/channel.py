@@ -1,4 +1,4 @@
-"""The I/O of one SSH command, presented to ``api/git`` as HTTP requests, so that SSH has the same limits and messages."""
+"""Presents an SSH command's I/O to ``api/git`` as HTTP requests, so that SSH and HTTP share their limits and messages."""
 
 import asyncio
 import os
@@ -28,7 +28,7 @@ _OPEN_ENDED = {b"transfer-encoding": b"chunked"}
 
 
 class Channel:
-    """A command's sockets. ``exits`` carries the exit code and closes on disconnect. EOF on ``data`` is not a disconnect."""
+    """The sockets of one command. ``exits`` carries the exit code. Only EOF on ``exits`` means that the client disconnected."""
 
     def __init__(self, data: socket.socket, exits: socket.socket, address: str, config: Config) -> None:
         data.setblocking(False)
@@ -39,7 +39,7 @@ class Channel:
         self.ssh_url = config.ssh_url
         """The SSH URL of the node that the client connected to."""
         self.txn: TxnId | None = None
-        """The ID that a forwarding node chose for the command's push."""
+        """The transaction ID of a forwarded push, as chosen by the forwarding node."""
         self._data = data
         self._exits = exits
         self._config = config
@@ -54,7 +54,7 @@ class Channel:
         ipc.send(self._exits, ipc.Exit(code, printable_lines(errors)[: ipc.TEXT_MAX]))
 
     async def delivered(self) -> None:
-        """Waits for the client to disconnect after ``exit``, because megabytes may still be in flight to a slow client."""
+        """Waits until the client disconnects. After the command exits, megabytes may still be on their way to a slow client."""
         self.when_gone = None
         self._stop_polling()
         self._data.close()
@@ -110,11 +110,11 @@ class Channel:
         self._unread = data + self._unread
 
     def pieces(self, bytes_max: int, what: str) -> AsyncGenerator[bytes, None]:
-        """Yields input under the request body time limits. The caller decides where it ends. Raises ``BodyRefused``."""
+        """Yields input until the caller stops reading. The timeouts for HTTP request bodies apply. Raises ``BodyRefused``."""
         return RequestBody(self._receive, _OPEN_ENDED, self._config).pieces(bytes_max + READ_BYTES, what)
 
     async def packets(self, bytes_max: int, what: str, share: Share) -> AsyncGenerator[bytes | Special, None]:
-        """Yields the input as packets, charged to ``share``. The caller closes the iterator; later input stays unread."""
+        """Yields packets, and charges their size to ``share``. Closing the iterator leaves the remaining input unread."""
         parser = PktParser(bytes_max)
         try:
             async with aclosing(self.pieces(bytes_max, what)) as pieces:
@@ -152,7 +152,7 @@ class Channel:
         return {"type": "http.disconnect"}
 
     def _pack(self, object_format: ObjectFormat) -> Receive:
-        """Returns a ``receive`` that stops after the pack's checksum, because JGit and libgit2 send no EOF there (S5)."""
+        """Returns a ``receive`` that stops at the pack's checksum, because JGit and libgit2 send no EOF after a pack (S5)."""
         before, last = object_format.hasher(), b""
 
         async def receive() -> Message:
@@ -208,13 +208,13 @@ class Channel:
     # ------------------------------------------------------------ as requests
 
     def scope(self, log_entry: RequestLogEntry) -> Scope:
-        """Builds an ASGI scope that looks like stock git's, so that errors are sent in the body instead of the status."""
+        """Builds an ASGI scope with git's user agent. Errors are then reported in the response body, not in the HTTP status."""
         headers = [(b"user-agent", b"git/ssh")]
         state = {"log_entry": log_entry, "txn": self.txn}
         return {"method": "POST", "headers": headers, "client": (self.address, 0), "state": state}
 
     def exchange(self, scope: Scope, *, pack: ObjectFormat | None = None) -> GitExchange:
-        """Creates an exchange. Its request body is the client's pack if ``pack`` names its format, and is empty otherwise."""
+        """If ``pack`` is set, the request body is the client's pack in that object format. Otherwise the body is empty."""
         if pack:
             scope = {**scope, "headers": [*scope["headers"], *_OPEN_ENDED.items()]}
         return GitExchange(

@@ -70,7 +70,7 @@ async def _git(
 
 
 async def _ticket(call: Call, direction: str) -> None:
-    """Sends the client a Git LFS link with a ticket, because large files are transferred over HTTP."""
+    """Sends the client a Git LFS URL and temporary credentials, because large files are transferred over HTTP."""
     ssh_context = call.ssh_context
     async with call.request("lfs", shows=False) as exchange:
         await reads.find(ssh_context.service, exchange, call.name)

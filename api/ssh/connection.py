@@ -18,9 +18,9 @@ from node.ssh.ipc import Broke, Command, Goodbye, Known, Offered, Packet, Proved
 IDLE_S = 60.0
 """How long a connection may stay open without a command."""
 NEXT_COMMAND_S = 1.0
-"""How long a stopping node waits for a connection's first command, or for the client to disconnect after its last command."""
+"""How long a stopping node waits for an idle client to send its first command, or to disconnect."""
 TRIES = 3
-"""How often to try to reach a majority before disconnecting. A disconnect forces the user to retype the key's passphrase."""
+"""The number of attempts to reach a majority. The node then disconnects, and the user must retype the key's passphrase."""
 
 _CROWDED = "this node has too many SSH connections: try again in a moment, or ask another node"
 
@@ -33,7 +33,7 @@ class _Ended(Exception):
 
 
 class SshConnection:
-    """One client's connection, which is handled by a separate process. Closing the ``line`` socket ends that process."""
+    """One client's connection. A separate process handles it, and exits when the socket ``line`` is closed."""
 
     def __init__(self, line: socket.socket, address: str, ssh_context: SshContext) -> None:
         self._line = line
@@ -95,9 +95,9 @@ class SshConnection:
                     raise _Ended
 
     async def _known(self, fingerprint: str) -> Known:
-        """Looks up an offered key. An expired key may sign in, so that its commands can report the expiry. A node that cannot
-        confirm its records disconnects instead of rejecting a key, because a rejection would make users create new keys. Agents
-        offer many keys, so only the first unknown key triggers a query to a majority."""
+        """Looks up a key that the client offers. Expired keys are accepted, so that commands can report the expiry. Agents
+        offer many keys, so only the first unknown key triggers a refresh from a majority. If the refresh fails, the node
+        disconnects. It does not reject the key, because the user would then create a new key."""
         access = self._access
         if not access.known or (fingerprint not in access.snapshot.keys and not self._refreshed):
             self._refreshed = True

@@ -14,7 +14,7 @@ Who = TypeVar("Who", bound=Evictable)
 
 
 class ConnectionLimiter(Generic[Who]):
-    """Evicts a connection only if it is ``sure_s`` seconds old, or its client is ``lead`` connections ahead of the newcomer."""
+    """A new client may evict a connection that is ``sure_s`` seconds old, or whose client has ``lead`` more connections."""
 
     def __init__(self, count: int, *, lead: int, sure_s: float = inf) -> None:
         self._sure_s = sure_s
@@ -30,7 +30,7 @@ class ConnectionLimiter(Generic[Who]):
         return len(self._clients)
 
     def make_room(self, client: str) -> bool:
-        """Whether this client may take a slot now."""
+        """Returns whether a slot is free for this client. Evicts another connection if necessary and allowed."""
         if len(self) < self._count:
             return True
         self.refused += 1

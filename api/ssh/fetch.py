@@ -13,7 +13,7 @@ from api.ssh.call import Call, Failed
 from api.ssh.negotiation import negotiate
 
 SILENT_S = 600.0
-"""An idle fetch ends silently after this time. In protocol v2, git stays connected but idle while it resolves deltas (S7)."""
+"""An idle fetch is closed silently after this time. Git (protocol v2) idles on the connection while it resolves deltas (S7)."""
 
 _WHAT = "the fetch request"
 
@@ -45,7 +45,7 @@ async def fetch_v0(call: Call) -> None:
 async def _answer(call: Call, exchange: GitExchange, share: Share, version: int, body: bytes) -> None:
     share.complete()
     answering = answer_fetch(exchange, call.ssh_context.service, share, version, body, partial(call.read, exchange))
-    del body  # drop this reference, so that identical requests can share one copy
+    del body  # identical requests share one copy of the body, so do not keep this copy alive
     await answering
     if exchange.log_entry.result:
         raise Failed(exchange.log_entry.reason)

@@ -1,7 +1,7 @@
 """Forwards an SSH command to a voter, over one full-duplex HTTP request.
 
-This node has verified the client's key, and signs the key's fingerprint. The voter checks the key's rights and runs the command
-as if the client had connected directly. The request and response bodies are pkt-lines whose first byte gives the packet's kind.
+This node verifies the client's key and signs its fingerprint. The voter checks the key's permissions, and runs the command as
+if the client had connected directly. Both HTTP bodies consist of pkt-lines. The first byte of each packet gives its kind.
 """
 
 import asyncio
@@ -83,7 +83,7 @@ async def forward(ssh_context: SshContext, to: Elsewhere, command: ipc.Command, 
 
 
 async def _input(channel: Channel, padding_s: float) -> AsyncIterator[bytes]:
-    """Yields the client's input and periodic padding, forever. If the client leaves, the connection to the voter is closed."""
+    """Yields the client's input and periodic padding. Never ends: a client disconnect closes the connection to the voter."""
     loop = asyncio.get_running_loop()
     padding_at, ended = loop.time() + padding_s, False
     while True:
@@ -107,7 +107,7 @@ async def _packets(pieces: AsyncIterator[bytes]) -> AsyncIterator[tuple[bytes, b
 
 
 class ForwardedCommands:
-    """The ASGI application that runs forwarded commands on the voter. It stands in for the SSH connection's process."""
+    """The ASGI application that runs forwarded commands on the voter. It plays the role of the process that speaks SSH."""
 
     def __init__(self, ssh_context: SshContext, upstream: Upstream, execute: Execute) -> None:
         self._ssh_context = ssh_context

@@ -1,7 +1,7 @@
 """Listens on the SSH port. The node accepts each connection itself, and hands it to a process (``node/ssh``).
 
-The port is open only while the node serves reads, as ``/readyz`` reports, so that ``ssh`` tries the host's next address if it
-has several (S9). It is also closed while no peer knows the host keys (S8).
+The port is open only while the node can serve reads (see ``/readyz``). A closed port makes ``ssh`` try the host's next address
+(S9). The port also stays closed until a peer knows the host keys (S8).
 """
 
 import asyncio
@@ -27,7 +27,7 @@ from node.ssh.fork_server import ForkServer
 SIGNING_IN_MAX = 100
 """The limit on concurrent sign-ins. It allows for legitimate bursts, such as ``git submodule update --jobs 32``."""
 SIGN_IN_SURE_S = 10.0
-"""After this time, an unfinished sign-in may be evicted, even by a new connection from the same (proxy) address."""
+"""After this time, a new connection may evict an unfinished sign-in, even if both come from one address, such as a proxy."""
 SIGNED_IN_MAX = 128
 
 POLL_S, CLOSED_POLL_S = 1.0, 0.1
@@ -37,7 +37,7 @@ log = structlog.get_logger(__name__)
 
 
 class SshListener:
-    """Serves SSH if there are ``host_keys``, while ``serves()`` says that reads are served. ``report`` gets the port state."""
+    """Serves SSH while ``serves()`` is true, provided there are ``host_keys``. Passes the port's state to ``report``."""
 
     def __init__(
         self,
@@ -158,7 +158,7 @@ class SshListener:
             self._close()
 
     def _admit(self, connection: SshConnection, client: str) -> bool:
-        """Moves a connection that has signed in to the limiter for signed-in clients. Returns False if there is no room."""
+        """Moves a connection from the sign-in pool to the pool of signed-in clients. Returns False if that pool is full."""
         self._signing_in.leave(connection)
         if not self._signed_in.make_room(client):
             return False

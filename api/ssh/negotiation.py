@@ -24,10 +24,10 @@ from node.service.read.upload_pack import UploadPackRequest
 
 NAK = pkt(b"NAK\n")
 CHECK_SHARE = 8
-"""git is called only when 1/CHECK_SHARE of all haves are unchecked, so an acknowledgement may come in a later round. Clients
-send 32 haves per round, so calling git every round would be too slow for a client with 100,000 commits unknown to this node."""
+"""The node collects haves, and calls git only once 1/CHECK_SHARE of them are unchecked. Acknowledgements may therefore be late.
+Clients send 32 haves per round, so one call per round would be too slow for a client with 100,000 unknown commits."""
 HAVES_MAX = 4096
-"""The limit on unchecked haves, and also on common haves. Additional haves are ignored, which only makes the pack larger."""
+"""Once this many haves are unchecked, or this many are common, further haves are ignored. That only makes the pack larger."""
 
 _HAVE = re.compile(f"have {OID_PATTERN}".encode())
 
@@ -77,7 +77,7 @@ class _Negotiation:
             self._haves += 1
             return
         if not self._wants:
-            words = [word for word in line.split(b" ") if word != b"no-done"]  # no-done makes git send the pack too early
+            words = [word for word in line.split(b" ") if word != b"no-done"]  # this capability would start the pack too early
             self._acknowledges, line = not {b"multi_ack", b"multi_ack_detailed"}.isdisjoint(words), b" ".join(words)
         self.deepens |= line.startswith((b"deepen ", b"deepen-since ", b"deepen-not "))
         self._wants += pkt(line)

@@ -8,7 +8,7 @@ from api.git.receive_pack import USE_IMPORT, answer_push, read_commands
 from api.ssh.call import Call
 
 SILENT_S = 6 * 3600.0
-"""How long to wait for the commands. Git connects before it runs its hooks, which may run tests or uploads for hours (S6)."""
+"""How long to wait for the ref updates. Git connects first and then runs its hooks, which may take hours (S6)."""
 PACKING_S = 3600.0
 """How long to wait for the pack. Git sends its commands before it computes deltas."""
 
@@ -22,7 +22,7 @@ OLD_GIT_HINT = (
 async def push(call: Call) -> str:
     """Serves a push, and returns a hint for the user or an empty string.
 
-    An idle client holds no slot. Rejections go in the report, so the exit code is 0, as with git itself."""
+    An idle client uses no push slot. As in git, rejected refs appear in the status report, and the exit code is still 0."""
     service, config, channel = call.ssh_context.service, call.ssh_context.config, call.channel
     async with call.request("refs") as exchange:
         service.writes.check(call.name)
@@ -43,7 +43,7 @@ async def push(call: Call) -> str:
             return ""
         if request.sends_pack:
             await channel.more(PACKING_S)
-        channel.when_gone = None  # don't cancel on disconnect: a truncated pack fails anyway, and a complete push must finish
+        channel.when_gone = None  # ignore disconnects: a truncated pack fails by itself, and a complete push must finish
         async with call.request("push", pack=request.object_format if request.sends_pack else None) as exchange:
             await reads.find(service, exchange, call.name)
             async with aclosing(exchange.body.pieces(config.pack_bytes_max, "the pack", USE_IMPORT)) as pack:

@@ -56,7 +56,7 @@ async def _refuse(req: PageRequest, fields: Fields) -> None:
 
 
 async def _create(req: PageRequest, fields: Fields) -> Page:
-    """Creates a token and shows it without a redirect, so that the secret need not be stored. A resubmission creates none."""
+    """Creates a token. Shows it directly, as a redirect would require storing the secret. A resubmission creates no token."""
     holder, name, days = forms.record_of(req), fields.get("name", "").strip(), fields.get("days", "")
     may = next((each for each in MAY if each == fields.get("may")), None)
     if may is None or days not in DAYS:

@@ -21,7 +21,7 @@ FETCH, READ, ADMIN = (Needs(right, On.REPOSITORY) for right in (Right.FETCH, Rig
 WRITE = Needs(Right.WRITE, On.REPOSITORY)
 CLUSTER_ADMIN, FULL_TOKEN = Needs(Right.ADMIN, On.CLUSTER), Needs(Right.ADMIN, On.SELF)
 VISITOR = Needs(Right.NONE, On.SELF)
-"""Requires up-to-date access records, but no sign-in. By contrast, ``EVERYBODY`` pages are served even with stale records."""
+"""For pages that need no sign-in, but do need current access records. ``EVERYBODY`` pages need neither."""
 
 
 @dataclass(frozen=True, slots=True)

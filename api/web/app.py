@@ -80,14 +80,14 @@ class Web:
             return static.answer(req.request)
         if name := go_import.repository_of(scope):
             return go_import.answer(req, name)
-        if moved := _WITHOUT_DOT_GIT.fullmatch(path):  # users pass web URLs to git, and clone URLs to browsers
+        if moved := _WITHOUT_DOT_GIT.fullmatch(path):  # users mix up web URLs and clone URLs
             return RedirectResponse(req.root + moved[1] + (f".git/info/refs?{query}" if path.endswith("/refs") else ""), 301)
         address, req.parts = addresses.find(req.request.method, path) or (None, {})
         try:
             await authorization.admit(req, address, self._rate_limiter, self._watchers)
         except NotFound:
             if address and address.download and not (req.signed_in or req.from_browser):
-                # wget, Maven and urllib send a password only after a 401. A nonexistent repository returns the same 401.
+                # wget, Maven and urllib send a password only after a 401. Private and missing repositories get the same 401.
                 raise problem("unauthenticated", "Send a token, either as the password or as a Bearer token.") from None
             raise
         assert address is not None

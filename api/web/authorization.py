@@ -28,14 +28,14 @@ from node.service.routing import require_local
 MAJORITY_S = 0.3
 """How long a page waits for a majority. After the timeout, the page shows this node's local data with a notice."""
 WATCHING_S = 60.0
-"""The cluster page reloads every 2 s, so an operator's visits to that page are logged only once per this interval."""
+"""An operator's visits to the cluster page are logged only once per interval, because that page reloads every 2 s."""
 
 Watchers = BoundedDict[tuple[str, str], float]
-"""When each operator's visit was last logged, by name and address."""
+"""Maps an operator's name and address to the time of the last logged visit."""
 
 
 async def admit(req: PageRequest, address: Address | None, rate_limiter: RateLimiter, watchers: Watchers) -> None:
-    """Fills in ``req``. Raises ``NotFound``, ``AccessRefused``, ``ReadRefused``, ``Busy``, ``Problem``."""
+    """Authorizes and fills in ``req``. Raises ``NotFound``, ``AccessRefused``, ``ReadRefused``, ``Busy``, ``Problem``."""
     access, scope = req.service.access, req.request.scope
     if req.request.method == "POST":
         _check_origin(req)
@@ -61,7 +61,7 @@ async def admit(req: PageRequest, address: Address | None, rate_limiter: RateLim
 
 
 def _is_repeat_visit(req: PageRequest, watchers: Watchers) -> bool:
-    """Whether this is an operator's repeated visit to the cluster page, which need not be logged again."""
+    """Whether the viewer is an operator whose visit to the cluster page was logged recently."""
     if not req.by.operator:
         return False
     key, now = (req.who.name, req.request.client.host if req.request.client else ""), monotonic()

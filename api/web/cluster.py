@@ -1,7 +1,7 @@
 """The cluster page, built from this node's own view. It contacts no other node, so it works even if none is reachable.
 
-Anonymous viewers see one sentence. Signed-in users see the nodes, the rates, and the pushes that they may read. A node's
-free-text messages may name a repository or an address, so only cluster admins see them.
+Anonymous viewers see only a one-line summary. Signed-in users see the nodes, the rates, and the pushes that they may read.
+Only cluster admins see the nodes' free-text messages, because these may name a repository or an address.
 """
 
 from collections.abc import Sequence
@@ -70,14 +70,14 @@ async def _activity(req: PageRequest) -> tuple[Activity | None, str]:
 
 
 def _absent(activity: Activity) -> set[str]:
-    """Returns the deleted or never created repositories in the activity list. They have no page to link to."""
+    """Returns the repositories in ``activity`` that were deleted, or whose creation failed. They have no page to link to."""
     latest = {push.repository: push.kind.value for push in reversed(activity.pushes) if push.version}
     failed = {push.repository for push in activity.pushes if push.kind.value == "create"} - latest.keys()
     return {*failed, *(repository for repository, kind in latest.items() if kind == "delete")}
 
 
 def _of_outposts(req: PageRequest, activity: Activity) -> set[str]:
-    """Returns the listed outposts, which have no page to link to."""
+    """Returns the ids of the outposts that appear in ``activity``. Outposts have no page to link to."""
     home_id = req.service.access.snapshot.lists.home_id
     return {push.repository for push in activity.pushes if home_id(push.repository) != push.repository}
 

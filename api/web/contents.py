@@ -46,7 +46,7 @@ async def of_other_servers(req: PageRequest) -> Response:
     if found is None:
         raise NotFound
     rev, path = found
-    if rev.oid and rev_of(req.register, rev.word) != rev:  # the abbreviated id is also the name of a ref, so expand the id
+    if rev.oid and rev_of(req.register, rev.word) != rev:  # a ref has the same name as this short id, so use the full id
         if not (oid := (await run_page(req, "archive", rev)).oid):
             raise NotFound
         rev = Rev(oid, oid)
@@ -74,7 +74,7 @@ async def blame(req: PageRequest) -> Page | Response:
 
 
 async def commit(req: PageRequest) -> Page:
-    """Shows a commit. The page lists the branches that contain it, so it depends on the repository's version."""
+    """Shows a commit and the branches that contain it. The page therefore depends on the repository's version."""
     rev = rev_of(req.register, req.parts["rev"])
     tag_oid, version = tag_object(req.register, rev), req.register.position.version
     return _page(await run_page(req, "commit", rev, tag_oid=tag_oid, version=version, **_diff_options(req)), "log")
@@ -115,7 +115,7 @@ async def run_job(req: PageRequest, job_of: Callable[..., Job[R]], rev: Rev, pat
 
 
 async def _unless_gone(req: PageRequest, job: Job[R]) -> R:
-    """Runs the job. A disconnect cancels only a queued job, as killing a worker costs more than letting the job finish."""
+    """Runs the job. A disconnect cancels it only while it is queued: killing a worker costs more than finishing the job."""
 
     async def watch() -> None:
         while (await req.request.receive())["type"] != "http.disconnect":
@@ -153,7 +153,7 @@ async def _with_bar(
 ) -> Page | Response:
     """Renders a page with its navigation bar. The bar is built separately, because its branch menu can change independently.
 
-    The bar does not check whether the path exists on other branches, so its links carry ``or=top`` to fall back to the root.
+    The menu links to the same path on other branches, where it may not exist. ``or=top`` then redirects to the root directory.
     """
     result = await run_page(req, kind, rev, path, **options)
     page = _page(result, "log" if kind == "log" else "files")

@@ -36,7 +36,7 @@ TEXT = "text/plain; charset=utf-8"
 POLICY = "default-src 'none'; style-src 'unsafe-inline'; sandbox; frame-ancestors 'none'"
 ARCHIVES = {"tar.gz": "application/gzip", "zip": "application/zip"}
 BEGIN_S = 30.0
-"""The timeout for queuing and for git's first output. A disconnect cannot be detected until something is written."""
+"""How long a download may take to start, including queuing. Until the first write, a client's disconnect goes unnoticed."""
 
 
 async def raw(req: PageRequest) -> Page | ASGIApp:

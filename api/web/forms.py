@@ -39,7 +39,7 @@ class NotDone(Exception):
     at: str = ""
     """The name of the invalid field."""
     push: str = ""
-    """The URL at which an unknown outcome can be looked up."""
+    """If the change's outcome is unknown, the URL where the user can look it up."""
 
     @property
     def unknown(self) -> bool:
@@ -94,13 +94,13 @@ def record_of(req: PageRequest) -> str:
 
 
 async def edit(req: PageRequest, patch: object) -> None:
-    """Applies a merge patch to the page's access record."""
+    """Applies a merge patch to the access record that the page manages."""
     check(req, await req.service.edits.edit(req.by, {record_of(req): patch}))
 
 
 @contextmanager
 def refusals(req: PageRequest, at: str = "") -> Iterator[None]:
-    """Turns fixable or temporary errors into ``NotDone``. An invalid value is reported on the form field named by ``at``."""
+    """Turns fixable or temporary errors into ``NotDone``. ``at`` names the form field to mark if a value is invalid."""
     try:
         yield
     except (RecordRefused, NameRefused, AccessRefused, Busy, QuotaExceeded, ReadUnavailable, UpgradeRefused, Problem) as error:
@@ -112,7 +112,7 @@ def refusals(req: PageRequest, at: str = "") -> Iterator[None]:
 
 
 def check(req: PageRequest, outcome: Outcome | None, then: str = "") -> None:
-    """Raises unless the change is committed or was not needed. ``then`` is the advice to show for an unknown outcome."""
+    """Raises unless the change is committed or unnecessary. ``then`` tells the user what to do if the outcome is unknown."""
     note(req.request, outcome)
     if outcome is None or outcome.kind is OutcomeKind.COMMITTED:
         return
@@ -126,8 +126,8 @@ def check(req: PageRequest, outcome: Outcome | None, then: str = "") -> None:
 
 
 def check_token(req: PageRequest, fields: Fields) -> None:
-    """Requires the token that started this session. So a cookie thief cannot widen access, even with another valid token.
-    A session that began at an issuer has no token, and requires a repeated sign-in instead."""
+    """Requires the user to re-enter the token that started this session. Someone who steals the cookie thus cannot widen
+    access, even with another valid token. A user who signed in through an issuer has no token, and must sign in again."""
     if req.login_words:
         if not req.confirmed:
             raise NotDone(f"Not done: confirm with {req.login_words[0]} first, then submit the form again.", 403)
@@ -140,7 +140,7 @@ def check_token(req: PageRequest, fields: Fields) -> None:
 
 
 def confirm(req: PageRequest, fields: Fields, title: str, message: str, *, opens: bool = False) -> None:
-    """Raises ``Unconfirmed`` until the user has confirmed. The confirmation page resubmits the fields, with ``sure``."""
+    """Raises ``Unconfirmed`` until the user confirms. The confirmation page resubmits the form and adds the field ``sure``."""
     if req.service.access.open or ("sure" in fields and not opens):
         return
     typed = SubmittedForm(fields)
@@ -156,7 +156,7 @@ def confirm(req: PageRequest, fields: Fields, title: str, message: str, *, opens
 
 
 def _address(req: PageRequest) -> str:
-    """Returns the address of the form's page, allowing for a repository that has just been renamed."""
+    """Returns the URL of the form's page. If the repository was just renamed, the URL has the new name."""
     return req.links("settings") if req.found else req.here
 
 

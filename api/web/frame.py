@@ -17,7 +17,7 @@ from node.access.rules import Right
 from node.workers.html.formatting import with_times
 
 THREAD_ABOVE_BYTES = 48 * 1024
-"""Larger bodies are processed in a thread. Hashing and compressing this many bytes takes a millisecond."""
+"""A body above this size is hashed and compressed in a thread. At this size, the work takes a millisecond."""
 
 POLICY = (
     "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; "

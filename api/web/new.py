@@ -65,7 +65,7 @@ def _form(req: PageRequest, typed: SubmittedForm) -> Page:
 
 
 async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
-    """Creates the repository, or raises ``NotDone``. The idempotency key stays in ``fields`` only if a retry can succeed."""
+    """Creates the repository, or raises ``NotDone``. Deletes the idempotency key from ``fields`` if a retry needs a new key."""
     key, about = fields.get("key", ""), forms.about_in(fields)
     if not _KEY.fullmatch(key):
         raise NotDone("Not done: the form data was incomplete. Submit the form again.")
@@ -105,4 +105,4 @@ async def _describe(req: PageRequest, name: RepositoryName, about: str) -> None:
     await req.service.reads.require_exists(name, Consistency.LINEARIZABLE, client=req.client)
     if about and not access.open and not access.snapshot.named(name.key).about:
         forms.check(req, await req.service.edits.edit(req.by, {name.key: {"about": about}}))
-        await access.try_refresh()  # refresh the records, so that the next page shows the description
+        await access.try_refresh()  # the next page must show the new description

@@ -99,7 +99,7 @@ class PageRequest:
 
     @property
     def name(self) -> RepositoryName:
-        """The repository's current name, with its id as ``key``."""
+        """The repository's current name. The ``key`` attribute is the repository's id."""
         return self.service.access.snapshot.lists.named(self.register)
 
     @property
@@ -138,7 +138,7 @@ class PageRequest:
 
     @property
     def from_browser(self) -> bool:
-        """Whether the client is a browser. Java's HTTP client also accepts HTML, so it is excluded by its user agent."""
+        """Whether the client is a browser. Checks the user agent too, because Java's HTTP client also accepts HTML."""
         accept, agent = (self.request.headers.get(name, "") for name in ("accept", "user-agent"))
         return ("text/html" in accept or accept.startswith("image/")) and not agent.startswith("Java")
 
@@ -154,7 +154,7 @@ class PageRequest:
         return (user and user.keys and self.config.ssh_url) or self.config.client_url
 
     def may(self, right: Right, on: Name) -> bool:
-        """Checks a permission, only to filter lists and links. The authorizer and the service enforce permissions."""
+        """Use this check only to hide links and list entries. The authorizer and the service enforce permissions."""
         return right_of(self.service.access.snapshot, self.who, on) >= right
 
     def query(self, name: str) -> str:

@@ -26,7 +26,7 @@ from node.workers.links import Links
 
 CHANGES_SHOWN, SEARCHED_MAX = 30, 1000
 ROWS_MAX = 136
-"""The list ends once it has this many rows. Its last change is shown in full, and may contain up to 64 pushes."""
+"""No more changes are listed after this many rows. A change is never split, and may add up to 64 rows, one per push."""
 REFS_SHOWN = 100
 
 
@@ -42,7 +42,7 @@ async def of_repository(req: PageRequest) -> Page:
             change, older = entry.change, entry.change.base.version
             if change.kind is not ChangeKind.UPLOAD:
                 pushes += (Push.of(str(req.name), change, request) for request in reversed(change.requests))
-            elif not pushes or pushes[-1].kind is not ChangeKind.UPLOAD:  # one row for all uploads of a push
+            elif not pushes or pushes[-1].kind is not ChangeKind.UPLOAD:  # consecutive uploads share one row
                 pushes.append(Push.of(str(req.name), change, change.requests[-1]))
     copies = await req.service.inspector.replicas(req.name)
     values: dict[str, Any] = {
@@ -68,7 +68,7 @@ def _restore_link(req: PageRequest, push: Push, update: RefUpdate) -> str:
 
 
 async def _listed(req: PageRequest, until: int, admin: bool) -> Sequence[HistoryEntry]:
-    """Like ``_entries``, but collapses consecutive status or release changes into one, and searches further back for pushes."""
+    """Like ``_entries``, but merges consecutive status or release changes. Reads older history to find more pushes."""
 
     def run_of(entry: HistoryEntry) -> object:
         kinds = set(map(metadata_written, entry.change.requests))
@@ -84,7 +84,7 @@ async def _listed(req: PageRequest, until: int, admin: bool) -> Sequence[History
 
 
 async def _entries(req: PageRequest, until: int, admin: bool) -> Sequence[HistoryEntry]:
-    """Returns the latest history entries up to version ``until``. If they span several batches, only the newest is used."""
+    """Returns the latest history entries up to version ``until``. If reading them takes several calls, keeps the last batch."""
     since = max(0, until - CHANGES_SHOWN)
     entries: Sequence[HistoryEntry] = ()
     while since < until and (found := await req.service.inspector.history(req.name, since, until - since, earlier=admin)):
@@ -126,7 +126,7 @@ def _base(req: PageRequest) -> Base | None:
 
 
 async def _for_readers(req: PageRequest, record: TransactionRecord, admin: bool) -> dict[str, Any]:
-    """Loads the push's refs and signatures from history. As in REST, a sender who has lost read access sees only the record."""
+    """Loads the push's refs and signatures from history. As in REST, they require read access, even for the push's sender."""
     found: dict[str, Any] = {"links": None, "push": None, "flaw": None}
     if record.repository == REGISTER.key or not req.may(Right.READ, record.repository):
         return found
@@ -144,7 +144,7 @@ async def _for_readers(req: PageRequest, record: TransactionRecord, admin: bool)
 
 
 async def _links(req: PageRequest, name: RepositoryName) -> Links | None:
-    """Returns the repository's links, or ``None`` if it has no page now. The push's record has only the lowercase name."""
+    """Returns the repository's links, or ``None`` if it has no page now. Looks up the display name: ``name`` is lowercase."""
     lists = req.service.access.snapshot.lists
     if lists.complete:
         return Links(lists.name_of(name.key), root=req.root) if lists.is_live(name.key) else None

@@ -50,7 +50,7 @@ async def download_asset(req: PageRequest, asset: Asset) -> ASGIApp:
 
 
 def _named(req: PageRequest, releases: list[Release]) -> Release | None:
-    """Returns the release in the path. A path without a tag names the latest release."""
+    """Returns the release whose tag is in the URL. If the URL has no tag, returns the latest release."""
     tag = req.parts["tag"]
     return next((each for each in releases if each.address == tag), None) if tag else latest_of(releases)
 

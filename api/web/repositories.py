@@ -1,7 +1,7 @@
 """Lists the repositories that the viewer may read, most recently changed first.
 
-No index orders one viewer's repositories by time, so only the cluster's ``RECENT_MAX`` most recently changed repositories are
-listed that way. The others follow by name, without a time.
+No index sorts one viewer's repositories by time. So the order applies only to the ``RECENT_MAX`` most recently changed
+repositories of the whole cluster. Older repositories follow in alphabetical order, without a time.
 """
 
 from collections.abc import Callable, Collection
@@ -21,11 +21,11 @@ SHOWN = 50
 PAGES_MAX = 1000
 RECENT_MAX = 5000
 SEARCHED_MAX = 100_000
-"""The maximum number of readable names that are searched for one page. The next page continues the search."""
+"""One page searches at most this many names, counting only those that the viewer may read. The next page continues there."""
 
 
 async def index(req: PageRequest) -> Page | Response:
-    """Lists the repositories of one owner or of all owners. ``q`` filters the list; a transaction ID redirects to that push."""
+    """Lists the repositories of one owner or all owners, filtered by ``q``. If ``q`` is a push's ID, redirects to that push."""
     owner, wanted, page = req.parts.get("owner", "").lower(), req.query("q").strip(), req.number("page", 1, PAGES_MAX)
     if looks_like_txn(wanted):
         return RedirectResponse(f"{req.root}/-/push/{wanted}", 303)
@@ -60,10 +60,10 @@ async def index(req: PageRequest) -> Page | Response:
 
 
 async def _readable(req: PageRequest, fits: Callable[[str], bool], count: int) -> tuple[list[Changed], bool]:
-    """Returns the first ``count`` readable matches, and whether the search stopped early at ``RECENT_MAX``.
+    """Returns the first ``count`` matches that the viewer may read, and whether the search stopped at ``RECENT_MAX``.
 
-    Paging is by number, as a cursor would leak hidden repositories' activity. Permission is checked first, because the running
-    time of ``fits`` could leak the names of hidden repositories."""
+    Pages are numbered, because a cursor would reveal activity in hidden repositories. Permission is checked before ``fits`` is
+    called, because the running time of ``fits`` could reveal their names."""
     found, examined = list[Changed](), 0
     async with aclosing(req.service.contents.latest()) as rows:
         async for row in rows:
@@ -79,8 +79,8 @@ async def _readable(req: PageRequest, fits: Callable[[str], bool], count: int) -
 async def _by_name(
     req: PageRequest, owner: str, fits: Callable[[str], bool], after: str, recent: Collection[RepoId]
 ) -> tuple[list[Changed], str]:
-    """Returns the next readable matches, excluding those in ``recent``. If more names remain, also returns the last name
-    searched. That name is always one that the viewer may read."""
+    """Returns the next matches that the viewer may read, except those in ``recent``. If more names remain, also returns the
+    last name that was searched. That name never belongs to a hidden repository."""
     access, directory = req.service.access, req.service.directory
     ids, searched, has_more = list[RepoId](), 0, False
     async with aclosing(

@@ -31,7 +31,7 @@ class Rev:
 
 
 def rev_of(register: Register, word: str) -> Rev:
-    """Resolves a revision as git does: first as a full id (so refs cannot shadow commits), then a ref, then a short id."""
+    """Resolves a revision as git does: tries a full id, then a ref, then a short id. So a ref cannot shadow a full id."""
     if FULL_ID.fullmatch(word) and len(word) == register.object_format.oid_digits:
         return Rev(word, word.lower())
     if word == "HEAD":
@@ -57,7 +57,7 @@ def rev_and_path(register: Register, text: str) -> tuple[Rev, str]:
 
 
 def guess(register: Register, text: str) -> tuple[Rev, str]:
-    """Parses the revision and path from other servers' URLs, such as ``main/src/pkt.py``. A ``tag/`` prefix is optional."""
+    """Splits a GitHub-style location, such as ``main/src/pkt.py``, into revision and path. A ``tag/`` prefix is optional."""
     if found := qualified(register, text):
         return found
     places = [(rev_of(register, word), path) for word, path in _splits(text)]

@@ -1,6 +1,6 @@
 """A repository's settings page. Each form patches only its own setting, so concurrent changes to other settings are kept.
 
-Changes that can remove a protection ask for the token again. Changing the default branch is one, as it moves the ``HEAD`` rule.
+Changes that can remove a protection require the token again. That includes a new default branch, which moves the ``HEAD`` rule.
 """
 
 import asyncio

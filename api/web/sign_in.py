@@ -20,14 +20,14 @@ from node.service.access.code_flow import Attempt, SignInRefused, SignInUnavaila
 
 COOKIE, ATTEMPT_COOKIE = "gitquorum", "gitquorum-sign-in"
 BACK_LENGTH_MAX = 600
-"""A longer return address is dropped when signing in through an issuer, because it might not fit into the cookie."""
+"""A sign-in through an issuer stores the return URL in a cookie. A URL above this length is dropped, as it might not fit."""
 
 _OWN = re.compile(r"/(?![/\\])[!-~]{0,2000}")
 """Matches a path on this server. Browsers treat ``//host`` and ``/\\host`` as another host, and strip tabs and newlines."""
 
 
 async def ask(req: PageRequest) -> Page | Response:
-    """Shows the form. ``next`` defaults to the referrer, so that pages need not embed their URL and all 404s are identical."""
+    """Shows the form. ``next`` defaults to the referrer. If pages embedded their own URL instead, 404 pages would differ."""
     back = _own(req.query("next") or _referrer(req))
     return RedirectResponse(req.root + back, 303) if req.service.access.open else _form(req, back)
 
@@ -48,7 +48,7 @@ async def end(req: PageRequest) -> Response:
 
 
 async def go_to_issuer(req: PageRequest) -> Page | Response:
-    """Redirects to the issuer. Pages use a link to this route, as their security policy blocks forms that leave the site."""
+    """Redirects to the issuer. Pages reach this route by a link, because their CSP blocks forms that lead to another site."""
     issuer, back, confirms = _issuer(req), _own(req.query("next")), req.query("confirm") and "confirm"
     callback = f"{req.site_url}/-/sign-in/{issuer.name}/callback"
     try:
@@ -101,9 +101,9 @@ def _form(req: PageRequest, back: str, status: int = 200, *, problem: str = "", 
 
 
 def _with_session(req: PageRequest, to: str, by: Credential | None) -> Response:
-    """Redirects to a path on this server, and starts a session for the credential ``by``. ``None`` ends the session."""
+    """Starts a session for the credential ``by``, or ends the session if ``by`` is ``None``. Redirects to a local path."""
     answer = RedirectResponse(req.root + to, 303, {"cache-control": "no-store"})
-    if req.root:  # also delete any cookie set before public_url had a path, or the user would stay signed in
+    if req.root:  # public_url may once have had no path; a cookie from that time would keep the user signed in
         answer.delete_cookie(COOKIE)
     if CONFIRMATION_COOKIE in req.request.cookies:  # a confirmation must not outlive its session
         _set_cookie(req, answer, CONFIRMATION_COOKIE, "", 0)

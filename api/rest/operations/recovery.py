@@ -1,7 +1,7 @@
 """``POST /-/recover``: an operator recovers a repository from the copy on the node that receives the request.
 
 ``GET /-/stranded`` lists the repositories that need recovery, and ``GET /-/stored/{id}`` shows one repository in any state.
-These two serve the command line, and are not part of the public API.
+The two GET routes exist for the command line, and are not part of the public API.
 """
 
 from dataclasses import asdict
@@ -28,7 +28,7 @@ BODY_BYTES_MAX = 1024
 
 
 class Recover(msgspec.Struct, forbid_unknown_fields=True):
-    """A dry run unless `accept_loss` is set. With `by_id`, `repo_id` is an ID, and the repository may be in any state."""
+    """Without `accept_loss`, the request is a dry run. With `by_id`, `repo_id` is the ID of a repository in any state."""
 
     repo_id: str
     accept_loss: bool = False
@@ -92,7 +92,7 @@ class RecoveryRoutes:
             self.router.add_api_route(path, endpoint, dependencies=[Depends(only(*parameters))], include_in_schema=False)
 
     async def stranded(self, after: str = "", voter: str = "") -> Response:
-        """Returns a page of the repositories that lack a majority or have ``voter`` among their voters."""
+        """Returns a page of stranded repositories. These have lost their majority, or have ``voter`` as one of their voters."""
         return _json(await self._service.recovery.stranded(after, voter=NodeId(voter) or None))
 
     async def stored(self, name: Name) -> Response:

@@ -1,4 +1,4 @@
-"""``/rejoin``, used by ``gitquorum rejoin``: lets an operator start the rejoin of a node that cannot rejoin by itself.
+"""``/rejoin``: an operator calls this route through ``gitquorum rejoin`` when a node cannot rejoin the cluster by itself.
 
 In an open cluster, the path exists only for requests from the node's own machine. It is not public, so the OpenAPI document
 omits it.
@@ -35,7 +35,7 @@ class RejoinRoutes:
         self.router.add_api_route("/rejoin", self.begin, methods=["POST"])
 
     async def begin(self, request: Request) -> Response:
-        """Returns the plan. The status is 202 if the rejoin has started, and 409 (with a reason) if it is not allowed."""
+        """Returns the rejoin plan. Answers 202 if the rejoin has started, and 409 with a reason if it is not allowed."""
         if self._config.access == "open" and (request.client is None or not _loopback(request.client.host)):
             raise problem("no-such-path")
         wanted = await read_json(request, _RejoinBody, self._config)

@@ -1,7 +1,7 @@
-"""``/scrub`` and ``/repair``: check and repair this node's data; for ``gitquorum verify`` and ``gitquorum repair``.
+"""``/scrub`` and ``/repair`` check and repair this node's data. ``gitquorum verify`` and ``gitquorum repair`` call them.
 
-These routes are not part of the public API or its OpenAPI document. Only a cluster admin may use them. The path is interpreted
-as a repository's current name if that name exists, and otherwise as an ID. With ``?id``, the path is always an ID.
+These routes are not part of the public API or its OpenAPI document. Only a cluster admin may use them. The repository in the
+URL is looked up by its current name first, and then by ID. With ``?id``, it is looked up only by ID.
 """
 
 from dataclasses import asdict

@@ -1,4 +1,4 @@
-"""``/-/keys``: the ``rotate`` commands (``gitquorum ca``, ``hook`` and ``ssh``) use it to reach nodes on other machines.
+"""The ``rotate`` commands of ``gitquorum ca``, ``hook`` and ``ssh`` call ``/-/keys`` to reach nodes on other machines.
 
 The request's signature takes the place of a token. The path is not part of the public API, so the OpenAPI document omits it.
 """

@@ -1,8 +1,8 @@
 """``/snapshots``: exports everything that a cluster stores, with proofs, for ``gitquorum backup`` and ``gitquorum restore``.
 
 The responses are internal protocol values, so the OpenAPI document omits these routes. Only cluster admins may call them.
-Repositories are given by id. ``/-/copies`` maps ids to names, and shows this node's own copies to ``gitquorum dataloss``.
-With ``X-Gitquorum-Consistency: local``, a repository's routes also answer from this node's own copy, for ``repo recover``.
+URLs identify repositories by id. ``/-/copies`` maps ids to names, and lists this node's own copies for ``gitquorum dataloss``.
+``repo recover`` sends ``X-Gitquorum-Consistency: local``, which makes a repository's routes read this node's own copy.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ LINES = "application/x-ndjson"
 
 
 async def _route(request: Request, name: Name) -> bool:
-    """Whether the request is for this node's own copy. If not, the request is forwarded to a voter."""
+    """Returns whether the client asked for a local read. Other requests are forwarded to a voter if necessary."""
     if not (local := request.headers.get(CONSISTENCY_HEADER) == Consistency.LOCAL.value):
         await require_local(name.key)
     return local
@@ -74,13 +74,13 @@ class SnapshotRoutes:
         return _stream(_object_ids(refs), "application/json")
 
     async def known(self, member: str, since: Since = 0) -> Response:
-        """Returns a page of all repository ids. Without a repository list, the ids come from ``member``'s journal."""
+        """Returns a page of repository ids. If the cluster keeps no list of repositories, reads ``member``'s journal."""
         if member not in self._service.snapshots.signers.keys:
             raise problem("no-such-path")
         return _json(await self._service.snapshots.known(NodeId(member), since))
 
     async def snapshot(self, name: Name, local: Local, unless: str = "") -> Response:
-        """Streams the current state, one page per line. Answers 204 if the digest equals ``unless``. Names ignore case."""
+        """Streams the current state, one page per line. Answers 204 if its digest is ``unless``. Ignores case in ``name``."""
         snapshots = self._service.snapshots
         register = await snapshots.present(name.key, local=local)
         if register.position.digest == unless:
@@ -116,7 +116,7 @@ async def _pages(snapshot: Snapshot) -> AsyncIterator[bytes]:
 
 
 async def _object_ids(refs: RefTable) -> AsyncIterator[bytes]:
-    """Streams the refs as one JSON object with one page per line, so that neither side has to buffer a long list."""
+    """Streams the refs as one JSON object. Each line contains a page of refs, so neither side has to buffer a long list."""
     rest, separator = iter(refs.items()), b""
     yield b"{"
     while page := await asyncio.to_thread(lambda: {ref: value.oid for ref, value in islice(rest, REFS_PER_PAGE)}):

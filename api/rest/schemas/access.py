@@ -40,7 +40,7 @@ class AccessPage(BaseModel):
 
 
 class AccessChange(BaseModel):
-    """One record, changed by one person."""
+    """A change that one person made to one access record."""
 
     model_config = example(
         {

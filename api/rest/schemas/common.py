@@ -16,5 +16,5 @@ def example(value: dict[str, Any]) -> ConfigDict:
 
 
 def at(ms: int) -> datetime:
-    """Milliseconds since 1970 as a time in UTC."""
+    """Converts milliseconds since 1970 to a UTC time."""
     return datetime.fromtimestamp(ms / 1000, UTC)

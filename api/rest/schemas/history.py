@@ -91,7 +91,7 @@ class VoterSetState(BaseModel):
 
 
 class HandoverState(BaseModel):
-    """A change of voters. The old voters decided this change, and the new voters decide the changes that follow."""
+    """A handover to a new set of voters. The old voters decide the handover itself. The new voters decide later changes."""
 
     model_config = example({"old": _VOTERS, "new": {"nodes": ["node-1", "node-2", "node-4"], "number": 1, "listed": 3}})
     old: VoterSetState

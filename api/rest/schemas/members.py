@@ -49,7 +49,7 @@ class ListedNode(BaseModel):
 
 
 class ListedNodes(BaseModel):
-    """The members, and the progress of repository moves between them."""
+    """The cluster's members, and the progress of moving repositories between members."""
 
     model_config = example(
         {
@@ -83,7 +83,7 @@ class NodeInvitation(BaseModel):
 
 
 class NodeWelcome(BaseModel):
-    """The cluster's settings and shared keys, signed and encrypted to the new node's key."""
+    """The cluster's settings and shared keys for a new node. They are signed, and encrypted with that node's public key."""
 
     model_config = example({"sealed": "c2VhbGVk"})
     sealed: str

@@ -1,4 +1,4 @@
-"""Renames and the trash."""
+"""Schemas for renaming repositories and for the trash."""
 
 from datetime import datetime
 
@@ -44,7 +44,7 @@ class TrashSettings(BaseModel):
 
 
 class TrashPage(TrashSettings):
-    """The deleted repositories that the caller may undelete, by id."""
+    """The deleted repositories that the caller may undelete, sorted by id."""
 
     model_config = example({"days": 7, "repositories": [_TRASHED], "next": "YWxpY2UvcHJvamVjdA"})
     repositories: list[Trashed]

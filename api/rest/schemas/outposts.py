@@ -56,7 +56,7 @@ class OutpostPage(BaseModel):
 
 
 class Conflict(BaseModel):
-    """A ref value that lost a conflict or was refused by the home region. To resolve the conflict, delete the conflict ref."""
+    """A ref value that lost a conflict, or that the home region refused. Deleting its conflict ref resolves the conflict."""
 
     model_config = example({**_CONFLICT, "held": False, "ref_exists": True})
     name: str

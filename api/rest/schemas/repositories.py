@@ -20,7 +20,7 @@ class Listed(BaseModel):
 
 
 class RepositoryPage(BaseModel):
-    """Existing repositories in the order of their names, according to this node."""
+    """The existing repositories that this node knows of, sorted by name."""
 
     model_config = example({"repositories": [Listed.model_config["json_schema_extra"]["example"]], "next": None})  # type: ignore[index]
     repositories: list[Listed]

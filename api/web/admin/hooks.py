@@ -15,7 +15,7 @@ FORMATS: dict[str, Format | None] = {"gitquorum": None, "github": "github", "sla
 
 async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     hooks = req.paged(await req.service.hooks.states(req.by))
-    secret = "url" in typed.fields  # a rejected form shows the URL again, and its path may be a secret
+    secret = "url" in typed.fields  # a rejected form repeats the hook's URL, which may contain a secret
     return req.page("admin_hooks.html", "Webhooks", status=typed.status, tab="admin", secret=secret, typed=typed, hooks=hooks)
 
 
@@ -37,7 +37,7 @@ async def remove(req: PageRequest, fields: Fields) -> None:
 
 
 async def _add(req: PageRequest, fields: Fields) -> Page:
-    """Adds a hook, and shows its secret without a redirect, so that the secret is shown only once."""
+    """Adds a hook. The response shows the hook's secret, which is never shown again."""
     name, repos = fields.get("name", "").strip(), fields.get("repos", "").lower().replace(",", " ").split()
     if fields.get("format") not in FORMATS:
         raise NotDone("Not done: choose a format.")

@@ -28,7 +28,7 @@ _FLAGS = {
 
 
 async def index(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
-    """Lists the accounts or the groups administered by the viewer. ``q`` filters the list by name."""
+    """Lists the accounts or groups that the viewer administers. The query parameter ``q`` filters them by name."""
     await req.service.access.try_refresh()
     snapshot, kind, wanted = req.service.access.snapshot, _KINDS[req.parts["kind"]], req.query("q").strip().lower()
     names = snapshot.records if req.is_admin else [n for n in snapshot.groups.get(req.who.holder, ()) if _manages(req, n)]
@@ -57,7 +57,7 @@ async def change(req: PageRequest) -> Page | Response:
 
 
 async def _find(req: PageRequest) -> User | Group:
-    """Returns the record of the requested page. Raises ``NotFound`` unless the viewer administers the record."""
+    """Returns the account or group named in the URL. Raises ``NotFound`` unless the viewer administers it."""
     await req.service.access.try_refresh()
     record = req.service.access.snapshot.records.get(req.parts["name"])
     if not (isinstance(record, _KINDS[req.parts["kind"]]) and _manages(req, req.parts["name"])):
@@ -106,7 +106,7 @@ async def _link(req: PageRequest, fields: Fields) -> None:
 
 
 async def _unlink(req: PageRequest, fields: Fields) -> None:
-    """Unlinking can widen access: if the issuer creates accounts, a disabled user could sign in and get a new account."""
+    """Unlinks a login from its account. This can widen access: a disabled user might sign in again and get a new account."""
     issuer = check_token_name(fields.get("issuer", ""))
     opens = any(each.name == issuer and each.create_accounts for each in req.config.issuers)
     message = "The sessions of this login end. The account keeps its tokens and keys."
