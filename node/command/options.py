@@ -37,7 +37,7 @@ At = Annotated[
 
 @dataclass(frozen=True, slots=True)
 class From:
-    """Marks a parameter as the result of ``function``. The command gains that function's parameters (``injection.py``)."""
+    """Fills a parameter by calling ``function``. The function's parameters are added to the command (``injection.py``)."""
 
     function: Callable[..., object]
 
@@ -52,7 +52,7 @@ class Settings:
 
     @property
     def uses_login(self) -> bool:
-        """Whether to use a saved login. False if a folder is given, so that a mistyped folder cannot select another cluster."""
+        """Whether to use a saved login. An explicit folder disables logins, so that a typo cannot select another cluster."""
         return not (self.home_is_named or self.home.exists)
 
 
@@ -85,9 +85,9 @@ def url_of(context: typer.Context, node: At) -> str:
 
 
 def cluster_of(context: typer.Context, node: str | None = None, *, partial: bool = False) -> Home:
-    """Chooses the cluster. A URL in ``--node`` or GITQUORUM_NODE comes first, then the local cluster, then the last login.
+    """Chooses the cluster. It prefers a URL in ``--node`` or GITQUORUM_NODE, then the local cluster, then the last login.
 
-    With ``partial``, a single node is enough if the user may not list the other nodes.
+    If the user may not list the cluster's nodes, ``partial`` allows the command to continue with the one known node.
     """
     chosen: Settings = context.obj
     url = next((node_url(each) for each in (node, os.environ.get("GITQUORUM_NODE")) if each and "://" in each), None)
@@ -125,7 +125,7 @@ Question = Callable[[str], bool]
 
 
 def always_ask(action: str) -> From:
-    """Provides a ``Question`` that prompts even when a script runs the command, unless ``--yes`` is given."""
+    """Provides a ``Question`` that prompts even inside a script. Only ``--yes`` skips the prompt."""
 
     def question(yes: Yes = False) -> Question:
         return lambda text: yes or _prompt(text, action)

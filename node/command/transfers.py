@@ -44,7 +44,7 @@ class Connection:
             try:
                 yield response
             finally:
-                response.close()  # ends the connection only if the body was not read to its end
+                response.close()  # the connection stays open if the whole body was read
                 response.release_conn()
         except HTTPError as error:
             cause = next((each for each in (*error.args, error.__cause__) if isinstance(each, Exception)), error)

@@ -23,7 +23,7 @@ def write(
     timeout_s: float = TIMEOUT_S,
     key: str = "",
 ) -> NodeAnswer:
-    """Sends a write. If there is no answer, the error suggests the command ``check_with`` to check the outcome.
+    """Sends a write. If the node does not answer, the error tells the user to run ``check_with`` to learn the outcome.
 
     The idempotency key makes the request harmless if a proxy repeats it.
     """

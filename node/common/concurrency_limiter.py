@@ -1,13 +1,12 @@
-"""Concurrency limiters restrict how many requests of one kind this node runs at once, in total and per repository. Further
-requests wait in a queue.
+"""Limits how many requests of one kind this node runs at once, in total and per repository. Further requests wait in a queue.
 
-A bounded number of requests run, and a bounded number wait for a bounded time. The rest get ``Busy`` at once and may retry. One
-repository may use only its share of both limits, so a burst on one repository leaves room for the others. If a repository is at
-its limit, requests for other repositories overtake its requests.
+The queue's length and waiting time are limited too. Excess requests get ``Busy`` at once, and may retry. One repository may use
+only a share of the running slots and of the queue, so a burst on one repository leaves room for the others. While a repository
+is at its limit, its waiting requests do not block other repositories.
 
-The next turn goes to the client that holds the fewest turns, or on a tie to the longest waiter. So a build farm gets all turns
-while it is alone, but another client's request does not queue behind the whole farm. A client is identified by a short string
-(``access.rules.client_of``). Unknown clients share the empty string, and may fill the whole queue.
+A turn is the right to run one request. The next turn goes to the client with the fewest turns. On a tie, the longest waiter
+wins. So a build farm can use all turns while it is alone, but another client does not wait behind the whole farm. A short
+string identifies each client (``access.rules.client_of``). Unknown clients share the empty string, and may fill the queue.
 
 No turn is held during client I/O. Packs are received before the turn (``storage/git/receive/quarantine.py`` limits that
 separately), and answers are sent after the turn. Uploads of large files are the exception, and have their own limiter.
@@ -41,8 +40,8 @@ class ConcurrencyLimiter:
     def __init__(
         self, what: str, *, at_once: int, at_once_each: int, waiting: int, wait_s: float, each: str = "repository"
     ) -> None:
-        """One repository may run ``at_once_each`` requests and fill half of the queue. One client may fill half of the node's
-        queue, and half of each repository's queue. If the keys are not repositories, ``each`` is the noun for a key."""
+        """A repository may run ``at_once_each`` requests at once, and may fill half of the queue. A client may fill half of the
+        node's queue, and half of a repository's queue. ``each`` names what is limited, if that is not a repository."""
         self._each = each
         self._what = what
         self._at_once = at_once
@@ -102,7 +101,7 @@ class ConcurrencyLimiter:
     async def _acquire(self, key: RepoId, client: str) -> None:
         self.check(key, client)
         if self._free(key):
-            # This is not queue jumping: any request that still waits is blocked by its own repository's limit.
+            # Skipping the queue is fair here, because every waiting request is blocked by its own repository's limit.
             self._enter(key, client)
             return
         waiter = _Waiter(key, client, asyncio.get_running_loop().create_future())
@@ -138,7 +137,7 @@ class ConcurrencyLimiter:
             self._dequeue(waiter)
             self._enter(waiter.key, waiter.client)
             waiter.turn.set_result(None)
-        _decrement(self._by_client, client)  # do this last, so that this client loses a tie with other clients
+        _decrement(self._by_client, client)  # decrement last, so that other clients win ties against this client
 
     def _next(self) -> _Waiter | None:
         """Returns the next waiter whose repository is below its limit."""
@@ -146,7 +145,7 @@ class ConcurrencyLimiter:
         found, least = None, math.inf
         for waiter in self._waiters:
             holds = self._by_client[waiter.client]
-            if holds < least and self._free(waiter.key) and not waiter.turn.done():  # done() means it is being cancelled
+            if holds < least and self._free(waiter.key) and not waiter.turn.done():  # done() marks a cancelled waiter
                 found, least = waiter, holds
                 if holds == fewest:
                     break

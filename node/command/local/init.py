@@ -1,8 +1,7 @@
-"""Makes a local cluster's folder: one key per node, all public keys in every configuration, data directories.
+"""Creates a local cluster's folder, with a key and a data directory per node. Every configuration lists all public keys.
 
-Existing files are not overwritten without ``force``. With it, the cluster's old keys and data are deleted, including all its
-repositories. ``set_transport`` changes only the two lines of a ``node.toml`` that depend on the broker, so settings that a user
-added are kept.
+Existing files are overwritten only if ``force`` is set. That option deletes the cluster's old keys and data, including all
+repositories. ``set_transport`` changes only the two broker lines of a ``node.toml``, so it preserves the user's own settings.
 """
 
 import json
@@ -30,7 +29,7 @@ NEW_CLUSTER = (
     "replicas = 3",
     "trash_days = 7",
 )
-"""Settings written to a new cluster's ``node.toml``. They cannot be defaults, as upgraded clusters must keep their behavior."""
+"""Settings for a new cluster's ``node.toml``. Making them defaults would change the behavior of upgraded clusters."""
 
 OTHER_REGION = (
     "",
@@ -50,12 +49,12 @@ def init(
     access: str = "tokens",
     regions: Mapping[str, int] | None = None,
 ) -> Cluster:
-    """Creates the folder of a cluster with ``nodes`` nodes, on ports from ``base_port`` up. The caller holds the folder's lock.
+    """Creates the folder of a cluster with ``nodes`` nodes. Ports start at ``base_port``. The caller holds the folder's lock.
 
     ``regions`` divides the nodes into regions. The first region founds the cluster, and ``up`` adds the other nodes to it.
 
     Raises:
-        CommandError: USAGE for impossible numbers; FAILED if there are files already.
+        CommandError: USAGE if the node count or a port is out of range; FAILED if the files already exist.
     """
     check_numbers(nodes, base_port)
     check_name(name)
@@ -106,7 +105,7 @@ def _make_room(home: Home, force: bool) -> None:
     for folder in old:
         shutil.rmtree(folder)
     if replaces:
-        (home.folder / "prometheus.yml").unlink(missing_ok=True)  # the file lists the old nodes
+        (home.folder / "prometheus.yml").unlink(missing_ok=True)  # this file still lists the old cluster's nodes
 
 
 def make_files(place: ClusterNode) -> str:
@@ -153,7 +152,7 @@ def node_toml(place: ClusterNode, cluster: Cluster, keys: dict[str, str], access
 
 def set_transport(path: Path, amqp_url: str | None) -> None:
     """Points one ``node.toml`` at a broker, or at the direct transport if ``amqp_url`` is ``None``. Keeps all other lines."""
-    read_toml(path)  # reports a syntax error with the name of the file
+    read_toml(path)  # checks the syntax; an error names the file
     lines = [line for line in read_text(path).splitlines() if not re.match(r"amqp_url\s*=", line)]
     wanted = ['transport = "direct"'] if amqp_url is None else ['transport = "amqp"', f"amqp_url = {toml_string(amqp_url)}"]
     at = next((number for number, line in enumerate(lines) if re.match(r"transport\s*=", line)), None)

@@ -99,7 +99,7 @@ def show(home: Home, output: Output) -> None:
     """Show the link's delay and bandwidth, and the state and traffic of each direction."""
     with home.locked():
         cluster, place = _with_regions(home), files_of(home)
-        _apply(place, _settings(place))  # makes the process write its counters
+        _apply(place, _settings(place))  # this makes the link process save its current traffic counters
         state, delivered = _state(home, cluster), place.state().delivered_bytes
     for each in state["directions"]:
         each["delivered_bytes"] = delivered.get(direction_name(each["from"], each["to"]), 0) if state["running"] else 0
@@ -189,7 +189,7 @@ def _settings(place: LinkFiles) -> LinkSettings:
 
 
 def _apply(place: LinkFiles, settings: LinkSettings, *, launch: bool = False) -> None:
-    """Applies the settings. If the link is down, they are only saved, unless ``launch`` is set. The caller holds the lock."""
+    """Saves the settings and signals the link process. Starts a stopped link only if ``launch`` is set. Requires the lock."""
     serial = max(settings.serial, place.state().serial) + 1
     place.save_settings(replace(settings, serial=serial))
     if (process := processes.running(place)) is not None:

@@ -39,7 +39,7 @@ def show(
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object per line.")] = False,
 ) -> None:
     """Show the logs of the nodes on this machine, merged by time."""
-    about = tx.partition(".")[0]  # also match the transaction's retries
+    about = tx.partition(".")[0]  # drop the suffix, so that retries of the transaction match too
     with ExitStack() as stack:
         logs = [stack.enter_context(closing(NodeLog(node, about))) for node in _nodes(home, names or ())]
         count = LINES if lines is None and not about else lines

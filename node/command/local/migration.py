@@ -1,4 +1,4 @@
-"""Prepares a local cluster from release c5eb477 for the journal migration. This must run before any node starts."""
+"""Prepares the journal migration of a local cluster that release c5eb477 created. This must run before any node starts."""
 
 from pydantic import ValidationError
 
@@ -14,7 +14,7 @@ from node.storage.journal.startup.migration_settings import STAYS_OPEN, journal_
 
 
 def prepare_migration(cluster: Cluster, output: Output) -> None:
-    """Does nothing unless a node has a journal of format 4. Raises ``CommandError``."""
+    """Prepares the migration if any node's journal is still in format 4. Raises ``CommandError``."""
     formats = {node: journal_format(node.config) for node in cluster.nodes}
     old = [node for node, number in formats.items() if number == OLD_FORMAT]
     if not old:
@@ -24,7 +24,7 @@ def prepare_migration(cluster: Cluster, output: Output) -> None:
             raise CommandError(f"{node.id} still runs the old release. To upgrade, run: gitquorum down, then gitquorum up")
         if any(f"{path.parent.name}/{path.stem}".lower() == REGISTER.key for path in node.data.glob("*/*.git")):
             raise CommandError(ACCESS_REPOSITORY_EXISTS)
-    try:  # a node that has lost its journal needs the same setting as its peers
+    try:  # include nodes that have lost their journal, because all nodes need the same ``access`` setting
         opened = [keep_open(node.config) for node, number in formats.items() if number in (OLD_FORMAT, None)]
     except (JournalRefused, ValidationError) as error:
         raise CommandError(plain(error)) from error
@@ -34,7 +34,7 @@ def prepare_migration(cluster: Cluster, output: Output) -> None:
 
 
 def missing_in_compose(cluster: Cluster) -> list[str]:
-    """Returns advice if the Compose settings are from the old release. The data format cannot be checked inside volumes."""
+    """Returns upgrade advice if the Compose settings are outdated. The data is inside volumes, so it cannot be checked."""
     needed = {"access", "plaintext", "tls_certificate"}
     old = [str(node.config) for node in cluster.nodes if needed.isdisjoint(read_toml(node.config))]
     if not old:

@@ -1,11 +1,11 @@
 """Starts and stops the cluster's processes. A pid is never signalled if another process has reused it.
 
-A node is detached: it has its own session, no terminal, and its output goes to a log file. ``process.json`` stores pid and
-start time. The kernel reuses pids, so a process is recognised only if its start time *and* its command line (which names the
-node's configuration file) match. A zombie counts as gone: in a container there may be no process that reaps it.
+A node runs detached: it has its own session and no terminal, and it writes to a log file. ``process.json`` stores its pid and
+start time. The kernel reuses pids, so the start time *and* the command line (which names the node's configuration file) must
+both match. A zombie counts as dead, because a container may have no process that reaps it.
 
-While a node is starting, the file holds the node's full command line instead. If the starting command is killed at that point,
-later commands find the node by its command line.
+While a node is starting, ``process.json`` stores the node's full command line instead. If the starting command is killed at
+that point, later commands find the node by its command line.
 """
 
 import json
@@ -48,7 +48,7 @@ _SECRET = ("TOKEN",)
 
 
 def node_command(node: ClusterNode) -> list[str]:
-    """Returns the command that runs a node. ``-P`` keeps a ``node`` folder in the current directory from being imported."""
+    """Returns the command that runs a node. ``-P`` stops Python from importing a ``node`` folder in the current directory."""
     return [sys.executable, "-P", "-m", "node", "serve", "--config", str(node.config)]
 
 
@@ -58,7 +58,6 @@ def node_environment(environ: Mapping[str, str]) -> dict[str, str]:
 
 
 def running(node: ClusterNode) -> psutil.Process | None:
-    """The node's process, if it is running."""
     try:
         remembered = json.loads(node.process.read_text())
         if "command" in remembered:
@@ -76,7 +75,7 @@ def _find(command: list[str]) -> psutil.Process | None:
 
 
 def identify(pid: int, created_at: float, argument: str) -> psutil.Process | None:
-    """Returns the process with this pid, or ``None`` unless its start time and one command-line argument match."""
+    """Returns the process with this pid if its start time matches and its command line contains ``argument``."""
     try:
         process = psutil.Process(pid)
         ours = (
@@ -144,7 +143,7 @@ def stop(nodes: Sequence[ClusterNode], timeout_s: float) -> dict[str, str]:
 
 
 def wait_gone(processes: Sequence[psutil.Process], timeout_s: float) -> list[psutil.Process]:
-    """The processes that still run after ``timeout_s``. (``psutil.wait_procs`` would also wait for zombies.)"""
+    """Waits up to ``timeout_s``, and returns the processes still running. Unlike ``psutil.wait_procs``, it ignores zombies."""
     give_up_at = time.monotonic() + timeout_s
     alive = [process for process in processes if not _is_gone(process)]
     while alive and time.monotonic() < give_up_at:

@@ -1,13 +1,12 @@
-"""A private RabbitMQ: the distribution's own server, run by the current user from one folder, on loopback ports.
+"""Runs a private RabbitMQ broker from one folder, on loopback ports. The distribution's server runs as the current user.
 
-This class owns the processes that it starts (the Erlang machine and its port mapper ``epmd``), and no others. Both pids are
-stored in the folder, so that a later command can stop or kill them. A process is recognised only while its environment names
-this folder as its HOME, so a foreign process with the same pid is never touched. Ports, cookie and node name are chosen once
-and kept, so that a killed broker comes back at the address that its clients know. This module treats the definitions as opaque
-(see ``broker/topology.py``).
+This module manages only the processes that it starts: the Erlang VM and the port mapper ``epmd``. Their pids are stored in the
+folder, so that a later command can stop or kill them. A process is signalled only if its HOME variable names this folder, so an
+unrelated process with the same pid is safe. The ports, cookie and node name are chosen only once, so that a killed broker
+restarts at the same address. This module does not interpret the broker's definitions (see ``broker/topology.py``).
 
-The wrapper in /usr/sbin must not be used: it runs ``su rabbitmq`` as root, and refuses other users. The wrapped script is run
-as if under systemd, so that it replaces itself with the Erlang machine (``exec``) and the pid is the broker's own.
+The wrapper in /usr/sbin must not be used: it runs ``su rabbitmq`` as root, and refuses other users. The underlying script is
+told that it runs under systemd. It then replaces itself with the Erlang VM (``exec``), so the stored pid is the broker's pid.
 """
 
 import json
@@ -39,11 +38,11 @@ _SCRIPTS = (
     "/usr/local/opt/rabbitmq/sbin/rabbitmq-server",
 )
 _PROGRAMS = ("beam.smp", "epmd", "erl_child_setup", "inet_gethost", "erlexec", "erl")
-"""The names of Erlang's processes. A process is signalled only if its HOME is the broker's folder."""
+"""The names of Erlang's processes. A matching process is signalled only if its HOME variable points to the broker's folder."""
 _PROTOCOL_HEADER = b"AMQP\x00\x00\x09\x01"
 
 _children: list[subprocess.Popen[bytes]] = []
-"""The children of this process. They may outlive this process, but any that exit earlier must be reaped."""
+"""The child processes. They may outlive this process, but a child that exits first must be reaped."""
 
 
 class RabbitmqRefused(Exception):
@@ -75,7 +74,7 @@ def server_script() -> Path | None:
     if shutil.which("erl") is None:
         return None
     found = shutil.which("rabbitmq-server")
-    # The script on the PATH matches the Erlang on the PATH, but a distribution's script may be a wrapper that needs root.
+    # Prefer the script on the PATH, which matches the Erlang on the PATH. But a distribution's wrapper script may need root.
     candidates = list(_SCRIPTS)
     if found and (folder := Path(found).parent.resolve()) != Path("/usr/sbin"):
         candidates.insert(len(candidates) if folder == Path("/usr/bin") else 0, found)
@@ -104,11 +103,11 @@ class PrivateRabbitmq:
         return Endpoints(addresses.amqp_port, addresses.management_port, broker.pid)
 
     def start(self, definitions: Mapping[str, Any], *, timeout_s: float = START_TIMEOUT_S) -> Endpoints:
-        """Starts the broker and waits until it serves clients, which it does only after the definitions are loaded.
+        """Starts the broker if necessary, and waits until it has loaded the definitions and serves clients.
 
-        Returns at once if it runs already. After ``stop`` or ``kill`` it comes back on the same ports, with its data.
+        After ``stop`` or ``kill``, the broker restarts with the same ports and data.
         Raises:
-            RabbitmqRefused: not installed, or not ready in time; then no process is left running.
+            RabbitmqRefused: the broker is not installed, or was not ready in time. No process is left running.
         """
         running = self.endpoints()
         if running is not None:
@@ -165,7 +164,7 @@ class PrivateRabbitmq:
         _write_private(self.folder / "rabbitmq-env.conf", "")
 
     def _environment(self, addresses: _Addresses) -> dict[str, str]:
-        # The machine's own RabbitMQ must have no influence, so variables that Erlang or RabbitMQ reads are removed.
+        # Remove Erlang's and RabbitMQ's variables, so that settings for a system-wide RabbitMQ cannot affect this broker.
         kept = {name: value for name, value in os.environ.items() if not name.startswith(("RABBITMQ_", "ERL_", "NOTIFY_"))}
         return kept | {
             "HOME": str(self.folder / "home"),
@@ -254,7 +253,7 @@ class PrivateRabbitmq:
             return False
 
     def _end(self, how: signal.Signals) -> None:
-        """Stops the broker before its helper processes, because the broker would restart epmd if epmd stopped first."""
+        """Stops the broker first and its helper processes second, because a running broker would restart epmd."""
         broker = self._running("broker.pid")
         if broker is not None:
             _signal(broker, how)

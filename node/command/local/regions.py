@@ -1,7 +1,7 @@
 """The regions of a local cluster: their command-line options, and the addresses used between regions.
 
-Region number N reaches a node of another region at ``127.0.2.N`` and the node's own port, where the link listens. So the link
-needs no ports of its own, and the address identifies the source region of a connection. The broker is in the first region.
+To reach a node in another region, a node in region N connects to ``127.0.2.N`` at the target node's port. The link listens
+there. So the link needs no extra ports, and the address identifies the source region. The broker is in the first region.
 """
 
 import re
@@ -14,7 +14,7 @@ HOME_NODES, OTHER_NODES = 3, 2
 ROUND_TRIP_MS_MAX = 10_000
 BITS_PER_S_MIN = 64_000
 ACCESS_MAX_AGE_S = 86_400
-"""The ``access_max_age_s`` outside the home region. With the default, a cut-off node stops serving after ten seconds."""
+"""The ``access_max_age_s`` for nodes outside the home region. By default, an isolated node stops serving after ten seconds."""
 
 _REGION = re.compile(rf"({REGION_PATTERN.strip('^$')})(?::([0-9]{{1,3}}))?")
 _NUMBER = r"([0-9]{1,9}(?:\.[0-9]{1,9})?) ?"
@@ -70,6 +70,6 @@ def url_from(cluster: Cluster, source: str, node: ClusterNode) -> str:
 
 
 def broker_address(cluster: Cluster, source: str) -> tuple[str, int]:
-    """Returns the broker's address as seen from another region. It reuses node-1's SSH port, which the link does not need."""
+    """Returns the address at which another region reaches the broker. The port is node-1's SSH port, unused on the link."""
     first = cluster.nodes[0]
     return link_host(cluster, source), first.port - int(first.id.removeprefix("node-")) + 1 + SSH_ABOVE

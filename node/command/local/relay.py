@@ -1,7 +1,7 @@
 """A TCP proxy that simulates a long-distance link: it delays bytes, limits their rate, and can be cut.
 
-A cut is silent: no connection is reset. Data waits, and arrives once the link is restored, as if TCP had retransmitted it.
-Connection attempts get no answer, because a socket filter drops them. As on a real link, even a one-way cut blocks them.
+A cut resets no connection. Data is delayed until the link is restored, as if TCP had retransmitted it. A socket filter drops
+connection attempts, so they get no answer. As on a real link, even a one-way cut prevents new connections.
 
 Not simulated: packet loss, slow start, and TCP's growing pauses between retransmissions.
 """
@@ -20,7 +20,7 @@ PIECE_BYTES_MIN, PIECE_BYTES_MAX = 1460, 64 * 1024
 PIECE_S = 0.005
 """How long one chunk may occupy a slow link. Other connections have to wait meanwhile."""
 WINDOW_BYTES, WINDOW_PIECES = 4 * 1024**2, 1024
-"""The maximum data in flight per connection and direction. The size matches Linux's largest default send buffer."""
+"""Limits on the data in flight, per connection and direction. The byte limit matches Linux's largest default send buffer."""
 CONNECTIONS_MAX = 1024
 CONNECT_TIMEOUT_S = 5.0
 
@@ -67,7 +67,8 @@ class Relay:
         if self._listener is None or len(self._connections) >= CONNECTIONS_MAX:
             writer.transport.abort()
             return
-        _drop_packets(writer.get_extra_info("socket"), False)  # a cut during the handshake leaves the filter on
+        # If the link was cut during the handshake, the new socket has inherited the packet filter.
+        _drop_packets(writer.get_extra_info("socket"), False)
         task = asyncio.create_task(self._serve(reader, writer))
         self._connections.add(task)
         task.add_done_callback(self._connections.discard)
@@ -75,7 +76,7 @@ class Relay:
 
     async def _serve(self, from_client: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
         _without_delay(client)
-        await asyncio.sleep(self._there.delay_s + self._back.delay_s)  # the handshake
+        await asyncio.sleep(self._there.delay_s + self._back.delay_s)  # simulates the round trip of the TCP handshake
         await self._there.wait_open()
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
@@ -118,7 +119,7 @@ class Direction:
             await self._open.wait()
 
     async def carry(self, source: asyncio.StreamReader, to: asyncio.StreamWriter) -> None:
-        """Forwards data until the source ends or the receiver is gone. Closes ``to``, which ends the opposite direction too."""
+        """Forwards data until either side disconnects. Then closes ``to``, which also stops the opposite direction."""
         window = _Window()
         sending = asyncio.create_task(self._send(source, window))
         try:
@@ -195,7 +196,7 @@ def _without_delay(writer: asyncio.StreamWriter) -> None:
 
 
 def _drop_packets(of: socket.socket, dropping: bool) -> None:
-    """Sets or clears the filter. If the kernel has no socket filters, connections are accepted during a cut, and then stall."""
+    """Turns packet dropping on or off. Without kernel socket filters, a cut link accepts connections, which then stall."""
     program = ctypes.create_string_buffer(_DROP_ALL)
     with suppress(OSError):
         if dropping:

@@ -1,7 +1,7 @@
 """``gitquorum node replace``: restarts a lost node of a local cluster under the same name, with a new key and no data.
 
-It needs no majority, because the keys in ``members`` take precedence over those in the list of nodes. The new key is recorded
-in ``members`` on every node, and the old key is retired. The node then rejoins as if it had lost its disk.
+The command needs no majority, because the keys in the ``members`` setting override the keys in the cluster's node list. It
+writes the new key to ``members`` on every node, and retires the old key. The node then rejoins as if it had lost its disk.
 
 The new ``node.toml`` is written last, so an interrupted run can be repeated.
 """
@@ -77,7 +77,7 @@ def _is_replacement(node: ClusterNode) -> bool:
 
 
 def _members(cluster: Cluster, others: Sequence[ClusterNode]) -> dict[str, Member]:
-    """Merges the keys from all configurations and the node list, because any one source may have missed a key replacement."""
+    """Merges the keys from all configuration files and the node list, because any of them may contain an outdated key."""
     listed = newest_list(others)
     entries = [each for node in others for each in read_toml(node.config)["members"]]
     entries += (
@@ -122,7 +122,7 @@ def _set_members(node: ClusterNode, members: Sequence[Member]) -> None:
 
 
 def _configure(cluster: Cluster, node: ClusterNode, others: Sequence[ClusterNode], members: Sequence[Member]) -> None:
-    """Copies the settings from a node in the same region, if there is one left."""
+    """Copies the settings from a surviving node, preferably one in the same region."""
     model = max(others, key=lambda each: each.region == node.region)
     settings = read_toml(model.config)
     for name in ("public_url", "public_ssh", "fault_points", "free_bytes_min"):

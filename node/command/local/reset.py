@@ -1,6 +1,6 @@
-"""``gitquorum node reset``: detaches nodes from their current cluster by moving their data aside. No data is deleted.
+"""``gitquorum node reset``: removes nodes from their current cluster. Their data is moved aside, and is not deleted.
 
-Nodes of a local cluster are restarted.
+If the nodes belong to a local cluster, the command also restarts them.
 """
 
 import os

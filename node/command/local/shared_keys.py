@@ -8,11 +8,11 @@ from node.crypto.hook_keys import new_hook_key, successor_of
 from node.crypto.host_keys import new_pair
 
 FILES = {"hook.key": lambda: new_hook_key().decode() + "\n", "ssh.key": new_pair}
-"""The defaults of ``Config.hook_key`` and ``Config.ssh_host_keys``."""
+"""Maps the default file names of ``Config.hook_key`` and ``Config.ssh_host_keys`` to functions that generate the keys."""
 
 
 def complete(folders: Iterable[Path]) -> list[Path]:
-    """Adds missing keys to each folder, by copying them from another folder or generating them. Returns the files created."""
+    """Adds missing keys to each folder, and returns the new files. A key is generated only if no other folder has a copy."""
     folders, made = [folder for folder in folders if folder.is_dir()], []
     for file, new in FILES.items():
         paths = [folder / file for folder in folders]
@@ -20,7 +20,7 @@ def complete(folders: Iterable[Path]) -> list[Path]:
         key = (source and source.read_bytes()) or new()
         for path in paths:
             if not path.exists():
-                if source and successor_of(source).exists():  # a rotation is in progress
+                if source and successor_of(source).exists():  # during a key rotation, copy the new key too
                     write_private_text(successor_of(path), successor_of(source).read_bytes())
                     made.append(successor_of(path))
                 write_private_text(path, key)

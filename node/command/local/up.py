@@ -1,10 +1,10 @@
 """Starts the local cluster and waits until every node can write. Sets up the files, a broker, the nodes and the first account.
 
-It can be called at any time. If the cluster is already running, it only reports that; otherwise it starts the missing parts. It
-never stops a process. The broker starts first, so that the nodes' first connection succeeds. Then the ports of *all* missing
-nodes are checked before the first node is started, so that a conflict leaves nothing half done.
+The command is safe to run at any time. It starts only the missing parts, and never stops a process. The broker starts first, so
+that the nodes' first connection succeeds. The ports of *all* missing nodes are checked before any node starts, so that a port
+conflict cannot leave the cluster half started.
 
-With regions, the link between them starts after the broker. A link that is cut counts as missing, and is restored.
+If the cluster has regions, the link between them starts after the broker. The command also restores a link that was cut.
 """
 
 import shutil
@@ -34,7 +34,7 @@ from node.storage.environment import check_environment
 READY_TIMEOUT_S = 60.0
 POLL_S = 0.1
 NODES_AT_ONCE = 6
-"""The timeout and polling interval suit this many nodes. They are scaled up for more nodes, which all share one machine."""
+"""Above this number of nodes, the timeout and the polling interval are scaled up, because all nodes share one machine."""
 FOUNDERS, FOUNDERS_MAX = 5, 15
 """If a cluster has more than ``FOUNDERS_MAX`` nodes, it starts with ``FOUNDERS`` nodes and then grows. All founders vote on the
 first changes, so too many founders would overload a small machine."""
@@ -88,7 +88,7 @@ def command(
     """Start the cluster, or the parts of it that are down. Returns when every node can accept writes."""
     result = up(home, options, output)
     if selfcheck:
-        from node.command.cluster.selfcheck import selfcheck as run_selfcheck  # it imports this module
+        from node.command.cluster.selfcheck import selfcheck as run_selfcheck  # avoids a circular import
 
         result["selfcheck"] = run_selfcheck(home, output)
     output.result(result, next_steps(result, _program(home)))
@@ -120,7 +120,7 @@ def up(home: Home, options: UpOptions, output: Output, ready_timeout_s: float = 
         started: list[str] = []
         if fresh or not _is_up(home, cluster, wanted, options.image):
             cluster, started = _start_missing(home, cluster, wanted, options.image, output, ready_timeout_s)
-        cluster = account.first(home, cluster, options.admin)  # do this before new nodes load the machine
+        cluster = account.first(home, cluster, options.admin)  # do this before the added nodes slow the machine down
         if added:
             cluster = grow.prepare(home, cluster, added, options.image)
             cluster, more = _start_missing(home, cluster, wanted, options.image, output, ready_timeout_s)
@@ -265,7 +265,7 @@ def _slowdown(nodes: tuple[ClusterNode, ...]) -> float:
 
 
 def _wait_listed(nodes: tuple[ClusterNode, ...], timeout_s: float) -> None:
-    """Waits until a new cluster has written its node and repository lists. That write needs every node to be up."""
+    """Waits until a new cluster has written its node list and its repository list. Writing them requires all nodes."""
     node, give_up_at = nodes[0], time.monotonic() + timeout_s
     while _is_founding(node):
         if time.monotonic() >= give_up_at:
@@ -274,7 +274,7 @@ def _wait_listed(nodes: tuple[ClusterNode, ...], timeout_s: float) -> None:
 
 
 def _is_founding(node: ClusterNode) -> bool:
-    """Whether the lists are still being written. A running node that is too busy to answer is asked again."""
+    """Whether the new cluster is still writing its node and repository lists. Also true if the node is too busy to answer."""
     try:
         listed = get(node.url, "/-/nodes").body
     except NodeSilent:
@@ -285,9 +285,9 @@ def _is_founding(node: ClusterNode) -> bool:
 
 
 def check_ports(nodes: list[ClusterNode], or_else: str = "") -> None:
-    """Raises ``CommandError`` if a port is in use, naming the process. Runs before any file is made or process started.
+    """Raises ``CommandError`` if a port is in use. The error names the process. Call this before creating files or processes.
 
-    ``or_else`` tells the user how to choose other ports. It is omitted for a cluster with repositories, which keeps its ports.
+    ``or_else`` tells the user how to choose other ports. Omit it if the cluster has repositories, as its ports are then fixed.
     """
     for node in nodes:
         for port in _ports(node):

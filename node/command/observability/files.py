@@ -28,17 +28,16 @@ class Folder:
 
     path: Path
     shared: bool = False
-    """Whether the files are world-readable, as containers require. The private parent folder protects them on the host."""
+    """Whether the files are world-readable, which containers require. On the host, their parent folder is private."""
     made: list[Path] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
 
     def add(self, name: str, text: str) -> None:
-        """Writes the file unless it exists."""
         if not self._checked(name).exists():
             self._write(name, text)
 
     def copy(self, sources: Mapping[str, str]) -> None:
-        """Adds shipped files, keyed by target name. Reports any existing copy that differs, for example after an upgrade."""
+        """Copies shipped files. ``sources`` maps target names to shipped names. Reports existing copies that differ."""
         for name, source in sources.items():
             self.add(name, shipped(source))
             if read_text(self.path / name) != shipped(source):
@@ -65,7 +64,7 @@ class Folder:
         self.made.append(path)
 
     def _checked(self, name: str) -> Path:
-        """Refuses symbolic links, because root would write to their targets and make them world-readable."""
+        """Returns the file's path. Refuses symbolic links, as root would overwrite the target and make it world-readable."""
         for part in (Path(name), Path(f"{name}.new"), *Path(name).parents):
             if (self.path / part).is_symlink():
                 raise CommandError(f"{self.path / part} is a symbolic link; replace it with a regular file or folder")

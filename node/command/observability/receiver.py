@@ -68,7 +68,7 @@ def _mail(address: str, smtp: str | None, password: str | None) -> Receiver:
         "to": address,
         "from": user if user and _ADDRESS.fullmatch(user) else address,
         "smarthost": f"{host}:{server['port']}",
-        # Alertmanager takes this option to mean STARTTLS. Port 465 uses TLS from the first byte, so STARTTLS would fail there.
+        # In Alertmanager, ``require_tls`` means STARTTLS. STARTTLS fails on port 465, which uses TLS from the first byte.
         "require_tls": not is_loopback_host(host) and server["port"] != "465",
     }
     if user:

@@ -1,7 +1,7 @@
 """Generates ``prometheus.yml``, which points Prometheus at the nodes, the rules and Alertmanager.
 
-Every node gets the labels ``cluster`` and ``node``. The rules need both. Without ``cluster``, a healthy cluster would hide a
-dead one. Without ``node``, the metric ``up`` could not be joined on the label ``peer``.
+The rules need the labels ``cluster`` and ``node`` on every node. The ``cluster`` label stops a healthy cluster from hiding a
+dead cluster. The ``node`` label lets the rules join the ``up`` metric with metrics that have a ``peer`` label.
 """
 
 import json
@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 
 
 def prometheus_yml(cluster: str, nodes: Mapping[str, str], alertmanager: str, brokers: Sequence[str] = ()) -> str:
-    """``nodes`` maps ids to addresses. All addresses are ``HOST:PORT``. Values are written as JSON, which is valid YAML."""
+    """``nodes`` maps node IDs to addresses. All addresses are ``HOST:PORT``. Values are quoted as JSON, which is valid YAML."""
     lines = [
         "# Made by gitquorum, which makes it again if it is removed. Yours to edit; see docs/monitoring.md.",
         "global:",

@@ -1,15 +1,15 @@
-"""``gitquorum dataloss``: shows what would be lost if the cluster continued from the nodes that answer. Changes nothing.
+"""``gitquorum dataloss``: shows what would be lost if the cluster continued with only the reachable nodes. Changes nothing.
 
-The command queries the reachable nodes. It reads a copy of each other node's journal, if that disk is on this machine. The
-cluster would continue each repository from the highest committed version on an answering node. Everything that a silent node's
-disk stores beyond that version, or in conflict with it, is listed ref by ref.
+The command queries the reachable nodes. For an unreachable node whose disk is on this machine, it reads a copy of the journal.
+Each repository would continue from the highest committed version on a reachable node. The command lists every ref on an
+unreachable node's disk that is newer than that version or conflicts with it.
 
-Such a disk may hold a change that was accepted but not marked as committed. A lost coordinator may have acknowledged it, so
-it is listed as undecided. Nothing is known about a node whose disk is elsewhere, and little about a node whose journal is
-incomplete (rejoining, new, or partly missing). Pushes that only such nodes stored cannot be listed. The command reports
-whether such pushes may exist, which depends on the voters of each repository.
+Such a disk may contain a change that was accepted but not marked as committed. A lost coordinator may have acknowledged that
+change, so it is listed as undecided. The command cannot read disks on other machines, and it learns little from an incomplete
+journal (rejoining, new, or partly missing). It cannot list pushes that were stored only on those nodes. It uses each
+repository's voters to report whether such pushes may exist.
 
-Positions are read first, page by page, into temporary files. Refs are read only for repositories that would lose something.
+Replica positions are read first, page by page, into temporary files. Refs are read only for repositories that would lose data.
 """
 
 import json
@@ -67,9 +67,9 @@ class Holding:
     """The refs, which are loaded only when needed."""
     in_doubt: bool = False
     accepted: tuple[tuple[str, str | None], ...] = ()
-    """The refs moved by the undecided change, with their new values. A creation or deletion is listed as ``repository``."""
+    """The refs and new values in the undecided change. Creating or deleting the repository is listed as ``repository``."""
     spelled: str = ""
-    """The name with its original case, used to query a node. If empty, the node is queried by ID."""
+    """The repository's name in its original letter case, for querying a node. If it is empty, the query uses the ID."""
     voters: VoterSet | None = None
     next_voters: VoterSet | None = None
     """The new voters of a handover that is still undecided."""
@@ -77,18 +77,18 @@ class Holding:
 
 @dataclass(slots=True)
 class Source:
-    """A node, and where its data was read from. ``how`` is ``answers`` (the running node), ``disk`` or ``nothing``."""
+    """The data read from one node. ``how`` names its origin: ``answers`` (the running node), ``disk`` or ``nothing``."""
 
     id: str
     how: str
     problem: str = ""
     holds: MutableMapping[str, Holding] = field(default_factory=lambda: DiskMap(Holding))
     forgot: str = ""
-    """The reason why previously written data is missing from the node's journal. Empty if the journal is complete."""
+    """Explains why the node's journal has lost data. It is empty if the journal is complete."""
     listed: MutableMapping[str, Copy] = field(default_factory=lambda: DiskMap(Copy))
     """The cluster's list of repositories, by id. It is empty if the node does not answer or the cluster has no list."""
     unrestored: MutableMapping[str, bool] = field(default_factory=disk_set)
-    """Repositories for which the node may have lost state (P6)."""
+    """The repositories whose state this node may have lost (P6)."""
 
 
 def dataloss(home: WholeCluster, output: Output) -> None:
@@ -97,7 +97,7 @@ def dataloss(home: WholeCluster, output: Output) -> None:
     sources = at_once(_source, nodes)
     listed = max(sources, key=_list_version).listed
     names = disk_set(chain(listed, *(source.holds for source in sources)))
-    for name, each in listed.items():  # abandoned repositories were already written off by ``repo recover --accept-loss``
+    for name, each in listed.items():  # ``repo recover --accept-loss`` has already accepted the loss of abandoned repositories
         if each.state == "abandoned" or (each.state in ("erasing", "erased") and not _at_risk(name, sources)):
             del names[name]
     _add_refs(nodes, sources, names)
@@ -113,7 +113,7 @@ def dataloss(home: WholeCluster, output: Output) -> None:
         for name in names
     )
     repositories = DiskMap(dict[str, Any], ((row["id"], row) for row in rows)).values()
-    # Without a list of repositories, some repositories may exist only on nodes that could not be read.
+    # If the cluster has no repository list, the unreadable nodes may store repositories that no other node knows.
     sizes = (len(held.voters.nodes) for source in sources for held in source.holds.values() if held.voters)
     all_seen = bool(listed) or len(nodes) - len(known) < majority(min(sizes, default=len(nodes)))
     certain = all_seen and all(repository["certain"] for repository in repositories)
@@ -137,7 +137,7 @@ def _list_version(source: Source) -> int:
 
 
 def _certain(name: str, sources: list[Source], known: list[Source]) -> bool:
-    """Whether at least one node with known data is in every possible majority of the repository's newest voters."""
+    """Whether every possible majority of the repository's newest voters includes a node whose data is known."""
     held = [source.holds[name] for source in sources if name in source.holds]
     sets = [*(source.listed[name].voters for source in sources if name in source.listed), *(each.voters for each in held)]
     newest = max(filter(None, sets), key=lambda voters: voters.number, default=VoterSet.of(NodeId(s.id) for s in sources))
@@ -168,13 +168,13 @@ def _source(node: ClusterNode) -> Source:
 
 
 def _queried_holdings(node: ClusterNode) -> dict[str, Holding]:
-    """Queries the node's own positions. This is used in a cluster that has no list of repositories."""
+    """Asks the node for the version and digest of each of its replicas. Used if the cluster has no repository list."""
     listed, _ = list_repos(node.url, sys.maxsize)
     return {repo["repo_id"].lower(): Holding(repo["version"], repo["digest"], spelled=repo["repo_id"]) for repo in listed}
 
 
 def _add_refs(nodes: Sequence[ClusterNode], sources: list[Source], names: Iterable[str]) -> None:
-    """Loads the refs for ``_repository`` to compare. Raises ``CommandError`` if a node has become unreadable or has changed."""
+    """Loads the refs that ``_repository`` compares. Raises ``CommandError`` if a node is now unreadable or has changed."""
     compared = disk_set(name for name in names if _at_risk(name, sources))
     lists: dict[str, Mapping[str, str]] = {}
     for node, source in zip(nodes, sources, strict=True):
@@ -192,8 +192,8 @@ def _add_refs(nodes: Sequence[ClusterNode], sources: list[Source], names: Iterab
 
 
 def _add_differing_refs(sources: list[Source], lists: Mapping[str, Mapping[str, str]]) -> None:
-    """Loads only the refs of ``gitquorum/access`` that will appear in the report. ``lists`` maps each node to its full set of
-    refs in that repository, including the list of repositories."""
+    """Loads the refs of ``gitquorum/access``, but only those that will appear in the report. ``lists`` maps each node to all
+    its refs in that repository. These refs include the repository list."""
     held = {source.id: source.holds[REGISTER.key] for source in sources if source.id in lists}
     kept = _kept(REGISTER.key, sources)
     stays = next((lists[s.id] for s in sources if s.how == "answers" and s.id in lists and held[s.id] == kept), {})
@@ -249,7 +249,7 @@ def _read_refs(node: ClusterNode, names: Iterable[str]) -> Iterator[tuple[str, M
 
 
 def _load(db: sqlite3.Connection, repository: RepoId, node: ClusterNode) -> Loaded:
-    """Loads a repository from the journal. A long list of repositories stays on disk, as on a running node (N7)."""
+    """Loads a repository from the journal. Like a running node, it leaves a long repository list on disk (N7)."""
 
     def refs(db: sqlite3.Connection, row: RegisterRow) -> RefTable:
         rows = StoredList(db, lambda _: None)
@@ -264,7 +264,7 @@ def _with_loss_as_problem(source: Source) -> Source:
 
 
 def _read(node: ClusterNode) -> tuple[MutableMapping[str, Holding], str]:
-    """Returns the copies on a node's disk, and why they may be incomplete. Reads and verifies a copy of the journal."""
+    """Verifies and reads a copy of the node's journal. Returns the node's replicas, and the reason if data may be missing."""
     holds: DiskMap[str, Holding] = DiskMap(Holding)
     with copied(node.data) as db:
         record = read_member_record(db)

@@ -14,7 +14,7 @@ from node.storage.journal.startup.migration import OLD_FORMAT, stored_format
 
 COPIES_MAX = 5
 LOG_HEADER_BYTES = 32
-"""SQLite changes two header fields whenever it restarts the WAL (https://www.sqlite.org/fileformat2.html#walformat)."""
+"""The WAL header changes whenever SQLite restarts the WAL (https://www.sqlite.org/fileformat2.html#walformat)."""
 
 
 @contextmanager
@@ -38,16 +38,16 @@ def copied(data: Path, kept_in: Path | None = None) -> Iterator[sqlite3.Connecti
 
 
 def _migrate(copy: Path) -> None:
-    """Upgrades the copy. The journal still has the old tables if the node has not started since the upgrade."""
+    """Migrates the journal copy to the current format. A node that has not started since an upgrade still has old tables."""
     with closing(connect_reader(copy)) as db:
         node, cluster = db.execute("SELECT node, cluster FROM identity").fetchone()
-    with redirect_stdout(StringIO()):  # the log line would end up in the command's output
+    with redirect_stdout(StringIO()):  # keep the migration's log line out of the command's output
         open_database(copy.parents[1], node, cluster)[0].close()
 
 
 def _copy(database: Path, folder: Path) -> None:
-    """Copies the database, then its WAL, while the node may be running. If SQLite restarted the WAL meanwhile, some writes may
-    be missing from both copies, so both files are copied again."""
+    """Copies the database and then its WAL. The node may be running. If SQLite restarts the WAL during the copy, some writes
+    may be missing from the copied files, so both files are copied again."""
     log = database.with_name(f"{database.name}-wal")
     for _ in range(COPIES_MAX):
         before = _log_header(log)

@@ -42,13 +42,13 @@ def recover(
 ) -> None:
     """Continue a repository from one copy, after most of its nodes are lost for good.
 
-    --id and --all also cover the trash, erased repositories and outposts. Unless recovered, these block removing lost nodes.
+    --id and --all also recover trashed or erased repositories and outposts. Recover these before you remove lost nodes.
     """
     if everything == (name is not None) or (into and not everything) or (by_id and everything):
         raise CommandError("specify either one repository or --all; --into needs --all", Exit.USAGE)
     url = url_of(context, node)
     if name is None:
-        from node.command.recovery.recover_all import recover_all  # it imports this module
+        from node.command.recovery.recover_all import recover_all  # avoids a circular import
 
         recover_all(url, source, into, output, accept_loss=accept_loss)
         return

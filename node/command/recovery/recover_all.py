@@ -1,6 +1,6 @@
-"""``gitquorum repo recover --all``: recovers every repository that has lost its majority, in any state.
+"""``gitquorum repo recover --all``: recovers every repository that has lost its majority, whatever its state.
 
-While ``gitquorum/access`` has a majority, repositories are recovered in place (``recover.py``). Without one, names and rights
+If ``gitquorum/access`` has a majority, repositories are recovered in place (``recover.py``). Otherwise, names and permissions
 cannot be written, so the copies are saved as a backup for a new cluster. Nodes that return later cannot join that cluster.
 """
 
@@ -98,7 +98,7 @@ def _has_majority(repository: Stored, cut_off: Collection[str]) -> bool:
 
 
 def _check_home_is_lost(rights: Stored, members: Mapping[str, Member], alive: Collection[str], into: Path | None) -> None:
-    """Raises an error if a voter in the home region still answers. A single-region cluster is exempt if ``into`` is given."""
+    """Raises an error if a voter in the home region still answers. In a single-region cluster, ``into`` skips this check."""
     if not (still := ", ".join(node for node in rights.voters if node in alive)):
         return
     if len({each["region"] for each in members.values()}) > 1:
@@ -145,7 +145,7 @@ def _mirror(best: Best) -> str:
 
 
 def _answers(member: Member) -> bool:
-    """Whether the queried node or this machine can reach the member. Trying both avoids mistaking a cut link for a loss."""
+    """Whether the member is reachable from the queried node or from this machine. A cut link may block just one route."""
     with suppress(NodeSilent):
         return bool(member["reachable"] or get(member["url"], "/livez", ANSWER_S).ok)
     return False
@@ -170,7 +170,7 @@ def _newest(urls: Mapping[str, str]) -> dict[RepoId, Best]:
 def _save(
     best: Mapping[RepoId, Best], urls: Mapping[str, str], into: Path | None, output: Output
 ) -> tuple[dict[RepoId, Best], list[str]]:
-    """Saves the copies as a backup. Returns the saved versions, and the items missing from the backup."""
+    """Saves the copies as a backup. Returns the saved versions, and a message for each item that the backup lacks."""
     if into is None:
         raise CommandError(
             "the home region is lost, so the surviving copies must be saved as a backup: add --into FOLDER", Exit.USAGE

@@ -1,8 +1,8 @@
 """``gitquorum rejoin --node N --from …``: rebuilds a node from the remaining data if the node cannot rejoin by itself.
 
-A node rejoins by itself once a majority of the other nodes can report its earlier promises. If that majority is lost for good,
-an operator has to decide which nodes' data counts as complete. This command applies that decision, and can lose acknowledged
-pushes. The command returns when the node has restored all its repositories.
+A node rejoins by itself once a majority of the other nodes can report the promises that it made earlier. If that majority is
+permanently lost, an operator must choose the nodes whose data counts as complete. This command applies that choice, and can
+lose acknowledged pushes. It returns when the node has restored all its repositories.
 """
 
 from typing import Annotated
@@ -63,7 +63,7 @@ def rejoin(
 
 
 class _NeedsNextStep(Exception):
-    """The node has rejoined, but the operator must act again: more nodes must rejoin, or a repository has no copy left."""
+    """The node has rejoined, but the operator has more to do. Either more nodes must rejoin, or a repository has no copy."""
 
 
 def _has_no_copy(repository: Stored) -> bool:
@@ -71,7 +71,7 @@ def _has_no_copy(repository: Stored) -> bool:
 
 
 def _obstacle(home: Home, name: str, chosen: list[str]) -> str:
-    """Returns the reason why the rejoin is blocked. The rejoining node needs an answer from every node in ``chosen``."""
+    """Explains why the node cannot rejoin yet. It needs an answer from every node in ``chosen``."""
     cluster = Availability.of(home)
     if name in cluster.working and (not cluster.has_majority or any(map(_has_no_copy, cluster.stranded))):
         raise _NeedsNextStep

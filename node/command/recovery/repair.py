@@ -60,10 +60,10 @@ def repair(
 
 
 def _holders(node: ClusterNode, name: str) -> list[str]:
-    """Returns the voters, or an empty list if they are unknown. Raises ``CommandError`` if the repository never existed."""
+    """Returns the repository's voters (empty if unknown). Raises ``CommandError`` if the repository never existed."""
     known = get(node.url, f"/repos/{quote(str(repository_name(name)))}/replicas", local=True)
     if known.status == 404:
-        with suppress(CommandError):  # it may be an ID rather than a name
+        with suppress(CommandError):  # the argument may be a repository ID rather than a name
             return _holders_of_id(node.url, name)
         raise refuse(known, f"{name} on {node.id}")
     return [each["node_id"] for each in known.body.get("replicas", ())] if known.ok else []
@@ -75,6 +75,6 @@ def _holders_of_id(url: str, repository: str) -> list[str]:
 
 
 def _untouched(plan: NodeAnswer) -> str:
-    """Explains why nothing was repaired: either the replica is intact, or it was set aside with an unrepairable problem."""
+    """Explains why nothing was repaired. Either the replica is intact, or it is beyond repair and was set aside."""
     would = plan.body["would"] if plan.ok else ""
     return f"nothing was done; {would}" if would else "not damaged, nothing was done"

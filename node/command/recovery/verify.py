@@ -1,7 +1,7 @@
-"""``gitquorum verify``: makes every node check all its data, or one repository, immediately. Then it compares the replicas.
+"""``gitquorum verify``: makes every node check its data now, and then compares the replicas. It can check a single repository.
 
-A node repairs damage by itself, and this command reports it. The exit code is 0 if nothing was found and all replicas agree.
-It is 1 if damage was found (repaired or not), or if the replicas differ.
+The nodes repair any damage themselves, and this command only reports it. The exit code is 0 if there was no damage and all
+replicas agree. It is 1 if damage was found (repaired or not), or if the replicas differ.
 """
 
 import time
@@ -40,12 +40,12 @@ def verify(
     if by_id and name is None:
         raise CommandError("--id needs the ID of a repository", Exit.USAGE)
     path = "/scrub" if name is None else f"/scrub/{quote(str(repository_name(name)))}" + "?id" * by_id
-    if by_id and name is not None:  # the scrub of an unknown ID would find nothing wrong
+    if by_id and name is not None:  # check that the ID exists, because scrubbing an unknown ID would report success
         stored(first_alive((node.url for node in home.load().nodes), local=home.exists), name)
     nodes = at_once(lambda node: _scrub(node, path, output), home.load().nodes)
     alive = [node for node in nodes if not node["problem"]]
     if not alive:
-        first_alive((node["url"] for node in nodes), local=home.exists)  # raises if none is reachable
+        first_alive((node["url"] for node in nodes), local=home.exists)  # raises an error if no node is reachable
         raise CommandError("; ".join(f"{node['id']}: {node['problem']}" for node in nodes), Exit.UNAVAILABLE)
     _check_one_cluster(alive)
     replicas = _compare(alive[0]["url"], name, {node["id"] for node in alive}, by_id=by_id, keep=output.as_json)
@@ -94,16 +94,16 @@ def _scrub(node: ClusterNode, path: str, output: Output) -> dict[str, Any]:
 def _compare(
     url: str, name: str | None, answering: set[str], *, by_id: bool = False, keep: bool = True
 ) -> list[dict[str, Any]]:
-    """Returns each repository's position on each voter. Unless ``keep`` is set, omits repositories that already agree.
+    """Returns the position of every replica. Repositories whose replicas already agree are included only if ``keep`` is set.
 
-    Under load, the replicas may never be at the same version. Each only has to reach the highest version seen at the start.
+    Under load, replicas may never be at the same version. A replica only has to reach the highest version seen at the start.
     """
     replicas_of = _stored_replicas if by_id else _replicas
     listed = iter([str(repository_name(name))]) if name is not None else (repo["repo_id"] for repo in each_listed(url))
     found, targets = dict[str, list[dict[str, Any]]](), dict[str, int]()
 
     def worth_asking_again(repo: str) -> bool:
-        """A busy voter may miss one query, so a retry is worthwhile. A voter whose scrub failed is considered down."""
+        """A busy voter may miss one query, so it is asked again. A voter whose scrub failed counts as down."""
         silent = {each["node_id"] for each in found[repo] if each["version"] is None}
         return _consistent(found[repo]) and not reached(repo) and silent <= answering
 
@@ -125,7 +125,7 @@ def _compare(
 def _replicas(url: str, repo: str) -> list[dict[str, Any]]:
     answer = get(url, f"/repos/{quote(repo)}/replicas", local=True)
     if answer.status == 404:
-        with suppress(CommandError):  # it may be an ID rather than a name
+        with suppress(CommandError):  # the argument may be a repository ID rather than a name
             return _stored_replicas(url, repo)
     if not answer.ok:
         raise refuse(answer, repo)

@@ -13,7 +13,7 @@ NO_FOLDER = Path("/nonexistent")
 
 
 class RemoteHome(Home):
-    """Stands in for the cluster's folder on a remote machine. Fetches the member list from a node, which requires an admin."""
+    """Replaces the cluster's folder on a machine that has none. It fetches the member list from a node (admins only)."""
 
     def __init__(self, url: str, wallet: CredentialStore) -> None:
         super().__init__(NO_FOLDER)

@@ -22,7 +22,7 @@ from node.common.text.files import decode, read_limited
 
 
 def _preferred_folder(context: typer.Context) -> Path | None:
-    """Returns the cluster folder that takes precedence over a login in this directory, if there is one."""
+    """Returns the cluster folder if commands in this directory would use that folder instead of a saved login."""
     return None if context.obj.uses_login else home_of(context).folder
 
 

@@ -77,7 +77,7 @@ def remove(login: Login) -> None:
 
 
 def configure_git() -> str:
-    """Includes ``gitconfig`` in the global git configuration as long as a login exists. Returns the error message, if any."""
+    """Makes the global git configuration include ``gitconfig`` only while a login exists. Returns any error message."""
     path = str(folder() / "gitconfig")
     action = ["--replace-all", "include.path", path] if logins() else ["--unset-all", "include.path"]
     command = ["git", "config", "--global", "--fixed-value", *action, path]

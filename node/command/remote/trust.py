@@ -29,7 +29,7 @@ def trusting(file: Path | None) -> Iterator[None]:
 
 @contextmanager
 def trusting_own(file: Path, is_member: Callable[[str], bool]) -> Iterator[None]:
-    """Uses the cluster's own CA for the URLs of its members. For commands that run on a node's machine."""
+    """Trusts the cluster's own CA for the members' URLs. Commands use this when they run on a node's machine."""
     _local.append((file, is_member))
     try:
         yield
@@ -52,14 +52,14 @@ def ca_file(url: str) -> Path | None:
 
 
 def git_settings(url: str) -> list[tuple[str, str]]:
-    """Returns the git settings that name the CA, because most builds of git ignore OpenSSL's variables."""
+    """Returns git settings that point to the CA certificates. Most builds of git ignore OpenSSL's environment variables."""
     settings = {"sslCAInfo": ca_file(url), "sslCAPath": os.environ.get("SSL_CERT_DIR")}
     return [(f"http.{url}.{name}", os.path.abspath(path)) for name, path in settings.items() if url and path]
 
 
 def tls_context(url: str) -> ssl.SSLContext:
     file, certificates = ca_file(url), ""
-    with suppress(CommandError, OSError, ValueError):  # the system's authorities may be enough
+    with suppress(CommandError, OSError, ValueError):  # if the CA file is unreadable, the system's CAs may be enough
         certificates = read_ca(file) if file else ""
     return _context(certificates)
 

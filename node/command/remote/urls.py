@@ -27,6 +27,6 @@ def is_loopback(url: str) -> bool:
 
 
 def may_share_token(entry: str, peer: str) -> bool:
-    """Whether the ``entry`` node's token may be sent to a peer. A peer with TLS is always allowed. A peer without TLS is
-    allowed only if ``entry`` lacks TLS too, and both or neither are on loopback (loopback differs from host to host)."""
+    """Whether the token for the ``entry`` node may be sent to ``peer``. This is always allowed if the peer uses TLS. Otherwise,
+    ``entry`` must lack TLS too, and the two URLs must be both loopback or both remote (each host has its own loopback)."""
     return peer.startswith("https:") or (entry.startswith("http:") and is_loopback(entry) == is_loopback(peer))

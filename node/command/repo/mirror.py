@@ -93,8 +93,8 @@ def _follow_format(copy: LocalRepository, object_format: ObjectFormat) -> None:
 
 
 def _is_mirror(url: str, copy: LocalRepository, repository: RepositoryName, *, local: bool) -> bool:
-    """Whether the folder is a mirror of this repository, made from any node and under any past name. The check matters because
-    a fetch would prune the refs of an unrelated repository, or of a working copy's ``.git``."""
+    """Whether the folder is a mirror of this repository. The mirror may come from any node, and may use an old name. In any
+    other folder, such as a working copy's ``.git``, the fetch would delete unrelated refs."""
     try:
         if copy.run("rev-parse", "--is-bare-repository") != "true":
             return False

@@ -18,7 +18,7 @@ from node.command.transfers import BLOCK_BYTES, Connection
 
 DOWNLOADS_MAX = 4
 NEVER_UPLOADED = "the cluster does not have it"
-"""The error for a file that was never uploaded. A mirror without such files is still an exact copy of the repository."""
+"""The error for a file that was never uploaded. The repository lacks that file too, so the mirror is still exact."""
 
 
 def download_all(
@@ -41,7 +41,7 @@ def download_all(
 
 
 def report(result: Mapping[str, Any], summary: str, lacking: Mapping[str, str], output: Output, *, accepted: bool) -> None:
-    """Prints the result of mirroring. Then raises ``CommandError`` if a stored file is missing, unless ``accepted`` is set."""
+    """Prints the result. Raises ``CommandError`` if an uploaded file could not be downloaded and ``accepted`` is false."""
     lines = ["it lacks these large files:", *(f"  {file}: {reason}" for file, reason in lacking.items())] if lacking else []
     output.result({**result, "missing_files": list(lacking)}, "\n".join([summary, *lines]))
     if not accepted and (failed := sum(reason != NEVER_UPLOADED for reason in lacking.values())):
@@ -52,7 +52,7 @@ def report(result: Mapping[str, Any], summary: str, lacking: Mapping[str, str], 
 
 
 def _download(url: str, name: str, headers: Mapping[str, str], pointer: Pointer, storage: Path) -> str:
-    """Returns why the file was not saved, or an empty string."""
+    """Downloads one large file. Returns an error message, or an empty string on success."""
     path = f"/{name}.git/info/lfs/objects/{pointer.sha256}"
     for pause_s in PAUSES_S:
         with closing(Connection(url, SILENCE_S)) as connection, connection.request("GET", path, headers) as response:

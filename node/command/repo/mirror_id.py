@@ -1,6 +1,6 @@
-"""``gitquorum repo mirror --id``: saves a repository in any state as a new bare repository.
+"""``gitquorum repo mirror --id``: copies a repository into a new bare repository, even if it is no longer live.
 
-Git can fetch only live repositories, by name. So this reads a verified snapshot, as a backup does, and needs a cluster admin.
+Git can fetch only live repositories, by name. So this command reads a verified snapshot, as a backup does. It is admin-only.
 """
 
 import shutil

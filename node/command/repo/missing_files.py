@@ -1,4 +1,4 @@
-"""``gitquorum lfs missing``: lists the large files that were never uploaded, and accepts their loss."""
+"""``gitquorum lfs missing``: lists the large files that were never uploaded. ``--accept`` stops them from being reported."""
 
 import time
 from typing import Annotated, Any

@@ -15,7 +15,7 @@ TRASH = "/-/trash"
 LIST_COMMAND = "gitquorum repo trash"
 PAGE, SHOWN_MAX = 1000, 10
 WRITE_S = 60.0
-"""The timeout is long because the first such write in a cluster also builds the whole list of repositories."""
+"""This timeout is long because a cluster's first rename or similar write also builds the whole repository list."""
 
 
 def rename(
@@ -102,7 +102,7 @@ def purge(
 
 def _find(url: str, name: str, *, by_id: bool) -> dict[str, Any]:
     key, field = repository_name(name).key, "id" if by_id else "repo_id"
-    owner = "" if by_id else key.partition("/")[0]  # after a transfer, the ID still names the original owner
+    owner = "" if by_id else key.partition("/")[0]  # an ID names the original owner, who may have transferred the repository
     found = [each for each in each_listed(url, TRASH, owner) if each[field].lower() == key]
     if not found:
         raise CommandError(

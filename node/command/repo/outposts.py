@@ -16,7 +16,7 @@ from node.command.repo.repositories import counted, path_of, repository_name
 from node.command.writes import settled, write
 
 WAIT_S, POLL_S = 30.0, 0.2
-"""How long the command waits for the outpost. The nodes carry on even after the command stops waiting."""
+"""How long the command waits for the outpost, and how often it polls. A timeout does not cancel the operation."""
 WRITE_S = 60.0
 
 _AT_HOME = ("-c", "http.extraHeader=X-Gitquorum-Consistency: linearizable")
@@ -96,11 +96,11 @@ def conflicts(url: NodeUrl, name: RepoName, output: Output) -> None:
 
 
 def _commands(conflict: Shown) -> list[str]:
-    """Returns git commands to resolve a conflict. They work in a clone of home or the outpost, and merge branches only."""
+    """Returns git commands that resolve a conflict. Only branches are merged. The clone may come from home or the outpost."""
     git, kept, ref = ("git", *_AT_HOME) if conflict["held"] else ("git",), conflict["name"], conflict["ref"] or ""
     if not ref.startswith("refs/heads/"):
         return [join((*git, "fetch", "origin", kept)), join((*git, "push", "origin", f":{kept}"))]
-    if not conflict.get("ref_exists", True):  # the pull would fail, and the push would then recreate the ref from HEAD
+    if not conflict.get("ref_exists", True):  # pulling a deleted branch would fail, and the push would recreate it from HEAD
         create = (*git, "push", "--atomic", "origin", f"{conflict['oid']}:{ref}", f":{kept}")
         return [join((*git, "fetch", "origin", kept)), join(create)]
     pull = (*git, "pull", "--no-rebase", "--no-edit", "origin", ref, kept)

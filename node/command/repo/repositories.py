@@ -47,7 +47,7 @@ def create(
 
 
 def format_field(object_format: ObjectFormat | None) -> dict[str, str]:
-    """Returns the field that chooses a new repository's format. Nodes up to 0.3.0 refuse it, so it is sent only if needed."""
+    """Returns the request field for a new repository's format. It is sent only if needed, as nodes up to 0.3.0 reject it."""
     return {"object_format": object_format.value} if object_format else {}
 
 
@@ -161,11 +161,11 @@ def show_list(
 
 
 def each_listed(url: str, path: str = "/repos", owner: str = "", cursor: str = "") -> Iterator[dict[str, Any]]:
-    """Yields live or trashed repositories, a page at a time. ``owner`` must be lower case. Raises as ``list_repos`` does."""
+    """Yields live or trashed repositories. ``owner`` must be lower case. Raises the same errors as ``list_repos``."""
     query: dict[str, object] = {"limit": LONG_PAGE, "owner": owner} if owner else {"limit": LONG_PAGE}
     while True:
         answer = get(url, f"{path}?{urlencode(query | ({'cursor': cursor} if cursor else {}))}")
-        if answer.status == 422 and query.pop("owner", None):  # releases before 0.4.0 cannot select an owner
+        if answer.status == 422 and query.pop("owner", None):  # releases before 0.4.0 cannot filter by owner
             continue
         if not answer.ok:
             raise refuse(answer, "repositories cannot be listed" if path == "/repos" else "the trash cannot be listed")
@@ -189,13 +189,13 @@ def list_repos(url: str, count_max: int) -> tuple[list[dict[str, Any]], bool]:
         if not answer.ok:
             raise refuse(answer, "repositories cannot be listed")
         found += answer.body.get("repositories", [])
-        following = next_page(answer.link)  # behind a proxy, the link's path repeats the path prefix of ``url``
+        following = next_page(answer.link)  # use only the query: behind a proxy, the path would repeat the prefix in ``url``
         path = following and f"/repos?{following.partition('?')[2]}"
     return found[:count_max], path is not None or len(found) > count_max
 
 
 def next_page(link: str | None) -> str | None:
-    """Path and query of ``rel="next"`` (RFC 8288). The host is ignored."""
+    """Returns the path and query of the ``rel="next"`` link (RFC 8288), without the host."""
     for target, parameters in re.findall(r"<([^>]*)>([^,<]*)", link or ""):
         if re.search(r';\s*rel="?next"?\s*(;|$)', parameters.strip()):
             return "/" + re.sub(r"^https?://[^/]*", "", target).lstrip("/")

@@ -14,7 +14,7 @@ from node.command.repo.repositories import path_of, repository_name
 from node.command.writes import settled, write
 
 POLL_S, POLL_S_MAX = 0.5, 15.0
-"""The polling interval grows between these bounds, because the node logs each operator request."""
+"""The polling interval grows from the first value to the second, because the node logs every poll."""
 LARGE_BYTES = 20 * 10**6
 
 AFTER_NOW = (

@@ -76,7 +76,7 @@ def restore_ref(
 
 
 def _latest(url: str, name: str, ref: str) -> Entry:
-    """Returns the last update of the ref with this full or short name. Exactly one ref in the history must match."""
+    """Returns the ref's latest update. ``ref`` may be a short name, but it must match exactly one ref in the history."""
     names = [ref] if ref.startswith("refs/") else [f"refs/heads/{ref}", f"refs/tags/{ref}", *[f"refs/{ref}"] * ("/" in ref)]
     found = [entry for each in names for entry in islice(_entries(url, name, each), 1)]
     if not found:

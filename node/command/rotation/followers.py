@@ -40,7 +40,7 @@ _EXEC = {"compose": "docker compose exec node-1", "helm": "kubectl exec POD --"}
 
 
 def describe(kind: Kind, keys: Sequence[SharedKey], survey: Survey, files: Sequence[Path]) -> tuple[dict[str, Any], list[str]]:
-    """Returns the JSON fields and the text lines. The list of hooks or clients is ``None`` if no node can provide it."""
+    """Describes the affected hooks or clients, as JSON fields and as text. Their list is ``None`` if no node can supply it."""
     name, rotating = "hooks" if kind == "hook" else "clients", len(keys) > 1
     lines = [(_DURING if rotating else _AFTER)[kind].format(file=files[0] if files else "a node's ca.pem")]
     try:
@@ -53,7 +53,8 @@ def describe(kind: Kind, keys: Sequence[SharedKey], survey: Survey, files: Seque
         clients = _clients(url, "keys" if kind == "ssh" else "tokens")
     except (CommandError, NodeSilent) as error:
         source = "POD" if survey.layout == "helm" else survey.holders[0].name
-        command = f"gitquorum {kind} rotate" + ("" if rotating else f" --copy-from {source}")  # a rerun changes nothing
+        # The suggested command is safe to run, because it leaves the keys unchanged.
+        command = f"gitquorum {kind} rotate" + ("" if rotating else f" --copy-from {source}")
         later = f"{_EXEC[survey.layout]} {command}" if survey.layout in _EXEC else command
         return {name: None}, [*lines, f"the {name} are not listed ({error}); to list them: {later}"]
     more = f", and {len(clients) - NAMES_MAX:,} more (see --json)" if len(clients) > NAMES_MAX else ""

@@ -1,8 +1,8 @@
 """Finds all copies of the shared keys: in folders on this machine, and on the nodes of other machines.
 
-A folder is read and written directly, so its node may be down. Other nodes are queried (``crypto/key_exchange.py``). Their
-names and public keys come from a node on this machine, which confirms them with a majority. Secrets are never sent on the basis
-of a stored list, because that list may still include a removed machine.
+Local folders are read and written directly, which works even if their node is down. Remote nodes are queried
+(``crypto/key_exchange.py``). A local node supplies their names and public keys, after confirming them with a majority. A stored
+member list is never used to send secrets, because it may still include a removed machine.
 """
 
 from base64 import b64decode
@@ -29,7 +29,7 @@ from node.storage.node_list import load_nodes
 
 @dataclass(frozen=True, slots=True)
 class Holder:
-    """A node, or the folder of a Helm release."""
+    """A place that stores shared keys: either a node or the folder of a Helm release."""
 
     name: str
     holdings: Mapping[Kind, Holding]
@@ -41,11 +41,11 @@ class Holder:
 
 @dataclass(frozen=True, slots=True)
 class Survey:
-    """The nodes and folders that store the shared keys, starting with the local ones."""
+    """The nodes and folders that store the shared keys. Those on this machine come first."""
 
     holders: Sequence[Holder]
     silent: Mapping[str, str] = field(default_factory=dict)
-    """Maps each member whose keys could not be read to the reason."""
+    """The members whose keys could not be read, each with the error message."""
     urls: Sequence[str] = ()
     """The addresses of the nodes on this machine."""
     layout: Literal["nodes", "compose", "helm"] = "nodes"
@@ -75,7 +75,7 @@ def _of_nodes(home: Home) -> Survey:
         raise CommandError(f"{home.folder} contains no current cluster member: run this command on another node's machine")
     here = {place.id: _here(place.id, KeyFiles.of(config)) for place, config in configs.items()}
     urls, reason = [place.url for place in configs], ""
-    if home.exists and members == here.keys():  # a local cluster
+    if home.exists and members == here.keys():  # all nodes are on this machine
         return Survey(list(here.values()), urls=urls)
     for place, config in configs.items():
         caller = _Caller(place.id, read_private(config.private_key))
@@ -84,7 +84,7 @@ def _of_nodes(home: Home) -> Survey:
         except KeyRefused as refused:
             reason = f"not queried, because {place.id} cannot confirm who is a member: {refused}"
             continue
-        if own.key_file != state_of(config.private_key):  # never change production from a staging copy
+        if own.key_file != state_of(config.private_key):  # a copied folder (e.g. for staging) must not change production keys
             reason = f"not changed, because this folder is only a copy of the folder used by {place.id}"
             return Survey(list(here.values()), dict.fromkeys(sorted(members), reason), urls)
         others = {node: address for node, address in own.members.items() if node not in here}
@@ -115,7 +115,7 @@ class _Caller:
     key: Ed25519PrivateKey
 
     def holder(self, member: tuple[str, Address]) -> Holder | str:
-        """Returns the holder for a member, or the reason why the member cannot be queried."""
+        """Queries a member for its keys. Returns a ``Holder``, or an error message if the query is refused."""
         try:
             answer = self.send(*member)
         except KeyRefused as refused:

@@ -40,7 +40,6 @@ class Progress:
 
     @property
     def lacking(self) -> list[str]:
-        """The nodes that do not have the newest key."""
         return [node for node, each in self.holdings.items() if self.keys[-1].fingerprint not in each.fingerprints]
 
     @property

@@ -65,7 +65,7 @@ class Step:
 
 
 def rotate_ca(step: Annotated[Step, From(Step)]) -> None:
-    """Generate a new CA. ca.pem lists the old and the new CA until --finish, which gives every node a new certificate.
+    """Generate a new CA. ca.pem lists both CAs until you run --finish. That step gives every node a new certificate.
 
     Run it on a node's machine. It is safe to run again.
     """
@@ -81,7 +81,7 @@ def rotate_hook(step: Annotated[Step, From(Step)]) -> None:
 
 
 def rotate_ssh(step: Annotated[Step, From(Step)]) -> None:
-    """Generate new host keys. Nodes announce them alongside the old ones until --finish, about 30 days later.
+    """Generate new host keys. Nodes announce both the old and the new keys until you run --finish, about 30 days later.
 
     Run it on a node's machine. It is safe to run again.
     """
@@ -125,7 +125,7 @@ class Rotation:
         if progress.lacking:
             raise CommandError(f"the new {self._title} is missing on {', '.join(progress.lacking)}; run: {self._command}")
         nodes = [node for node in progress.holdings if node not in progress.finished]
-        if self._kind == "ca":  # local commands trust the node's ca.pem, so list the old CA for as long as any node uses it
+        if self._kind == "ca":  # local commands trust only ca.pem, so it must list the old CA until all nodes have switched
             self._require_done(self._write(progress.keys, nodes, switch=True), again)
             time.sleep(POLL_S)
         self._apply(progress.keys[1:], nodes, f"the old {self._title} is dropped", again)
@@ -168,7 +168,7 @@ class Rotation:
         return f"{self._command} --copy-from {quote(source)}"
 
     def _apply(self, keys: Keys, nodes: Collection[str], done: str, again: str) -> None:
-        """Writes the keys. Queries the affected hooks and clients first, as a new CA briefly breaks this command's requests."""
+        """Writes the keys. It lists the affected hooks and clients first, because requests briefly fail after a CA change."""
         files = [each.files.path(self._kind) for each in self._holders if each.files]
         fields, lines = followers.describe(self._kind, keys, self._survey, files)
         failed = {**self._survey.silent, **self._write(keys, nodes)}

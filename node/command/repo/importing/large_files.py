@@ -32,7 +32,7 @@ def absent_from(url: str, name: str, pointers: Sequence[Pointer]) -> list[Pointe
     absent: set[str] = set()
     for first in range(0, len(pointers), BATCH_FILES):
         batch = pointers[first : first + BATCH_FILES]
-        # Only an upload query reveals files lost by the nodes, but an archived repository allows only a download query.
+        # Prefer an upload query, which also reveals files that the nodes have lost. Archived repositories allow only downloads.
         if (answer := _ask(url, name, "upload", batch)).ok:
             absent.update(each["oid"] for each in answer.body["objects"] if "actions" in each or "error" in each)
         elif answer.status == 403 and (answer := _ask(url, name, "download", batch)).ok:
@@ -51,9 +51,9 @@ def _ask(url: str, name: str, operation: str, pointers: Sequence[Pointer]) -> No
 def collect(
     source: Remote, folder: Workspace, wanted: Sequence[Pointer], servers: Iterable[str]
 ) -> tuple[dict[str, Path], str]:
-    """Returns the files that were found, by SHA-256, and the reason why the remaining files are missing.
+    """Returns the paths of the available files, keyed by SHA-256. Also returns the reason why any other files are missing.
 
-    ``servers`` are the URLs in committed ``.lfsconfig`` files."""
+    ``servers`` lists the URLs from committed ``.lfsconfig`` files."""
     files = {each.sha256: file for each in wanted if (file := _in_source_folder(source.url, each))}
     try:
         if len(files) < len(wanted):
@@ -71,7 +71,7 @@ def collect(
 
 
 def _fetch(source: Remote, folder: Workspace, wanted: Sequence[Pointer], server: str) -> None:
-    """Asks git-lfs for exactly these files, through a commit that contains nothing but their pointers."""
+    """Makes git-lfs fetch exactly these files. To do so, it creates a commit that contains only their pointers."""
     local = LocalRepository(folder.copy)
     tree = local.run("mktree", given=(f"100644 blob {each.blob}\t{each.sha256}" for each in wanted))
     commit = local.run("-c", "user.name=gitquorum", "-c", "user.email=gitquorum@localhost", "commit-tree", "-m", "files", tree)
@@ -87,7 +87,7 @@ def _endpoint(source: str) -> str:
 
 
 def _in_source_folder(source: str, pointer: Pointer) -> Path | None:
-    """Returns the large file's path in the source repository, if the source is on this machine and the file is intact."""
+    """Returns the path of the large file if the source repository is on this machine and has an intact copy."""
     path = Path(unquote(urlsplit(source).path) if source.startswith("file://") else source)
     storages = (path / "lfs", path / ".git" / "lfs") if path.is_absolute() else ()
     return next((pointer.file_in(storage) for storage in storages if _is_intact(storage, pointer)), None)

@@ -21,7 +21,7 @@ class Redirect:
 
 
 def redirects_in(local: LocalRepository, refs: Mapping[str, str], head: str | None) -> dict[Redirect, list[str]]:
-    """Maps each ``.lfsconfig`` server setting to the branches and tags that contain it, with the default branch first."""
+    """Maps each server setting in ``.lfsconfig`` to the branches and tags that use it. The default branch is listed first."""
     names = sorted((ref for ref in refs if ref.startswith(("refs/heads/", "refs/tags/"))), key=lambda ref: (ref != head, ref))
     asked = (f"{refs[ref]}:.lfsconfig" for ref in names)
     versions: dict[str, list[str]] = {}

@@ -1,7 +1,7 @@
-"""Sends refs and their history to a repository, in as many pushes as the nodes' limits require. Import and restore use it.
+"""Sends refs and their history to a repository during an import or a restore. A large history is sent in several pieces.
 
-Temporary refs hold the pieces that have arrived (``node/protocol/model/incomplete.py``). They protect the pieces from garbage
-collection, tell a rerun where to continue, and mark the repository as incomplete until ``Sender.finish`` deletes them.
+Temporary refs point to the pieces already sent (``node/protocol/model/incomplete.py``). These refs protect the pieces from
+garbage collection, and let a rerun resume. They also mark the repository as incomplete until ``Sender.finish`` deletes them.
 """
 
 from collections.abc import Iterable, Mapping
@@ -25,7 +25,7 @@ REFS_PAGE = 1000
 PACK_BYTES_MAX = 2 * 1024**3
 """The default pack size limit, used if an older node does not report its own limit."""
 MARK_LEVEL = 3
-"""From this cluster level on, every node refuses to serve a repository that is marked as incomplete."""
+"""At this cluster level or higher, every node refuses to serve a repository that is marked as incomplete."""
 
 
 class Sender:
@@ -34,7 +34,7 @@ class Sender:
     def __init__(
         self, url: str, name: str, git_dir: Path, output: Output, *, purpose: Literal["import", "restore"], live: bool = False
     ) -> None:
-        """The repository must exist. ``live`` means that it is already complete, so it must not be marked as incomplete."""
+        """The repository must exist. If ``live`` is set, the repository is already complete and is never marked incomplete."""
         path = path_of(repository_name(name))
         if not (found := get(url, path)).ok:
             raise refuse(found, name)
@@ -44,7 +44,7 @@ class Sender:
         self.changes = 0
         """The number of changes that this sender has committed."""
         self.missing_files = False
-        """Whether the pushes may refer to large files that are missing from the repository (L4)."""
+        """If true, pushes may refer to large files that the repository does not have (L4)."""
         self._url, self._name, self._output = url, name, output
         self._local = LocalRepository(git_dir)
         usual, lowest = PIECES_PREFIXES if live else INCOMPLETE_PREFIXES
@@ -53,12 +53,13 @@ class Sender:
         self._needs_mark = not live
 
     def write(self, refs: Mapping[str, str], head: str | None, *, unfinished: bool = False) -> None:
-        """Creates or moves refs. If ``unfinished`` is set, the repository stays incomplete, even after a single push."""
+        """Creates or moves refs. ``unfinished`` marks the repository as incomplete even if the refs fit into one push."""
         if not (changed := {ref: oid for ref, oid in refs.items() if self.refs.get(ref) != oid}):
             return
-        if self._needs_mark and (unfinished or may_be_split(changed)):  # even one batch is split if the nodes are slow
+        if self._needs_mark and (unfinished or may_be_split(changed)):  # slow nodes can force a split of even a single batch
             self.mark()
-            changed = {ref: oid for ref, oid in changed.items() if self.refs.get(ref) != oid}  # a backup may contain this mark
+            # The refs from a backup may include the marker ref that was just written.
+            changed = {ref: oid for ref, oid in changed.items() if self.refs.get(ref) != oid}
         tips, scratch = set(changed.values()), self._local.path / "piece.pack"
         splitter = Splitter(self._local, self.refs.values(), self.limits.get("pack_bytes_max", PACK_BYTES_MAX), scratch)
         try:
@@ -68,9 +69,9 @@ class Sender:
             scratch.unlink(missing_ok=True)
 
     def mark(self) -> None:
-        """Marks the repository as incomplete before anything else is sent. The ref points to the empty tree.
+        """Marks the repository as incomplete before any data is sent. The marker is a ref that points to the empty tree.
 
-        The operator's hook or the caller's role may forbid this ref but allow all others, so a refusal only causes a warning.
+        A hook or the caller's role may forbid the marker ref but allow all other refs, so a refusal only causes a warning.
         """
         needed, self._needs_mark = self._needs_mark, False
         if not needed or any(ref.startswith(self._prefix) for ref in self.refs):

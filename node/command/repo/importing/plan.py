@@ -25,7 +25,7 @@ def plan(
     is_imported: Callable[[str], bool],
     is_ancestor: Callable[[str, str], bool],
 ) -> Plan:
-    """``there`` holds the source's refs, and ``here`` holds the cluster's. ``is_imported`` tests whether a ref is imported."""
+    """``there`` is the source's refs, and ``here`` is the cluster's refs. ``is_imported`` tests if the import covers a ref."""
     found, extra = Plan(), here.keys() - there.keys()
     clashing = {ref for ref in extra if any(folder in there for folder in _folders(ref))}
     blocked = {folder for ref in clashing for folder in _folders(ref)}

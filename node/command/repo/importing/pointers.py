@@ -44,7 +44,7 @@ def pointers_in(local: LocalRepository, tips: Iterable[str]) -> list[Pointer]:
             if (sha256 := file_named_by(blob)) and (size := _SIZE.search(blob)):
                 files[header[0].decode()] = sha256, int(size[1])
     found: dict[str, Pointer] = {}
-    if files:  # most repositories have no pointer, and need no walk through their history
+    if files:  # skip the history walk if there are no pointers, as in most repositories
         for oid, _, path in (line.partition(" ") for line in local.lines("rev-list", "--objects", "--stdin", given=tips)):
             if oid in files:
                 readable = path.encode(errors="surrogateescape").decode(errors="backslashreplace")

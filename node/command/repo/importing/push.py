@@ -38,9 +38,9 @@ def push(
     old: Mapping[str, str] | None = None,
     missing_files: bool = False,
 ) -> None:
-    """Returns once a quorum has stored everything. ``pack`` is ``None`` if the repository already has all objects.
+    """Pushes the refs, and returns once a quorum has stored the push. ``pack`` is ``None`` if no new objects are needed.
 
-    ``old`` has the present values of the refs that exist. A new value of zeros deletes a ref. ``missing_files`` acts like
+    ``old`` maps existing refs to their current values. An all-zero new value deletes a ref. ``missing_files`` acts like
     ``git push -o missing-files``.
 
     Raises:

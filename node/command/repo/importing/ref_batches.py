@@ -22,14 +22,14 @@ SPLIT_MIN = 1000
 TRIES = 5
 PAUSE_S = 1.0
 SETTLED_S = 60.0
-"""An unknown outcome is settled within this time, unless a majority is unreachable."""
+"""The cluster decides the outcome of a pending push within this time, if a majority is reachable."""
 
 _LACKS_OBJECTS = re.compile("missing necessary objects|did not receive expected object|has now caught up")
 
 
 def portions(refs: Mapping[str, str], head: str | None) -> Iterator[dict[str, str]]:
-    """Splits refs into batches of one push each. Temporary refs come first. Branches come last, because a clone is empty
-    without them. ``head`` is sent before the other branches, or the node would make another branch the default."""
+    """Splits refs into batches, one per push. Temporary refs come first. Branches come last, so that clones are empty until the
+    end. ``head`` is the first branch, because the node would otherwise choose another branch as the default."""
     portion: dict[str, str] = {}
     size = 0
     for ref in sorted(
@@ -59,7 +59,7 @@ def written(
     old: Mapping[str, str] | None = None,
     missing_files: bool = False,
 ) -> Iterator[None]:
-    """Writes one batch, and yields after each change. If the nodes are too slow for so many refs, the batch is halved.
+    """Writes one batch of refs, and yields after each committed change. If the nodes are too slow, it splits the batch in half.
 
     See ``push`` for the arguments."""
     attempt = partial(push, url, name, refs, pack, output, old=old, missing_files=missing_files)
@@ -92,7 +92,7 @@ def _push(url: str, attempt: Callable[[], None], output: Output, *, builds_on_ea
 
 
 def _push_patiently(attempt: Callable[[], None], output: Output, *, builds_on_earlier: bool) -> None:
-    """Runs a push. Retries while a slow node is still writing the required objects from an earlier push."""
+    """Runs a push. It retries if a slow node has not yet stored the objects from an earlier push."""
     give_up_at = time.monotonic() + SETTLED_S
     while True:
         try:

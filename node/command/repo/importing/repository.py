@@ -46,9 +46,9 @@ from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX, recovered_ref
 
 QUICK_S, QUICK_BYTES = 5.0, 16 * 1024**2
-"""An import is quick if it has no large files and stays within these time and size limits. It needs one push and no mark."""
+"""A quick import has no large files and stays within these time and size limits. It uses one push, without a marker ref."""
 UNKNOWN_TIPS_MAX = 200
-"""The maximum number of refs to fetch from the cluster into the local copy. Fetching them avoids resending their history."""
+"""At most this many refs are fetched from the cluster into the local copy. Their history then need not be sent again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +62,7 @@ class Job:
     head: str | None = None
     """The default branch, as a full ref name. Defaults to the source's default branch."""
     about: str | None = None
-    """This setting and the next two are applied last. ``None`` leaves a setting as it is."""
+    """``about``, ``public`` and ``archived`` are applied at the end of the import. ``None`` leaves a setting unchanged."""
     public: bool | None = None
     archived: bool | None = None
     allow_unrelated: bool = False
@@ -103,15 +103,16 @@ class _Import:
         self._created_version: int | None = None
         """The version at which this run created the repository."""
         self._changes = 0
-        """The number of changes committed by this run, for the incomplete mark and for file uploads."""
+        """The number of changes that this run has committed to mark the repository as incomplete or to upload files."""
         self._limits: Mapping[str, int] = {}
         self._format = ObjectFormat.SHA1
         self._sender: Sender | None = None
 
     def run(self) -> Report:
-        was_kept, self._folder.keep = self._folder.keep, True  # keep an earlier download if the source is unreachable
+        was_kept, self._folder.keep = self._folder.keep, True  # if the source is unreachable, keep what was downloaded before
         listing = self._source.listing()
-        selected = select(listing, LOWEST, skip_invalid=self._job.skip_invalid_refs)  # fails before anything is created
+        # Validate the source's refs before creating the repository.
+        selected = select(listing, LOWEST, skip_invalid=self._job.skip_invalid_refs)
         head = next((ref for ref in (self._job.head, branch_in(listing)) if ref in selected.refs), None)
         if not (self._job.update and get(self._url, self._path).ok):
             self._create(head, selected.object_format)
@@ -162,7 +163,7 @@ class _Import:
             if here and not live and not job.allow_unrelated:
                 check_same_import(self._url, self._repository, self._source.url, self._local, here)
             if job.public is False and self._created_version is None:
-                self._set({"public": False})  # do this before the source's private commits arrive
+                self._set({"public": False})  # make the repository private before pushing private commits to it
             if head is not None and head in there:
                 self._local.run("symbolic-ref", "HEAD", head)  # git-lfs reads .lfsconfig from HEAD
             elif there:
@@ -217,7 +218,7 @@ class _Import:
             timer.join()
 
     def _mark(self) -> None:
-        """Marks the repository as incomplete. If the mark is refused (e.g. by a hook), the repository just looks empty."""
+        """Marks the repository as incomplete. If that write is refused (e.g. by a hook), clients see an empty repository."""
         empty = LocalRepository(self._folder.path / "mark.git")
         with suppress(CommandError, NodeSilent):
             empty.create(self._format)
@@ -227,8 +228,8 @@ class _Import:
         shutil.rmtree(empty.path, ignore_errors=True)
 
     def _download(self, selection: Selection, here: Mapping[str, str]) -> dict[str, str]:
-        """Downloads the source, and returns its refs under their names in the cluster. History that is already in the cluster
-        is fetched from there, as the cluster is usually closer. If that fetch fails, the import just transfers more data."""
+        """Downloads the source, and returns its refs under the names that the cluster will use. If the cluster already has some
+        history, that part is fetched from the cluster, which is usually closer. If that fails, the source supplies it."""
         headers = [(f"http.{self._url}.extraHeader", f"{name}: {value}") for name, value in authorization(self._url).items()]
         cluster = Remote(clone_url(self._url, self._name), [*headers, *trust.git_settings(self._url)], quiet=True)
         if here and not self._folder.copy.exists():
@@ -270,10 +271,11 @@ class _Import:
 
     def _count_upload(self, version: int) -> None:
         if self._created_version is not None:
-            self._changes += version == self._created_version + self._changes + 1  # a larger jump means another client wrote
+            # If the version rose by more than one, another client has written too.
+            self._changes += version == self._created_version + self._changes + 1
 
     def _write(self, sender: Sender, steps: Plan, head: str | None, *, moves_head: bool) -> str:
-        """Writes the refs. Returns why the default branch could not be set to match the source, or an empty string."""
+        """Writes the refs. Returns an error message if the default branch could not be changed, or else an empty string."""
         problem = ""
         sender.delete(steps.in_the_way)
         sender.write(steps.writes, head)
@@ -290,7 +292,7 @@ class _Import:
 
     @contextmanager
     def _unarchived(self, *, needed: bool) -> Iterator[None]:
-        """Unarchives the repository during the writes, but only if the job itself sets the ``archived`` flag."""
+        """Temporarily unarchives the repository for writing. It does so only if the job specifies the ``archived`` flag."""
         may_be_archived = needed and self._job.archived is not None and self._created_version is None
         if not (may_be_archived and record(self._url, self._repository.key).get("archived")):
             yield
@@ -318,7 +320,7 @@ class _Import:
                 self._folder.keep = True
                 raise
             if isinstance(error, LocalGitFailed):
-                self._folder.keep = False  # the next run starts with a new copy
+                self._folder.keep = False  # discard the local copy, which may be damaged
             elif code is Exit.UNAVAILABLE or isinstance(error, _FilesMissing):
                 self._folder.keep = True
             removed = self._remove(interrupted=code is Exit.UNAVAILABLE)
@@ -345,7 +347,7 @@ class _Import:
                 sender.finish()
 
     def _remove(self, *, interrupted: bool) -> bool:
-        """Deletes the repository if this run created it, unless another client has written to it or a rerun can continue."""
+        """Deletes a repository that this run created. Keeps it if another client has written to it, or a rerun can resume."""
         written = self._changes + (self._sender.changes if self._sender else 0)
         if self._created_version is None or (interrupted and written):
             return False

@@ -1,11 +1,11 @@
-"""Recognizes the repository of an import that was interrupted, so that the same command can finish it.
+"""Recognizes the repository of an interrupted import, so that rerunning the same command can finish the import.
 
-An import that needs several pushes marks the repository (``pieces.py``). An unmarked repository qualifies if it has exactly the
-source's refs, because then nothing is overwritten. It also qualifies if three conditions hold: it was created with the source's
-default branch (``repo create`` never sets one), its history only creates refs, and each ref still matches the source.
+An import that needs several pushes marks the repository as incomplete (``pieces.py``). Without that mark, an import can resume
+in two cases. In the first, the repository has exactly the source's refs, so nothing is overwritten. In the second, it was
+created with the source's default branch (``repo create`` sets none), refs were only added, and each ref matches the source.
 
-An update or a continuation must not mix two projects, so the repository must also belong to the source. It does if its
-creation names the source (``import_source.py``), or if the histories of the two match.
+An update or a resumed import must not mix two projects. So the repository must either record this source as its origin
+(``import_source.py``), or share history with the source.
 """
 
 from collections.abc import Iterable, Mapping
@@ -24,7 +24,7 @@ HISTORY_PAGE = 256
 
 
 def is_half(purpose: str, refs: Iterable[str]) -> bool:
-    """Whether these are the refs of an unfinished ``import`` or ``restore``."""
+    """Whether the refs mark an unfinished operation. ``purpose`` is ``import`` or ``restore``."""
     prefixes = tuple(f"{prefix}{purpose}/" for prefix in INCOMPLETE_PREFIXES)
     return any(ref.startswith(prefixes) for ref in refs)
 
@@ -63,7 +63,7 @@ def check_related(
 def check_same_import(
     url: str, repository: RepositoryName, source: str, local: LocalRepository, here: Mapping[str, str]
 ) -> None:
-    """Raises ``CommandError`` unless the unfinished import used this source, or its imported refs all exist in this source."""
+    """Raises ``CommandError`` if the unfinished import used another source, unless this source has every imported ref."""
     if (earlier := _source_of(url, repository)) == source_digest(source):
         return
     arrived = {oid for oid in here.values() if oid != ObjectFormat.of(oid).empty_tree}
@@ -85,7 +85,7 @@ def _source_of(url: str, repository: RepositoryName) -> str | None:
 
 
 def _changes(url: str, repository: RepositoryName) -> list[dict[str, Any]]:
-    """Returns the history since the repository's creation. Skips earlier handovers and any erased repository of this name."""
+    """Returns the changes since the repository was last created. Older entries are handovers, or predate an erasure."""
     path = f"{path_of(repository)}/history?limit={HISTORY_PAGE}"
     changes = all_pages(url, path, "changes", "since", "the repository exists already, and cannot be read")
     start = max((at for at, change in enumerate(changes) if change["kind"] == "create"), default=0)

@@ -26,11 +26,11 @@ class Selection:
 
     @property
     def object_format(self) -> ObjectFormat | None:
-        """The source's object format, which is unknown if no ref is selected."""
+        """The source's object format, or ``None`` if no ref is selected."""
         return next(map(ObjectFormat.of, self.refs.values()), None)
 
     def accepts(self, ref: str) -> bool:
-        """Whether to import a ref. This also works for a ref that was created after the listing."""
+        """Whether to import this ref. The ref may have been created after the source was listed."""
         return not _refusal(ref, self.level)
 
     @property

@@ -106,14 +106,15 @@ def download(source: Remote, copy: Path, selection: Selection) -> dict[str, str]
     if (copy / "shallow").exists():
         shutil.rmtree(copy)
         raise CommandError("the source is a shallow clone; run git fetch --unshallow there, or import its origin")
-    namespaces = tuple(pattern.removesuffix("*") for pattern in patterns)  # an earlier run may have fetched other namespaces
+    # Filter the refs, because an earlier run may have fetched other namespaces into the copy.
+    namespaces = tuple(pattern.removesuffix("*") for pattern in patterns)
     return {
         ref: oid for ref, oid in LocalRepository(copy).refs().items() if ref.startswith(namespaces) and selection.accepts(ref)
     }
 
 
 def _fetched(source: Remote, copy: Path, refspecs: Sequence[str]) -> bool:
-    """Returns whether the fetch succeeded. A failure is not fatal, as it may be due to lock files left by a killed run."""
+    """Returns whether the fetch succeeded. A failure is not fatal, because a killed run may just have left lock files."""
     try:
         source.fetch(copy, refspecs)
     except CommandError:

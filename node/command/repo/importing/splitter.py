@@ -1,9 +1,8 @@
 """Splits a history into packs that each fit into one push.
 
-A node accepts a pack only if it has every object that the pack refers to. So the history is cut between commits, oldest first.
-If a single commit or tag is too large, its files are sent first, in temporary trees. The cuts are chosen from the object sizes
-on disk. These are only estimates, because a delta grows if its base is in another piece. So a piece that turns out to be too
-large is halved.
+A node accepts a pack only if all referenced objects are present. So the history is split between commits, oldest first. If one
+commit or tag is too large, its files are sent first, in temporary trees. Pack sizes are estimated from the object sizes on
+disk. A delta grows if its base is in another piece, so a piece may turn out too large. Such a piece is split in half.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -27,7 +26,7 @@ class Piece:
     pack: Path
     """The next piece overwrites this file."""
     tips: set[str]
-    """The tips of the piece. Refs that point to these objects keep the whole pack reachable."""
+    """Every object in the pack is reachable from these objects."""
 
 
 @dataclass(slots=True)
@@ -44,7 +43,7 @@ class _TooLarge(Exception):
 
 class Splitter:
     def __init__(self, local: LocalRepository, held: Iterable[str], pack_bytes_max: int, scratch: Path) -> None:
-        """``held`` lists the object IDs of the destination's refs. Packs are written to the ``scratch`` file."""
+        """``held`` lists the objects that the destination's refs point to. Packs are written to the ``scratch`` file."""
         self.total_bytes = 0
         """The estimated size of all pieces. It is set before the first piece is yielded."""
         self._local = local
@@ -57,7 +56,7 @@ class Splitter:
         """The missing commits, as listed by ``whole()``. ``pieces()`` reuses the list, as walking a long history is slow."""
 
     def whole(self, tips: set[str]) -> Path | None:
-        """Packs all objects that are reachable from the tips and missing at the destination. Returns ``None`` if too large."""
+        """Builds one pack with every object that the destination needs for ``tips``. Returns ``None`` if it is too large."""
         if self._local.packed_bytes() > self._bytes_max:  # an estimate is cheaper than writing a pack that is too large
             self._lacking = self._commits(tips)
             if sum(commit.size_bytes for commit in self._lacking) > self._bytes_max:
@@ -67,8 +66,8 @@ class Splitter:
     def pieces(self, tips: set[str]) -> Iterator[Piece]:
         """Yields the pieces in order. Call it only after ``whole()`` has returned ``None`` for the same tips.
 
-        The caller must store the pieces in order, and move each pack before requesting the next. The last piece has no tips: it
-        holds the remaining tags, and is sent with the refs themselves.
+        The caller must store the pieces in order, and move each pack file before requesting the next piece. The last piece has
+        no tips. It contains the remaining tags, and is pushed together with the refs.
         """
         commits = self._lacking or self._commits(tips)
         self.total_bytes = sum(commit.size_bytes for commit in commits)
@@ -100,7 +99,7 @@ class Splitter:
             yield from self._of_large_object(tips[0])
 
     def _of_large_object(self, tip: str) -> Iterator[Piece]:
-        """Splits a large commit, tag or tree, sending its files first. A rerun skips the temporary trees already stored."""
+        """Splits a large commit, tag or tree. Its files go first, in temporary trees. A rerun skips trees already sent."""
         objects = self._sizes(
             self._local.lines("rev-list", "--objects", "--no-object-names", "--stdin", given=self._range([tip]))
         )

@@ -63,7 +63,7 @@ def _parent(*, lasting: bool) -> Path:
 
 
 def _private(path: Path) -> Path:
-    """Creates a folder that only this user can enter. In TMPDIR, another user could have created it first."""
+    """Creates a private folder. It checks the owner, because another user could have created the folder in TMPDIR first."""
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
     found = path.lstat()
     if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.getuid():

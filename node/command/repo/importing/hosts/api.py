@@ -1,7 +1,7 @@
 """Sends HTTP requests to the source server of an import. Follows pagination, and waits when it hits a rate limit.
 
-The token is sent only to URLs that are built from the user's argument. Redirects are not followed, and only the query of a
-``Link`` header is used. Like git, the requests use the proxy that the environment names.
+The token is sent only to URLs that are built from the user's argument. Redirects are not followed, and only the query string of
+a ``Link`` header is used. Like git, this module takes its proxy from the environment.
 
 References: "Rate limits for the REST API" (GitHub), "User and IP rate limits" (GitLab), "API Usage" (Gitea).
 """
@@ -100,10 +100,10 @@ def wait_for(response: Response, tried: int) -> float | None:
         return None
     if (after := headers.get("Retry-After", "")).isdecimal():
         return float(after)
-    now = _time_of(headers.get("Date", "")) or time.time()  # the server's clock decides when a limit ends
+    now = _time_of(headers.get("Date", "")) or time.time()  # rate limits expire according to the server's clock
     if retry_at := _time_of(after):
         return max(retry_at - now, 0) + 1
-    for prefix in ("X-RateLimit", "RateLimit"):  # GitHub's and GitLab's headers
+    for prefix in ("X-RateLimit", "RateLimit"):  # GitHub uses the first prefix, and GitLab uses the second
         if headers.get(f"{prefix}-Remaining") == "0" and (reset_at := headers.get(f"{prefix}-Reset", "")).isdecimal():
             return max(float(reset_at) - now, 0) + 1
     if response.status >= 500:
@@ -119,7 +119,7 @@ def _time_of(date: str) -> float | None:
 
 
 def _get(url: str, headers: dict[str, str], bytes_max: int) -> Response:
-    opener = OpenerDirector()  # without the default handlers, it returns redirects and errors as ordinary responses
+    opener = OpenerDirector()  # this opener has no default handlers, so it returns redirects and errors as normal responses
     opener.add_handler(ProxyHandler({} if is_loopback(url) else None))
     opener.add_handler(HTTPSHandler() if url.startswith("https:") else HTTPHandler())
     try:

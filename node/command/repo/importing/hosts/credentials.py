@@ -10,11 +10,11 @@ from node.command.repo.importing.hosts.api import TOKEN_VARIABLE
 from node.command.repo.importing.hosts.listing import GITHUB, Host
 
 _TOKEN = f"""$(printf %s "${TOKEN_VARIABLE}" | LC_ALL=C tr -cd '!-~')"""
-"""Like ``clean_token``, this strips the byte order mark and whitespace that an editor may have added to a token file."""
+"""A shell expression for the token. Like ``clean_token``, it strips any byte order mark or whitespace added by an editor."""
 
 
 def git_settings(host: Host) -> list[tuple[str, str]]:
-    """The empty helper at the start disables the user's own helpers, so that they cannot store the token."""
+    """The first, empty entry disables the user's own credential helpers, so that they cannot store the token."""
     parts, user = urlsplit(host.web), "x-access-token" if host.product == GITHUB else "oauth2"
     name = f"credential.{parts.scheme}://{parts.netloc}.helper"
     return [(name, ""), (name, f'!f() {{ test "$1" != get || printf "username={user}\\npassword=%s\\n" "{_TOKEN}"; }}; f')]

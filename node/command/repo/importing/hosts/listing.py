@@ -21,7 +21,7 @@ SEGMENTS_MAX = 24
 
 @dataclass(frozen=True, slots=True)
 class Host:
-    """One possible reading of the user's URL: an API, and an owner on that API."""
+    """One possible interpretation of the user's URL. It consists of an API and an owner's name."""
 
     product: str
     web: str
@@ -31,7 +31,7 @@ class Host:
 
     @property
     def lists(self) -> tuple[str, str]:
-        """The listing URLs for an organization and for a user. They sort oldest first, so new repositories shift no pages."""
+        """The URLs that list an organization's and a user's repositories. Oldest come first, so that pages stay stable."""
         owner = quote(self.owner, safe="")
         if self.product == GITLAB:
             query = "per_page=100&order_by=id&sort=asc"
@@ -54,7 +54,7 @@ class Listed(msgspec.Struct, frozen=True):
     private: bool | None = None
     visibility: str | None = None
     repository_access_level: str | None = None
-    """It is ``disabled`` for a GitLab project that has no repository."""
+    """GitLab sets this field to ``disabled`` if the project has no repository."""
 
     def __post_init__(self) -> None:
         if "/" not in self.path:
@@ -100,7 +100,7 @@ def find(api: SourceApi, hosts: list[Host], output: Output) -> tuple[Host, list[
     failures = []
     for host in hosts:
         organization, user = host.lists
-        # Try the user endpoint only after a 404. After any other error, GitHub would list only the public repositories there.
+        # Try the user endpoint only after a 404. For an organization, GitHub's user endpoint lists only public repositories.
         if is_user := (first := api.get(organization)).status == 404:
             first = api.get(user)
         if first.status != 200 or not first.body.lstrip().startswith(b"["):

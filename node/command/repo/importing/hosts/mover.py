@@ -109,7 +109,7 @@ def _some(refs: list[str]) -> str:
 
 
 class _Named(Output):
-    """Prefixes each output line with the repository's name. After Ctrl-C, the next progress line interrupts the import."""
+    """Prefixes each output line with the repository's name. After Ctrl-C, ``progress`` raises an error to stop the import."""
 
     def __init__(self, output: Output, name: str, stopping: threading.Event) -> None:
         super().__init__()

@@ -31,7 +31,7 @@ from node.protocol.model.names import BadRepositoryName, RepositoryName
 
 
 def import_all(url: str, wanted: Job, output: Output, *, jobs: int) -> dict[str, Any]:
-    """``wanted.source`` is the owner's URL. ``wanted.name`` is the owner in the cluster, or empty to keep the owner's name."""
+    """``wanted.source`` is the owner's URL. ``wanted.name`` is the target owner, and defaults to the source owner."""
     hosts, stopping = hosts_for(wanted.source), threading.Event()
     if wanted.name:
         _check_owner(wanted.name)

@@ -42,9 +42,9 @@ class Move:
 
 
 def plan(host: Host, repositories: list[Listed], owner: str) -> list[Move]:
-    """Names in the cluster have two parts, so GitLab's ``acme/tools/lint`` becomes ``acme/tools-lint``.
+    """Chooses each repository's name in the cluster. Names have two parts, so ``acme/tools/lint`` becomes ``acme/tools-lint``.
 
-    Repositories that map to the same name are all refused, because a later run could update the name from the wrong source.
+    If several repositories get the same name, all of them are refused. Otherwise, a later update could use the wrong source.
     """
     moves, by_name = [], defaultdict[str, list[Move]](list)
     for each in repositories:
