@@ -1,4 +1,4 @@
-"""Tests that a node without a replica forwards git over HTTP and SSH, large files, REST requests and web pages."""
+"""A node without a replica forwards all requests: git over HTTP or SSH, large files, REST and web pages."""
 
 import asyncio
 import os
@@ -161,7 +161,7 @@ async def test_github_api_requests_are_forwarded(site):
     assert [each["name"] for each in (await call(site, "GET", "/api/v3/users/ada/repos")).json] == ["new", "web"]
 
 
-async def test_a_push_fails_over_only_before_its_body_is_sent(site, monkeypatch):
+async def test_a_push_is_retried_on_another_node_only_if_its_body_was_not_sent(site, monkeypatch):
     first, second, third = site.voters
     await push(site, [push_body("abandoned")[:-30]], then="hang up")
 
@@ -376,7 +376,7 @@ async def ssh_port(site):
 
 
 @pytest.mark.slow
-async def test_stock_git_is_forwarded_over_http_and_ssh(site):
+async def test_git_requests_over_http_and_ssh_are_forwarded(site):
     need("ssh")
     work, first = site.folder / "work", site.voters[0]
 

@@ -58,7 +58,7 @@ async def test_an_incomplete_repository_serves_its_settings_but_not_its_content(
         await ada.reads(f"/{WEB}/refs")
 
 
-async def test_ssh_suggests_an_import_for_a_large_push_and_refuses_an_incomplete_repository(tmp_path):
+async def test_ssh_clients_are_told_about_oversized_pushes_and_incomplete_repositories(tmp_path):
     need("ssh")
     async with ssh_site(tmp_path, pack_bytes_max=100_000) as here:
         await here.git("clone", here.url, str(clone := tmp_path / "clone"))

@@ -1,4 +1,4 @@
-"""Former names and the trash in every interface: REST, Git, LFS, SSH, the web UI and the CLI."""
+"""Tests renamed and trashed repositories in every interface: REST, Git, LFS, SSH, the web UI and the CLI."""
 
 import asyncio
 import json
@@ -98,7 +98,7 @@ async def test_the_cli_can_rename_delete_and_undelete_a_repository(tmp_path, cap
         assert "trash" not in (await shell.run("repo delete root/shop --yes --permanent")).out
 
 
-async def test_renaming_deleting_and_undeleting_in_the_web_ui_require_the_token(tmp_path):
+async def test_the_web_ui_asks_for_the_token_to_rename_delete_or_undelete(tmp_path):
     async with site(tmp_path, trash_days=7) as here:
         ada, eve = await here.account("ada"), await here.account("eve")
         await here.create("ada/web")
@@ -142,7 +142,7 @@ async def test_the_github_api_shows_current_names(tmp_path):
 
 
 @pytest.mark.slow
-async def test_ssh_follows_renames(tmp_path):
+async def test_ssh_urls_resolve_correctly_after_a_rename(tmp_path):
     need("ssh")
     async with ssh_site(tmp_path, trash_days=7) as here:
         client, renamed = Client(here.site.cluster), here.url.replace("/web", "/site")

@@ -1,4 +1,4 @@
-"""Clients and operators in a second region, with real HTTP between the nodes."""
+"""Tests how clients and operators use a second region. The nodes communicate over real HTTP."""
 
 import asyncio
 import json
@@ -102,7 +102,7 @@ async def test_reads_are_served_locally_and_writes_go_to_the_home_region(tmp_pat
 
 
 @pytest.mark.slow
-async def test_read_replicas_can_restore_a_lost_home_region_into_a_new_cluster(tmp_path, capsys):
+async def test_a_new_cluster_can_be_restored_from_read_replicas_if_the_home_region_is_lost(tmp_path, capsys):
     async with two_regions(tmp_path, access_max_age_s=86_400) as site:
         shell = Terminal(site.url(FAR[0]), (await site.account("ada", admin=True)).token, tmp_path, capsys)
         site.auth, folder = {"Authorization": f"Bearer {shell.token}"}, tmp_path / "rescued"
@@ -129,7 +129,7 @@ async def test_read_replicas_can_restore_a_lost_home_region_into_a_new_cluster(t
 
 
 @pytest.mark.slow
-async def test_repositories_of_a_lost_remote_region_are_recovered_in_place(tmp_path, capsys):
+async def test_a_cluster_recovers_the_repositories_of_a_lost_remote_region(tmp_path, capsys):
     async with two_regions(tmp_path, access="open") as site:
         shell, site.auth = Terminal(site.url(A), "none", tmp_path, capsys), {}
         await shell.run(f"repo create {WEB} --home eu")

@@ -114,7 +114,7 @@ async def test_a_write_is_counted_by_its_outcome_and_logged_with_its_id(front: F
 @pytest.mark.parametrize(
     ("error", "told"), [(Busy("full"), "failed"), (DiskRefused("disk full"), "failed"), (PackRefused("bad"), "refused")]
 )
-async def test_a_push_that_fails_before_submission_is_counted_by_its_error(front: Front, error: Exception, told: str) -> None:
+async def test_an_early_push_error_is_counted_according_to_its_type(front: Front, error: Exception, told: str) -> None:
     front.node.fails["push"] = error
     assert (await front.push()).status == 200
     assert front.told == [("push", told)]
@@ -138,7 +138,7 @@ async def test_a_push_whose_client_disconnects_is_counted_as_abandoned(front: Fr
 @pytest.mark.parametrize(
     ("error", "told"), [(ReadUnavailable("no majority"), "failed"), (VersionNotReached("no such"), "refused")]
 )
-async def test_an_error_packet_in_a_200_does_not_count_as_success(front: Front, error: Exception, told: str) -> None:
+async def test_a_git_error_with_status_200_does_not_count_as_success(front: Front, error: Exception, told: str) -> None:
     front.node.fails["read"] = error
     answer = await front.fetch()
     assert (answer.status, answer.body[4:8], front.told) == (200, b"ERR ", [("clone", told)])
@@ -200,7 +200,7 @@ async def test_an_internal_error_counts_as_a_failure(front: Front) -> None:
     assert ((await front.fetch()).status, front.told) == (500, [("clone", "failed")])
 
 
-async def test_the_initial_401_of_git_is_not_counted(tmp_path: Path) -> None:
+async def test_the_initial_401_response_to_git_is_not_counted(tmp_path: Path) -> None:
     async with git_node(tmp_path, access="tokens") as node:
         front, path = in_front_of(node), "/alice/project.git/info/refs?service=git-receive-pack"
         assert ((await ask(front.app, "GET", path)).status, front.told) == (401, [])
@@ -252,7 +252,7 @@ async def test_refusals_are_rate_limited_in_the_log_without_hiding_failures(fron
     assert sum(line.get("told") == "failed" for line in lines) == 1
 
 
-async def test_excess_connections_count_as_failed_and_malformed_requests_as_refused(front: Front) -> None:
+async def test_requests_rejected_by_the_http_server_are_counted(front: Front) -> None:
     listener, stop, started = listen("127.0.0.1", 0), asyncio.Event(), asyncio.Event()
     connections = Connections(Limits(connections_max=1, crowded_patience_s=30), front.request_log)
     serving = asyncio.create_task(

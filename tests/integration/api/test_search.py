@@ -1,4 +1,4 @@
-"""Text search over REST and with the command, on real git."""
+"""Tests text search through the REST API and the CLI, with real git."""
 
 from unittest.mock import Mock
 from urllib.parse import urlencode
@@ -16,7 +16,7 @@ FILES = {
 }
 
 
-async def test_search_finds_lines_at_any_revision_and_explains_bad_input(tmp_path, capsys):
+async def test_search_finds_lines_at_any_revision(tmp_path, capsys):
     async with site(tmp_path) as here, terminal(here, capsys) as shell:
         first = await here.create("root/web", FILES)
         await here.commit("root/web", {"a.txt": None})

@@ -10,7 +10,7 @@ from node.command.output import CommandError
 from tests.support.in_process.front_end import serving
 
 
-async def test_a_node_over_tls_needs_a_trusted_certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_cli_rejects_an_untrusted_tls_certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with serving(tmp_path, tls=True) as server:
         url = f"https://localhost:{server.port}"
         with pytest.raises(NodeSilent, match=r"its certificate is not accepted: .*SSL_CERT_FILE"):

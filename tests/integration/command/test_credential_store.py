@@ -49,7 +49,7 @@ def home(tmp_path: Path) -> Home:
 
 
 def is_operator(home: Home, secret: str, on: str = "node-1") -> bool:
-    """Returns whether node ``on`` would accept the secret as an operator's. The check uses node-3's copy of the public keys."""
+    """Returns whether the node named by ``on`` would accept ``secret`` as an operator secret. Uses node-3's key list."""
     config = Config.from_file(home.load().nodes[2].config)
     keys = Keyring(config.me, read_private(config.private_key), {NodeId(m.id): m.public_keys for m in config.members})
     return credential(secret, "berlin", NodeId(on), int(time.time()), keys.verify).operator == "node-1"
@@ -70,7 +70,7 @@ def test_an_operator_secret_is_sent_only_to_addresses_of_its_cluster(home: Home)
 
 
 def test_a_secret_sent_to_one_node_is_invalid_on_other_nodes(home: Home) -> None:
-    """With only one node's folder, the CLI cannot check which process listens on another node's port."""
+    """If the CLI has only one node's folder, it cannot verify that another node's port really belongs to that node."""
     one = CredentialStore(home)
     secret = one.secret("http://127.0.0.1:4001")
     assert [is_operator(home, secret, node) for node in ("node-1", "node-2", "node-3")] == [True, False, False]
@@ -93,14 +93,14 @@ def test_no_token_is_sent_to_an_address_configured_inside_a_clone(
         assert main(["repo", "list"]) != Exit.OK
         assert "chmod 700" in capsys.readouterr().err
         if brought == "node.toml":
-            folder.chmod(0o700)  # git creates it with this mode under umask 077
+            folder.chmod(0o700)  # git creates the folder with this mode if the umask is 077
             assert main(["repo", "list"]) == Exit.USAGE
             assert f"-C {folder}" in capsys.readouterr().err
         assert not hostile.asked
 
 
 def test_a_foreign_folder_cannot_obtain_another_clusters_secret(home: Home, tmp_path: Path) -> None:
-    """A malicious repository could guess the path of a key, and include a folder with a symbolic link to that key."""
+    """A malicious repository could contain a fake cluster folder whose key is a symbolic link to the user's real key."""
     bait = Home(tmp_path / "bait")
     bait.make()
     (bait.folder / "key.pem").symlink_to(home.load().nodes[0].key)
@@ -140,7 +140,7 @@ def test_no_secret_is_sent_to_an_open_cluster(tmp_path: Path) -> None:
     assert CredentialStore(home).secret("http://127.0.0.1:4001") == ""
 
 
-def test_the_folder_of_one_node_provides_operator_credentials(tmp_path: Path) -> None:
+def test_one_node_folder_is_enough_to_authenticate_as_an_operator(tmp_path: Path) -> None:
     """A container has only its own node's folder, at ``/etc/gitquorum``."""
     home = Home(tmp_path / "state")
     place = init(home, name="berlin").nodes[0]
@@ -169,7 +169,7 @@ def test_a_request_carries_the_secret_of_the_active_credential_store(home: Home)
         assert [asked.headers.get("Authorization") for asked in server.asked] == [f"Bearer to {server.url}", None]
 
 
-def test_the_secret_is_passed_to_git_without_appearing_in_ps(tmp_path: Path) -> None:
+def test_git_receives_the_secret_but_not_on_its_command_line(tmp_path: Path) -> None:
     class Own:
         def secret(self, url: str) -> str:
             return "gqo_secret"
@@ -262,7 +262,7 @@ def test_a_lost_token_is_recreated(running: Home) -> None:
     assert running.credentials.read_text() != before
 
 
-def test_a_revoked_token_is_recreated(running: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_env_command_replaces_a_revoked_token(running: Home, monkeypatch: pytest.MonkeyPatch) -> None:
     before = running.credentials.read_text()
     (running.load().nodes[0].folder / "revoked").write_text(before)
     assert "password=gqt_" in shell(running, fill(running.load().nodes[0].url))
@@ -278,7 +278,7 @@ def test_a_foreign_credential_stored_by_git_is_discarded(running: Home) -> None:
     assert "gqo_old" not in running.credentials.read_text()
 
 
-def test_evaluating_the_environment_twice_changes_nothing(running: Home) -> None:
+def test_applying_the_git_settings_to_the_environment_is_idempotent(running: Home) -> None:
     environ = {"GIT_CONFIG_COUNT": "1", "GIT_CONFIG_KEY_0": "user.name", "GIT_CONFIG_VALUE_0": "Ada"}
     once = git_credentials.environment(git_credentials.settings(running), environ)
     assert once["GIT_CONFIG_COUNT"] == "7"

@@ -1,4 +1,4 @@
-"""Commands that change a cluster through its API are killed at each step, and run again."""
+"""Kills commands at each step and then reruns them. Covers the commands that change a cluster through its API."""
 
 import io
 import json
@@ -34,7 +34,7 @@ def refs(node, name):
     return {each["name"]: each["oid"] for each in node.do("GET", f"/repos/{name}/refs")["refs"]}
 
 
-def test_an_interrupted_user_add_can_be_rerun_unless_the_token_already_exists(node):
+def test_user_add_can_be_rerun_if_it_was_interrupted_before_creating_the_token(node):
     def run(step):
         return users.add(node.url, f"ada-{step}", Recorder(), admin=True)
 
@@ -47,7 +47,7 @@ def test_an_interrupted_user_add_can_be_rerun_unless_the_token_already_exists(no
         assert records.record(node.url, f"ada-{step}")["admin"]
 
 
-def test_user_add_does_not_issue_a_token_for_an_existing_account_with_rights(node):
+def test_user_add_refuses_an_existing_account_that_has_rights(node):
     node.do("PATCH", "/access", {"bob": {"kind": "user"}, "acme/web": {"grants": {"bob": "read"}}})
     with pytest.raises(CommandError, match="bob exists already"):
         users.add(node.url, "bob", Recorder(), admin=False)
@@ -71,7 +71,7 @@ def test_a_repeated_import_does_not_restore_deleted_refs(node):
     assert "refs/tags/v1" not in refs(node, "acme/used")
 
 
-def test_interrupted_fork_rename_and_delete_commands_are_atomic(node):
+def test_fork_rename_and_delete_are_atomic_even_if_interrupted(node):
     """Each command is a single request, which the node finishes even if the client dies."""
 
     def fork(step):

@@ -1,4 +1,4 @@
-"""Commands, both REST APIs and the front page read an on-disk repository list, in pages of two or three names."""
+"""Tests how the CLI, both REST APIs and the front page paginate an on-disk repository list. Pages have two or three names."""
 
 import asyncio
 import json
@@ -53,7 +53,7 @@ def _no_logs():
         yield
 
 
-async def test_every_interface_can_paginate_an_on_disk_list(tmp_path, capsys, monkeypatch):
+async def test_every_interface_paginates_a_repository_list_stored_on_disk(tmp_path, capsys, monkeypatch):
     for name, value in LIMITS.items():
         monkeypatch.setattr(name, value)
     start = runtime.Box.start
@@ -67,7 +67,7 @@ async def test_every_interface_can_paginate_an_on_disk_list(tmp_path, capsys, mo
     monkeypatch.setattr(runtime.Box, "start", start_on_disk)
     async with forwarding_site(tmp_path, (A,)) as here:
         shell = Terminal(here.url(A), (await here.account("root", admin=True)).token, tmp_path, capsys)
-        access, here.push = here.service.access, partial(WebSite.push, here)  # the only node needs no forwarding
+        access, here.push = here.service.access, partial(WebSite.push, here)  # a single node does not need to forward pushes
         bob = (await here.account("bob")).token
         await shell.rest("POST", "/repos", {"repo_id": "acme/old"})
         await until(lambda: access.refs.resident is not access.refs)

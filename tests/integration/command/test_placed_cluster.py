@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 async def placed(tmp_path, capsys):
-    """Yields the site, a terminal on a node without acme/site, and each repository's tip. The name acme/web has been reused."""
+    """Yields the site, a terminal and the branch tips. The terminal's node lacks acme/site. The name acme/web is reused."""
     with capture_logs():
         async with forwarding_site(tmp_path) as here:
             token = (await here.account("ada", admin=True)).token
@@ -71,7 +71,7 @@ async def test_a_backup_is_complete_and_can_be_restored_by_repository_name(place
             await check(rescue, name)
 
 
-async def test_verify_repair_and_dataloss_use_the_voters_of_the_repository(placed):
+async def test_maintenance_commands_contact_the_voters_of_the_repository(placed):
     here, shell, tips = placed
     outsider, voters = await here.places("acme/site")
     assert json.loads((await shell.run("verify --json")).out)["clean"]

@@ -1,4 +1,4 @@
-"""Commands identify a repository as ``--id ID`` in their output, and accept that option for a repository in any state."""
+"""Commands accept ``--id ID`` for a repository in any state. Their output also uses that form to name the repository."""
 
 import asyncio
 import hashlib
@@ -26,7 +26,7 @@ async def tip_of(where, folder):
     return (await asyncio.to_thread(git, "ls-remote", str(where), "main", cwd=folder)).out.split()[0]
 
 
-async def test_a_trashed_repository_is_checked_saved_and_recovered_by_id(tmp_path, capsys):
+async def test_a_trashed_repository_can_be_recovered_by_id(tmp_path, capsys):
     with capture_logs():
         async with forwarding_site(tmp_path, node_ids(5)) as here:
             tip = await here.create(WEB, {"README.md": "old\n"})
@@ -72,7 +72,7 @@ async def test_a_trashed_repository_is_checked_saved_and_recovered_by_id(tmp_pat
 
 
 @pytest.mark.long
-async def test_repositories_can_be_saved_after_the_access_records_lose_their_majority(tmp_path, capsys):
+async def test_repositories_can_be_backed_up_when_the_access_records_have_no_quorum(tmp_path, capsys):
     with capture_logs():
         async with forwarding_site(tmp_path) as here:
             tips = {name: await here.create(name, {"name": name}) for name in (WEB, "acme/gone")}

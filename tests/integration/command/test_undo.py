@@ -104,7 +104,7 @@ def test_each_refusal_states_its_cause(node, repo):
     assert repo.refs() == before
 
 
-def test_the_reflog_is_paged_and_ends_at_the_creation(node, repo, monkeypatch):
+def test_the_paginated_reflog_goes_back_to_the_creation_of_the_repository(node, repo, monkeypatch):
     for ref in (":topic", "main:a", "main:b"):
         repo.push(ref)
     whole = repo.reflog()

@@ -1,4 +1,4 @@
-"""GitHub's and Slack's formats. githubkit checks the signatures and validates the bodies."""
+"""Tests the GitHub and Slack webhook formats. The githubkit library checks the signatures and validates the bodies."""
 
 import json
 from itertools import pairwise
@@ -23,7 +23,7 @@ def bodies(world):
 
 
 @pytest.mark.slow
-async def test_githubkit_accepts_ping_and_every_kind_of_push(tmp_path, capsys, monkeypatch):
+async def test_githubkit_accepts_the_ping_event_and_all_push_events(tmp_path, capsys, monkeypatch):
     monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.0)
     monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.02)
     async with site(tmp_path, hook_targets=(TARGET,)) as here, terminal(here, capsys) as shell:
@@ -75,7 +75,7 @@ async def test_githubkit_accepts_ping_and_every_kind_of_push(tmp_path, capsys, m
 
 
 @simulated
-async def test_no_github_ref_event_is_missed_or_repeated_after_an_outage(monkeypatch):
+async def test_a_github_webhook_receives_each_ref_change_once_after_an_outage(monkeypatch):
     monkeypatch.setattr(events, "CHANGES_MAX", 3)
     async with HookCluster() as world:
         await world.make("bob/web")

@@ -1,4 +1,4 @@
-"""Signatures during a rotation of the webhook key, checked with the libraries that receivers use."""
+"""Checks webhook signatures during a key rotation, using the same libraries as real receivers."""
 
 from datetime import UTC, datetime
 from unittest.mock import Mock

@@ -62,7 +62,7 @@ async def covered(cluster: InProcessCluster, packs: int) -> Path:
     return folder
 
 
-async def test_a_bitmap_is_built_at_the_size_threshold_and_rebuilt_after_large_changes(tmp_path: Path) -> None:
+async def test_a_bitmap_is_built_and_rebuilt_as_the_repository_grows(tmp_path: Path) -> None:
     async with InProcessCluster((A,), disks=tmp_path, join_packs=5, **LARGE) as cluster:
         await cluster.create()
         with capture_logs() as logs:
@@ -140,7 +140,7 @@ async def test_a_restart_does_not_extend_the_retention_of_swept_packs(tmp_path: 
         await until(lambda: not any(file.endswith(".replaced") for file in pack_files(folder)), 60, every_s=0.02)
 
 
-async def test_swept_packs_are_hidden_and_deleted_even_if_bitmap_builds_hang(tmp_path: Path) -> None:
+async def test_a_hanging_bitmap_build_does_not_block_the_deletion_of_swept_packs(tmp_path: Path) -> None:
     async with InProcessCluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 1.5}) as cluster:
         begun = []
 
@@ -208,7 +208,7 @@ async def test_a_damaged_bitmap_is_detected_and_rebuilt(tmp_path: Path) -> None:
         assert has_valid_trailer(anew)
 
 
-async def test_a_failed_bitmap_build_is_logged_once_and_does_not_delay_repacks(tmp_path: Path) -> None:
+async def test_a_failed_bitmap_build_does_not_delay_repacks(tmp_path: Path) -> None:
     async def failing(_: object) -> None:
         raise PackRefused("out of memory")
 

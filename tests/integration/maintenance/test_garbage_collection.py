@@ -1,4 +1,4 @@
-"""Garbage collection on full nodes with real git: what a sweep removes, what it keeps, and concurrent pushes (K3).
+"""Tests what a sweep removes, what it keeps, and how it handles concurrent pushes (K3). Uses full nodes with real git.
 
 ``GITQUORUM_TEST_SWEEP_STEPS`` (default 300) sets the length of the random run. Each ``--seed`` tests different steps.
 """
@@ -137,7 +137,7 @@ async def test_every_node_removes_exactly_the_unreachable_objects(tmp_path: Path
         assert {each.kind for each in activity.pushes} == {ChangeKind.CREATE, ChangeKind.UPDATE}
 
 
-async def test_a_rejoining_node_hides_swept_packs_after_downloading_them(
+async def test_a_rejoining_node_hides_downloaded_packs_that_a_sweep_has_replaced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The first page of history is written before the node learns of the sweep. The repository is idle afterwards."""
@@ -192,7 +192,7 @@ async def test_marked_objects_are_kept_if_a_push_depends_on_them(tmp_path: Path,
         assert await swept(cluster) == names(*main, *gone[:3], *new)
 
 
-async def test_a_small_push_cannot_depend_on_packs_from_before_the_mark(tmp_path: Path) -> None:
+async def test_a_small_push_cannot_depend_on_objects_that_a_sweep_removed(tmp_path: Path) -> None:
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         await mark(cluster)
@@ -263,7 +263,7 @@ async def test_a_node_cancels_its_slow_sweep_when_a_peer_finishes_first(tmp_path
         await until(lambda: cluster[A].service.status.state().maintenance.startswith("1 sweep replaced"))
 
 
-async def test_a_fast_but_faulty_node_does_not_starve_the_other_sweepers(tmp_path: Path) -> None:
+async def test_a_node_whose_sweep_is_rejected_backs_off_longer_than_its_peer(tmp_path: Path) -> None:
     async with InProcessCluster((A, B), disks=tmp_path, join_quiet_s=0.05, **SOON) as cluster:
         _, gone = await with_garbage(cluster)
         liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.sweep
@@ -284,7 +284,7 @@ async def test_a_fast_but_faulty_node_does_not_starve_the_other_sweepers(tmp_pat
         assert pauses_s[1][0] > pauses_s[1][1], "they would begin together for ever, and the liar would win"
 
 
-async def test_a_second_mark_cancels_the_first_sweep(tmp_path: Path) -> None:
+async def test_a_second_sweep_request_cancels_the_first_sweep(tmp_path: Path) -> None:
     """The admin forgets --now, then repeats the command with --now. Removing a leaked password must not take two sweeps."""
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
@@ -400,7 +400,7 @@ async def test_access_rights_are_never_swept(tmp_path: Path) -> None:
         assert garbage_collection.obstacle_to_sweep(cluster.config(A), cluster[A].store, await cluster.read(A, REGISTER))
 
 
-async def test_a_slow_repair_does_not_restore_a_swept_pack(tmp_path: Path) -> None:
+async def test_a_slow_repair_does_not_bring_back_a_pack_that_a_sweep_removed(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         _, gone = await with_garbage(cluster)
         register = await cluster.read(B)
@@ -457,7 +457,7 @@ async def test_a_pack_is_unstaged_within_15_minutes_after_a_late_download(tmp_pa
 
 
 async def test_looking_up_a_pack_for_a_promise_does_not_keep_it_staged(tmp_path: Path) -> None:
-    """When B claims, A looks up the packs of its last accepted change, although A has already applied that change."""
+    """When B tries to become coordinator, A looks up the packs of its last accepted change, which it has already applied."""
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         await push(cluster, A, MAIN, None, things := history(1, os.urandom(LARGE_BYTES)))
@@ -494,7 +494,7 @@ async def test_a_node_that_restarts_deletes_its_hidden_packs(tmp_path: Path) -> 
         await until(lambda: pack_files(folder) == files_of(register), every_s=0.02)
 
 
-async def test_the_pack_of_a_superseded_sweep_is_unstaged_within_15_minutes(tmp_path: Path) -> None:
+async def test_a_superseded_sweep_releases_its_staged_pack_within_15_minutes(tmp_path: Path) -> None:
     """The first sweep has already built its pack."""
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await with_garbage(cluster, os.urandom(100_000))

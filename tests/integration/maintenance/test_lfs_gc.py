@@ -1,4 +1,4 @@
-"""Pointers and their files, with real git: which pushes are refused (L4), and what a sweep drops (L5)."""
+"""Uses real git to test which pushes of LFS pointers are refused (L4), and which LFS files a sweep deletes (L5)."""
 
 import asyncio
 import os
@@ -26,7 +26,7 @@ STEPS = int(os.environ.get("STEPS", "120"))
 
 
 def pointing(content: bytes, padding: int = 0) -> list[Thing]:
-    """Returns the objects of a commit with one LFS pointer. With enough ``padding``, the node needs git to read the pack."""
+    """Returns the objects of a commit with one LFS pointer. A large ``padding`` forces the node to read the pack with git."""
     blobs = [blob(pointer(content)), *(blob(os.urandom(500)) for _ in range(padding))]
     root = tree(*((b"100644", b"%06d" % number, each) for number, each in enumerate(blobs)))
     return [*blobs, root, commit(root)]
@@ -61,7 +61,7 @@ def test_pointers_are_recognized_as_git_lfs_recognizes_them(change: object, is_o
 
 
 @pytest.mark.parametrize("padding", [0, 70, 200], ids=["tiny", "small", "large"])
-async def test_pushed_pointers_are_checked_once_a_repository_has_large_files(tmp_path: Path, padding: int) -> None:
+async def test_lfs_pointers_are_checked_only_in_a_repository_with_large_files(tmp_path: Path, padding: int) -> None:
     """Once a repository has a large file, a push is refused if a new pointer lacks its file (L4)."""
     async with InProcessCluster(disks=tmp_path) as cluster:
         await cluster.create()
@@ -73,7 +73,7 @@ async def test_pushed_pointers_are_checked_once_a_repository_has_large_files(tmp
         assert (await push(cluster, A, "refs/heads/old", pointing(b"lost", 1))).kind is OutcomeKind.COMMITTED, "no news"
 
 
-async def test_ordinary_pushes_are_not_scanned_for_pointers_before_the_first_upload(
+async def test_ordinary_pushes_skip_the_pointer_scan_until_a_large_file_is_uploaded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     searches = Mock(wraps=lfs_pointers.in_scratch_packs)

@@ -162,7 +162,7 @@ async def test_a_branch_that_is_deleted_and_pushed_again_keeps_its_pack(tmp_path
 
 
 async def test_the_pack_of_an_accepted_change_is_kept(tmp_path: Path) -> None:
-    """After a restart, the stage's reference to the pack is gone, and no longer protects it (K4)."""
+    """A restart drops the staging area's reference to the pack, so that reference cannot protect the pack (K4)."""
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Vote | Commit) else 0.0
@@ -256,7 +256,7 @@ async def test_access_records_are_repacked_too_and_stay_readable(tmp_path: Path)
         assert len(rights.packs) < len(names) <= len(wanted)
 
 
-def test_a_repack_is_audited_but_not_reported_as_an_event_or_loss() -> None:
+def test_a_repack_appears_in_the_audit_but_not_in_events_or_data_loss_reports() -> None:
     first, second, joined = (pack_of(bytes([number]))[0] for number in range(3))
     change = replacing(nothing(), joined, first, second)
     span = events.Movement(0, 1)
@@ -267,7 +267,7 @@ def test_a_repack_is_audited_but_not_reported_as_an_event_or_loss() -> None:
 
 
 @pytest.mark.slow
-async def test_after_a_move_only_the_new_voters_store_files_and_verify_repacks(tmp_path, monkeypatch):
+async def test_only_the_new_voters_take_part_in_a_repack_after_a_move(tmp_path, monkeypatch):
     monkeypatch.setattr(handovers, "KEEP_S", 0.1)
     monkeypatch.setattr(rebalancer, "PASS_S", 0.05)
     async with InProcessCluster(node_ids(4), disks=tmp_path, replicas=3, **SOON) as cluster:

@@ -29,7 +29,7 @@ def _small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def filled(cluster: InProcessCluster) -> list[Thing]:
-    """Pushes one pack without garbage, and then three packs with garbage. Returns the reachable objects."""
+    """Pushes four packs, of which the last three contain garbage. Returns the reachable objects."""
     await cluster.create()
     main = history(1, os.urandom(100_000))
     await push(cluster, A, MAIN, None, main)
@@ -42,7 +42,7 @@ async def filled(cluster: InProcessCluster) -> list[Thing]:
     return main
 
 
-async def test_a_sweep_reuses_a_clean_pack_and_continues_after_a_restart(tmp_path: Path) -> None:
+async def test_a_sweep_keeps_its_finished_pieces_after_a_restart(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         main = await filled(cluster)
         clean = (await cluster.read(A)).needs(0).packs[0]
@@ -72,7 +72,7 @@ async def test_a_sweep_reuses_a_clean_pack_and_continues_after_a_restart(tmp_pat
         assert after.pack_bytes < 320_000
 
 
-async def test_another_node_can_finish_a_sweep_despite_a_push_and_a_repack(tmp_path: Path) -> None:
+async def test_a_second_node_can_finish_a_sweep_after_a_concurrent_push_and_repack(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, join_quiet_s=3600.0, **SOON) as cluster:  # no node takes over automatically
         main = await filled(cluster)
         await push(cluster, A, TOPIC, None, revived := history(1, b"deleted, and pushed again\n", main[-1]))
@@ -94,9 +94,7 @@ async def test_another_node_can_finish_a_sweep_despite_a_push_and_a_repack(tmp_p
         assert await swept(cluster) == names(*main, *revived)
 
 
-async def test_a_sweep_in_pieces_requires_level_3_and_rejects_extra_or_missing_objects(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_piece_with_extra_or_missing_objects_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         main = await filled(cluster)
         packs, store, roots = (await cluster.read(A)).needs(0).packs, cluster[A].store, {main[-1].oid}

@@ -79,7 +79,7 @@ async def test_a_damaged_row_does_not_prevent_startup(tmp_path: Path, what: str,
         await node.stop()
 
 
-async def test_accepting_a_loss_rescues_a_repository_that_is_missing_from_the_journal(tmp_path: Path) -> None:
+async def test_accepting_data_loss_sets_aside_a_repository_that_the_journal_does_not_list(tmp_path: Path) -> None:
     folder = await lived(tmp_path)
     tip = git("-C", folder, "rev-parse", MAIN).strip()
     (tmp_path / "data" / FOLDER_NAME / FILE_NAME).write_bytes(b"no journal any more")
@@ -100,7 +100,7 @@ async def test_accepting_a_loss_rescues_a_repository_that_is_missing_from_the_jo
 
 
 @pytest.mark.parametrize("torn", ["emptied", "zeroed", "gone"])
-async def test_f4_the_pack_of_an_in_doubt_change_is_intact_after_a_power_cut(tmp_path: Path, torn: str) -> None:
+async def test_f4_a_power_cut_does_not_damage_the_pack_of_an_undecided_change(tmp_path: Path, torn: str) -> None:
     """A power cut can leave an empty index, which must be repaired before the change in doubt is settled (F4)."""
     script = next(script for script in all_scripts() if script.name == "commit-small")
     script.make(tmp_path / "packs")

@@ -61,7 +61,7 @@ async def test_a_node_stops_voting_and_reports_the_error_after_a_failed_fsync() 
 
 
 @simulated
-async def test_a_failed_node_votes_again_after_a_restart_and_replay() -> None:
+async def test_a_node_with_a_disk_failure_votes_again_after_a_restart() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
@@ -79,7 +79,7 @@ async def test_a_failed_node_votes_again_after_a_restart_and_replay() -> None:
 
 
 @simulated
-async def test_a_sync_is_retried_with_rewritten_files_after_a_full_disk() -> None:
+async def test_files_are_rewritten_if_a_sync_fails_on_a_full_disk() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
@@ -139,7 +139,7 @@ async def test_a_full_disk_never_causes_a_replica_to_be_set_aside() -> None:
 
 
 @simulated
-async def test_low_disk_space_blocks_creations_but_not_deletions() -> None:
+async def test_repositories_can_be_deleted_but_not_created_when_disk_space_is_low() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         for box in cluster.boxes.values():
@@ -243,7 +243,7 @@ async def test_a_pack_is_fetched_again_if_its_fsync_fails(
     assert asked == [(False, 0), (True, 0)] * 2, "all of it came again"
 
 
-async def test_replay_rewrites_even_readable_files(objects: DiskObjects) -> None:
+async def test_replay_rewrites_files_even_if_they_are_readable(objects: DiskObjects) -> None:
     """After a failed fsync, the page cache still returns data that never reached the disk."""
     before = await created(objects)
     things = history(1)
@@ -293,7 +293,7 @@ async def test_linking_a_file_onto_itself_leaves_no_temporary_file(objects: Disk
         await objects.apply((change,), after, ())
         packs = objects.path(after.name) / "objects" / "pack"
         (index,) = packs.glob("*.idx")
-        index.unlink()  # as after a crash between linking the pack and its index
+        index.unlink()  # simulates a crash after the pack was linked but before its index was linked
         await objects.apply((change,), after, ())
         assert sorted(path.suffix for path in packs.iterdir()) == [".idx", ".pack"]
 
@@ -322,6 +322,6 @@ async def test_a_sync_succeeds_even_if_the_multi_pack_index_cannot_be_written(
 
 
 @pytest.mark.parametrize("number", [errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN])
-def test_exhausted_process_resources_are_not_a_disk_failure(number: int) -> None:
+def test_running_out_of_memory_or_file_descriptors_is_not_a_disk_failure(number: int) -> None:
     assert not isinstance(refusal(OSError(number, os.strerror(number))), DiskFailed | DiskFull)
     assert isinstance(refusal(OSError(errno.EIO, os.strerror(errno.EIO))), DiskFailed)

@@ -64,7 +64,7 @@ def test_stdout_contains_only_json(home: Home, capsys: pytest.CaptureFixture[str
     assert json.loads(capsys.readouterr().out)["nodes"]["node-2"] == "was not running"
 
 
-def test_the_folder_can_also_be_set_in_the_environment(
+def test_gitquorum_home_sets_the_cluster_folder(
     home: Home, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("GITQUORUM_HOME", str(home.folder))
@@ -190,7 +190,7 @@ def test_doctor_compares_the_machine_reports_of_all_nodes() -> None:
     assert not settings.same_program({places[1]: answers[1]})
 
 
-def test_doctor_lists_the_members_with_incomplete_history() -> None:
+def test_doctor_lists_the_nodes_whose_history_is_incomplete() -> None:
     places = [ClusterNode(f"node-{number}", 0, Path(), "https://git.example.org") for number in range(1, 5)]
     healths = (
         {"standing": "member", "history_whole": True},

@@ -28,7 +28,7 @@ def file(tmp_path: Path) -> Iterator[IO[bytes]]:
 
 
 class Sender:
-    """An application whose response consists of some bytes, then the start of a file in several pieces, then more bytes."""
+    """A test application. Its response has three parts: some bytes, the first ``size`` bytes of a file, and more bytes."""
 
     def __init__(self, file: IO[bytes], size: int = len(CONTENT), piece_bytes: int = 256 * 1024) -> None:
         self.file = file

@@ -33,7 +33,7 @@ async def test_a_malformed_fetch_over_http_gets_400(tmp_path, version):
             assert answer.status == 400, (line, answer.body)
 
 
-async def test_too_many_push_options_over_http_are_refused_in_the_report(tmp_path):
+async def test_an_http_client_is_told_when_it_sends_too_many_push_options(tmp_path):
     async with git_node(tmp_path) as node:
         await node.make("alice/project")
         app, body = SmartHttp(node, node.config), push_with_300_options("1" * 40)
@@ -42,7 +42,7 @@ async def test_too_many_push_options_over_http_are_refused_in_the_report(tmp_pat
         assert LIMIT in answer.body
 
 
-async def test_ssh_clients_see_the_reason(here):
+async def test_an_ssh_client_is_told_why_its_request_is_invalid(here):
     want = pkt(f"want {here.tip} multi_ack_detailed filter".encode())
     async with here.connect("ada") as connection:
         for line in MALFORMED:

@@ -42,7 +42,7 @@ async def test_a_push_completes_even_if_the_client_sends_no_eof(here: SshSite) -
             )
 
 
-async def test_a_push_may_pause_only_before_its_commands_or_its_pack(tmp_path: Path) -> None:
+async def test_a_client_may_pause_before_sending_a_pack_but_not_while_sending_it(tmp_path: Path) -> None:
     """A client may run its hooks or build its pack for a long time, but must not stall within the pack (S6)."""
     async with ssh_site(tmp_path, body_timeout_s=1) as here, here.connect("ada") as connection:
         hook, packing, cut = [await started(connection, "receive-pack") for _ in range(3)]
@@ -56,8 +56,8 @@ async def test_a_push_may_pause_only_before_its_commands_or_its_pack(tmp_path: P
         assert b"ok refs/heads/packing" in (await packing.wait()).stdout
 
 
-async def test_a_fetch_that_stays_silent_ends_without_an_error(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
-    """git may need a long time to resolve deltas, and keeps the command open meanwhile (S7)."""
+async def test_a_fetch_ends_without_an_error_if_the_client_goes_silent(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The git client leaves the command open while it resolves deltas, which can take a long time (S7)."""
     async with here.connect("ada") as connection:
         process = await started(connection, "upload-pack", env={"GIT_PROTOCOL": "version=2"})
         monkeypatch.setattr(fetch, "SILENT_S", 0.1)
@@ -115,7 +115,7 @@ async def test_an_archive_prefers_a_tag_to_a_branch_of_the_same_name(here: SshSi
             assert ("later" in archive.getnames()) == (name == "refs/heads/main")
 
 
-async def test_a_restricted_key_grants_only_part_of_its_holders_rights(here: SshSite) -> None:
+async def test_a_restricted_key_has_fewer_rights_than_its_owner(here: SshSite) -> None:
     client = here.site.client(WEB)
     await here.add_key(WEB, "ci", may="read")
     await here.add_key("ada", "old", ends="2020-01-01")
@@ -175,7 +175,7 @@ async def test_a_fetch_refused_by_git_does_not_count_as_a_node_failure(here: Ssh
     assert (here.request_log.counts["clone", "refused"], here.request_log.counts["clone", "failed"]) == (1, 0)
 
 
-async def test_a_fast_client_uses_bounded_memory(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_server_memory_stays_bounded_if_a_client_sends_too_fast(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
     read = Channel._read
 
     async def slowly(channel: Channel) -> bytes:

@@ -41,7 +41,7 @@ async def closed(reader: asyncio.StreamReader) -> None:
         await asyncio.wait_for(reader.read(), 60)
 
 
-async def test_identity_comes_only_from_the_key_used_for_the_signature(here: SshSite) -> None:
+async def test_a_client_is_identified_only_by_the_key_it_signs_with(here: SshSite) -> None:
     """A key that is offered but never used to sign must not determine the identity. That flaw was CVE-2024-45337 (S1)."""
     ada, bob, forged = (asyncssh.load_keypairs(str(here.folder / name))[0] for name in ("ada", "bob", "bob"))
     forged.public_data = ada.public_data
@@ -53,7 +53,7 @@ async def test_identity_comes_only_from_the_key_used_for_the_signature(here: Ssh
 
 
 async def test_no_command_runs_before_authentication(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A channel must not open before authentication. That flaw was CVE-2018-7749 (S1)."""
+    """A channel must not open before authentication (S1). CVE-2018-7749 was a bug of this kind."""
 
     def opening(self: Any, **_: Any) -> None:
         self._auth_complete = True
@@ -79,7 +79,7 @@ async def test_a_removed_key_stops_working_on_an_open_connection(here: SshSite) 
             assert b"is unknown or was removed" in ran.stderr
 
 
-async def test_only_git_commands_run_and_the_clients_environment_is_ignored(here: SshSite) -> None:
+async def test_a_client_can_run_only_git_commands(here: SshSite) -> None:
     """A command must match a fixed pattern, and never reaches a shell (S4)."""
     mark = here.folder / "mark"
     async with here.connect("ada") as connection:
@@ -134,7 +134,7 @@ async def test_weak_or_costly_algorithms_are_not_offered(here: SshSite) -> None:
         await here.connect(sha1)
 
 
-async def test_twenty_offered_keys_cause_only_one_majority_query(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_offering_twenty_keys_causes_only_one_quorum_read(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
     strangers = [asyncssh.generate_private_key("ssh-ed25519") for _ in range(ipc.KEYS_MAX + 1)]
     access, asked, answers = here.site.service.access, [], [True]
 
@@ -194,7 +194,7 @@ async def test_one_account_cannot_occupy_all_connections(tmp_path: Path, monkeyp
         assert await greeting(bobs[1]) == b"Hello bob"
 
 
-async def test_a_connection_allows_ten_commands_and_closes_when_idle(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_connection_is_limited_in_command_count_and_idle_time(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
     async with here.connect("ada") as connection:
         running = [await started(connection, "receive-pack") for _ in range(ipc.COMMANDS_MAX)]
         with pytest.raises(asyncssh.ChannelOpenError):
@@ -241,7 +241,7 @@ async def test_a_crashed_process_ends_only_its_own_connection(here: SshSite) -> 
 
 
 async def test_the_port_stays_closed_until_the_node_is_ready_and_its_keys_are_shared(here: SshSite) -> None:
-    """Before clients can connect, a peer must know the node's host keys (S8), and the node must be able to serve them (S9)."""
+    """The port opens only when a peer knows the node's host keys (S8) and the node is ready to serve clients (S9)."""
 
     async def expect(word: str, problem: str = "") -> None:
         await wait_for(

@@ -72,7 +72,7 @@ async def records(here: WebSite) -> Any:
     return here.service.access.snapshot
 
 
-async def test_each_form_requires_permission_a_matching_origin_and_confirmation(here: WebSite) -> None:
+async def test_each_form_checks_permission_origin_and_confirmation(here: WebSite) -> None:
     boss, eve = await here.account("boss", admin=True), await here.account("eve")
     weak = await here.account("boss", admin=True, may="write", token="weak")
     for step in STEPS:
@@ -129,7 +129,7 @@ async def test_a_group_admin_manages_only_the_members_of_that_group(here: WebSit
     assert (await records(here)).members("acme") == {"bob": "read"}
 
 
-async def test_a_webhook_shows_its_secret_once_and_can_be_tested(here: WebSite) -> None:
+async def test_a_webhook_secret_is_shown_only_once(here: WebSite) -> None:
     ada, eve = await here.account("ada"), await here.account("eve")
     added = await confirm(ada, HOOKS, HOOK)
     assert (b"whsec_" in added.body, added.headers["cache-control"]) == (True, "no-store")

@@ -1,4 +1,4 @@
-"""Every URL of the web UI, for every kind of viewer and every session state."""
+"""Tests access to every URL of the web UI, for every kind of viewer and every session state."""
 
 import asyncio
 import re
@@ -48,7 +48,7 @@ OF_A_REPOSITORY = OPEN | SIGNED_IN | ADMINS
 OF_THE_SITE = ("/", "/?q=e", "/acme", "/-/sign-in", "/-/new", "/-/trash", "/-/account", "/-/cluster", "/-/push/20260101-0")
 OF_THE_SITE += ("/-/sign-in/corp", "/-/sign-in/corp/callback")
 ADMINISTRATION = {
-    # page: (the viewers who may see it, the status for other accounts)
+    # Maps each page to the viewers who may see it, and to the HTTP status that other accounts get.
     "/-/admin/accounts": ({"boss", "operator"}, 403),
     "/-/admin/accounts/eve": ({"boss", "operator"}, 403),
     "/-/admin/groups": ({"eve", "reader", "owner", "boss", "operator"}, 403),
@@ -58,7 +58,7 @@ ADMINISTRATION = {
 }
 
 ROLES = {
-    # viewer: (allowed pages of the public repository, allowed pages of the private one)
+    # Maps each viewer to the pages they may see in the public repository and in the private repository.
     "stranger": (OPEN, {}),
     "eve": (OPEN | SIGNED_IN, {}),
     "reader": (OPEN | SIGNED_IN, OPEN | SIGNED_IN),
@@ -116,7 +116,7 @@ async def check(viewer: Visitor, role: str) -> None:
         assert ROLES[role][1] or not re.search(rb"acme/(</span>)?hidden|" + SECRET.encode(), body), (role, path)
 
 
-def test_the_table_covers_every_url() -> None:
+def test_the_permission_table_covers_every_url() -> None:
     paths = (*(f"/acme/web{path}" for path in OF_A_REPOSITORY), *OF_THE_SITE, *ADMINISTRATION)
     met = {found[0] for path in paths if (found := addresses.find("GET", path.partition("?")[0]))}
     assert [each.pattern.pattern for each in addresses.ADDRESSES if each.method == "GET" and each not in met] == []
@@ -190,7 +190,7 @@ async def test_tokens_are_accepted_for_downloads_but_not_for_pages(world: SiteWi
     assert (await ask(app, "GET", "/acme/public")).json["type"] == "/problems/no-such-path", "no browser: as before"
 
 
-async def test_a_partitioned_node_first_shows_a_warning_and_then_admits_only_operators(tmp_path: Path) -> None:
+async def test_a_partitioned_node_eventually_admits_only_operators(tmp_path: Path) -> None:
     async with site(tmp_path, (A, B, C), access_max_age_s=6.0) as here:
         viewers = (await populate(here)).viewers
         assert "majority" not in await viewers["reader"].reads("/acme/hidden")

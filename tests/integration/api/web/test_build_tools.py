@@ -39,7 +39,7 @@ async def test_revision_names_resolve_as_they_do_in_git(tmp_path):
             assert b"/files/refs/heads/main:" in body
 
 
-async def test_a_token_is_accepted_in_every_format_and_requested_when_missing(tmp_path):
+async def test_a_token_is_accepted_in_every_authorization_format(tmp_path):
     async with site(tmp_path) as here:
         ada = await here.account("ada")
         await here.create(WEB, {"a": "1"})
@@ -60,7 +60,7 @@ async def test_a_token_is_accepted_in_every_format_and_requested_when_missing(tm
             assert (absent.status, absent.body) == (401, private.body)
 
 
-async def test_public_archives_need_no_token_within_a_rate_limit(tmp_path, monkeypatch):
+async def test_anonymous_downloads_of_public_archives_are_rate_limited(tmp_path, monkeypatch):
     monkeypatch.setattr(rate_limiter, "ARCHIVES_BURST", 2)
     monkeypatch.setattr(rate_limiter, "ARCHIVE_INTERVAL_S", 3600)
     async with site(tmp_path) as here:
@@ -79,7 +79,7 @@ async def test_the_response_to_go_get_does_not_reveal_whether_a_repository_exist
             assert f'name="go-import" content="{HOST}/{WEB} git http://{HOST}/{WEB}.git"' in answer.body.decode()
 
 
-async def test_an_owners_name_may_equal_the_path_prefix_of_public_url(tmp_path):
+async def test_urls_stay_correct_if_an_owner_is_named_like_the_path_prefix(tmp_path):
     async with site(tmp_path, public_url=f"http://{HOST}/ada") as here:
         ada = await here.account("ada")
         await here.create(WEB, {"a": "1"})

@@ -37,7 +37,7 @@ async def listed(visitor: Visitor, path: str = "/-/cluster") -> list[str]:
 
 
 async def refuse(here: WebSite, ref: str) -> str:
-    """Makes a push that is rejected for its stale old value, and returns its URL."""
+    """Makes a push that is rejected because it expects the wrong old value. Returns the URL of the push's page."""
     pack = git("pack-objects", "--quiet", "--stdout", cwd=here.client(str(WEB)), stdin=b"")
     tip = git("rev-parse", "main", cwd=here.client(str(WEB))).decode().strip()
     outcome = await here.service.pushes.push(WEB, [Command(ref, Oid("1" * 40), Oid(tip))], stream(pack), by=OPERATOR)
@@ -84,7 +84,7 @@ async def test_pushes_are_hidden_from_a_user_whose_grant_was_revoked(here: WebSi
     assert await listed(bob) == []
 
 
-async def test_only_cluster_admins_see_pushes_from_before_a_deletion(here: WebSite) -> None:
+async def test_only_cluster_admins_see_the_pushes_of_a_deleted_repository(here: WebSite) -> None:
     ada, root = await here.account("ada"), await here.account("root", admin=True)
     await here.create("ada/Web", {"a": "1"})
     refused = await refuse(here, "refs/heads/topic")
@@ -114,7 +114,7 @@ async def test_the_push_list_is_paginated(here: WebSite, monkeypatch: pytest.Mon
     assert "Older" not in last
 
 
-async def test_every_node_shows_and_verifies_the_details_of_a_push(tmp_path: Path) -> None:
+async def test_every_node_shows_the_verified_details_of_a_push(tmp_path: Path) -> None:
     async with site(tmp_path, (A, B, C)) as here:
         ada = await here.account("ada")
         await here.create("ada/Web", {"a": "1"})
@@ -183,7 +183,7 @@ async def test_a_first_push_lists_the_new_default_branch_only_once(here: WebSite
     assert "ada/Web master ✓ committed" in await ada.reads("/-/cluster")
 
 
-async def test_an_operators_page_refreshes_are_logged_once_a_minute(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_operator_reloading_a_page_is_logged_once_a_minute(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
     operator = Visitor(here.apps[A], here.service.access.begin_session(OPERATOR))
     with capture_logs() as logs:
         for path in ("/-/cluster", "/", "/-/cluster", "/", "/-/cluster"):

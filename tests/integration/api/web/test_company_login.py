@@ -118,7 +118,7 @@ async def test_a_sign_in_starts_on_one_node_and_ends_on_another(tmp_path: Path) 
         assert await browser.account() == ""
 
 
-async def test_a_callback_works_once_and_only_in_the_browser_that_started_it(tmp_path: Path) -> None:
+async def test_a_sign_in_callback_works_only_once_and_only_in_the_original_browser(tmp_path: Path) -> None:
     async with world(tmp_path) as it:
         browser, other = it.browser(), it.browser()
         callback = await browser.callback()
@@ -142,7 +142,7 @@ async def test_a_callback_works_once_and_only_in_the_browser_that_started_it(tmp
         assert await browser.account() == ""
 
 
-async def test_a_sign_in_needs_a_valid_id_token_of_a_linked_and_enabled_account(tmp_path: Path) -> None:
+async def test_a_sign_in_is_refused_for_an_invalid_id_token_or_an_unusable_account(tmp_path: Path) -> None:
     async with world(tmp_path) as it:
         for claims, said in (
             ({"nonce": "other"}, "for another sign-in"),
@@ -160,7 +160,7 @@ async def test_a_sign_in_needs_a_valid_id_token_of_a_linked_and_enabled_account(
         assert "the account bob is disabled" in await it.refusal()
 
 
-async def test_a_failure_of_the_issuer_is_explained_without_the_secret(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_issuer_error_does_not_reveal_the_secret(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with world(tmp_path, client_secret=SECRET) as it:
         it.corp.methods = ["client_secret_post"]
         assert (await it.browser().sign_in()).status == 303
@@ -205,7 +205,7 @@ async def test_a_first_sign_in_creates_an_account_unless_the_name_is_taken(tmp_p
         assert "confirm with corp first" in words(await browser.send("/git/-/admin/accounts/bob", unlink))
 
 
-async def test_a_sign_in_changes_membership_only_in_mapped_groups(tmp_path: Path) -> None:
+async def test_a_sign_in_updates_only_the_groups_configured_for_the_issuer(tmp_path: Path) -> None:
     async with world(tmp_path, groups={**GROUPS, "Mistake": {"ada": "admin"}}) as it:
         await it.here.edit({"ada": {"kind": "user"}, "qa": {"kind": "group", "members": {"bob": "read"}}})
         for claim, roles in (
@@ -228,7 +228,7 @@ async def test_a_sign_in_changes_membership_only_in_mapped_groups(tmp_path: Path
         assert (it.roles("bob"), it.here.service.access.snapshot.members("acme")) == ({"qa": "read"}, {})
 
 
-async def test_a_user_with_a_company_login_confirms_a_form_by_signing_in_again(tmp_path: Path) -> None:
+async def test_a_company_login_user_signs_in_again_to_confirm_an_action(tmp_path: Path) -> None:
     async with world(tmp_path) as it:
         await it.here.edit({"eve": {"kind": "user", "links": {"corp": "00u2"}}})
         bob, eve, form = it.browser(), it.browser(), {"do": "make", "name": "laptop", "may": "write", "days": "7", "token": ""}
@@ -268,7 +268,7 @@ async def test_a_pasted_jwt_is_accepted_until_it_expires(tmp_path: Path) -> None
         assert "needs cluster level 3" in words(await browser.send("/git/-/sign-in/corp"))
 
 
-def test_the_options_of_an_issuer_are_validated_and_survive_a_join() -> None:
+def test_issuer_options_are_validated() -> None:
     plain = {"name": "corp", "url": "https://login.example.org", "audience": "gitquorum"}
     for options, said in (
         ({"create_accounts": True}, "needs client_id"),

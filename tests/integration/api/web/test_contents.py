@@ -178,7 +178,7 @@ async def test_hostile_names_are_shown_literally_and_their_files_can_be_opened(h
     assert "\\xff\\xfe" in front
 
 
-async def test_each_kind_of_file_is_shown_or_explained(here: WebSite, you: Visitor) -> None:
+async def test_the_file_page_handles_every_kind_of_file(here: WebSite, you: Visitor) -> None:
     pointer = f"version https://git-lfs.github.com/spec/v1\noid sha256:{'a' * 64}\nsize 12000000\n"
     files = {
         "a.py": "if 1:\r\n  '''x\n  y'''",
@@ -210,7 +210,7 @@ async def test_each_kind_of_file_is_shown_or_explained(here: WebSite, you: Visit
     assert "was not uploaded here" in await you.reads(f"/{WEB}/raw/main:big", 404), "a pointer is not the file"
 
 
-async def test_a_raw_file_is_served_as_image_text_or_download_but_never_as_html(here: WebSite, you: Visitor) -> None:
+async def test_a_raw_file_is_never_served_as_html(here: WebSite, you: Visitor) -> None:
     await here.create(WEB, {"a.html": "<script>", "a.svg": "<svg/>", "a.js": "x", 'a"ü.bin': b"\0"})
     kinds = {
         "a.html": "text/plain",
@@ -225,7 +225,7 @@ async def test_a_raw_file_is_served_as_image_text_or_download_but_never_as_html(
     assert headers["content-disposition"] == "attachment; filename=\"a__.bin\"; filename*=UTF-8''a%22%C3%BC.bin"
 
 
-async def test_a_pygments_hang_falls_back_to_plain_text_and_blocks_no_push(here: WebSite, you: Visitor) -> None:
+async def test_a_file_is_shown_as_plain_text_if_pygments_hangs(here: WebSite, you: Visitor) -> None:
     await here.create(WEB, {"slow.html": "<!--" * 100_000})  # for each "<!--", the lexer scans to the end of the file
     page, longest_s = asyncio.ensure_future(you.reads(f"/{WEB}/files/main:slow.html")), 0.0
     await here.commit(WEB, {"b": "1"})
@@ -267,7 +267,7 @@ async def test_a_patch_can_be_applied_and_an_archive_contains_the_tree(here: Web
     assert zipfile.ZipFile(io.BytesIO((await you.get(f"/{WEB}/archive/main.zip")).body)).read("web-main/a") == b"2\n"
 
 
-async def test_the_compare_log_and_refs_pages_reflect_each_push(here: WebSite, you: Visitor) -> None:
+async def test_pages_that_show_commits_and_refs_are_updated_after_each_push(here: WebSite, you: Visitor) -> None:
     first = await here.create(WEB, {"a": "1\n"})
     await here.commit(WEB, {"b": "1\n"}, "On topic", "topic", onto=first)
     assert "topic is 1 commit ahead of main Swap" in await you.reads(f"/{WEB}/compare/topic")

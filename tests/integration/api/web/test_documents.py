@@ -89,7 +89,7 @@ async def test_the_front_page_shows_the_tip_commit_even_if_it_changed_no_file(he
 
 @pytest.mark.slow
 @pytest.mark.alone  # rendering a page has a time limit
-async def test_blame_shows_8000_lines_of_alternating_commits(here):
+async def test_blame_handles_8000_lines_that_alternate_between_two_commits(here):
     await here.create(WEB, {"a": "".join(f"line {n}\n" for n in range(8000))})
     second = await here.commit(WEB, {"a": "".join(f"line {n}{'!' * (n % 2)}\n" for n in range(8000))})
     page = await html(here, "/blame/main:a")

@@ -1,4 +1,4 @@
-"""Tests every state-changing form against cross-origin posts, double submission, concurrent changes and stolen cookies."""
+"""Tests how each form that changes state handles cross-origin posts, resubmission, concurrent changes and stolen cookies."""
 
 import asyncio
 import re
@@ -204,7 +204,7 @@ async def test_a_refused_form_is_shown_again_with_the_users_input(world: SignedI
     assert await world.versions() == before
 
 
-async def test_a_resubmitted_form_does_not_report_a_deleted_repository_as_created(world: SignedInSite) -> None:
+async def test_resubmitting_the_create_form_fails_if_the_repository_was_deleted(world: SignedInSite) -> None:
     await world.ada.post("/-/new", NEW)
     await world.site.service.names.delete(RepositoryName.parse("ada/shop"), by=OPERATOR, key=None)
     answer = await world.ada.post("/-/new", NEW)
@@ -248,7 +248,7 @@ async def test_settings_show_permissions_and_webhook_status(world: SignedInSite)
     assert b"secret-path" not in (await world.ada.get(SETTINGS)).body
 
 
-async def test_the_account_page_explains_operator_and_repository_tokens(world: SignedInSite) -> None:
+async def test_the_account_page_supports_operator_and_repository_tokens(world: SignedInSite) -> None:
     def word() -> str:
         now_s = world.site.cluster[A].clock.wall_ms() // 1000
         return operators.secret("gitquorum", A, now_s, world.site.cluster.signers[A].sign, operators.PAGE)

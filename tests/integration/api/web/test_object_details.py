@@ -81,7 +81,7 @@ async def test_pages_show_full_tag_messages_and_authors_without_an_email(here: W
     assert answer.json["author"] == {"name": "Old Timer", "email": "", "date": "2001-09-09T01:46:40Z"}
 
 
-async def test_the_history_of_a_file_continues_across_renames_and_pages(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_paginated_history_of_a_file_follows_renames(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
     await here.create(WEB)
     await here.commit(WEB, {"a": TEXT, "ä b": "another file"}, "c0")
     await here.commit(WEB, {"ä b": None}, "unrelated")

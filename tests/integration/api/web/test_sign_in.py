@@ -37,7 +37,7 @@ async def test_a_session_works_on_every_node_while_its_token_is_valid(tmp_path: 
         assert not await signed_in(elsewhere)
 
 
-async def test_the_cookie_is_valid_only_for_pages_and_hidden_from_scripts(here: WebSite) -> None:
+async def test_the_cookie_cannot_be_used_by_scripts_git_or_the_rest_api(here: WebSite) -> None:
     ada = await here.account("ada", admin=True)
     await here.create("ada/secret")
     given = (await here.stranger().post("/-/sign-in", {"token": ada.token})).headers["set-cookie"]
@@ -48,7 +48,7 @@ async def test_the_cookie_is_valid_only_for_pages_and_hidden_from_scripts(here: 
     assert not await signed_in(Visitor(ada.app, ada.token))
 
 
-async def test_behind_tls_the_cookie_is_secure(tmp_path: Path) -> None:
+async def test_the_cookie_has_the_secure_flag_if_the_public_url_uses_https(tmp_path: Path) -> None:
     async with site(tmp_path, public_url="https://git.example.org") as here:
         fields = {"token": word(here)}
         assert (await here.stranger().post("/-/sign-in", fields, f"http://{HOST}")).status == 403

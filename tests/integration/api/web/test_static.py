@@ -1,4 +1,4 @@
-"""The stylesheet and the script: color contrast, length, and the size of a first visit."""
+"""Tests the color contrast, the length of the stylesheet and the script, and the download size of a first visit."""
 
 import re
 from itertools import product
@@ -39,7 +39,7 @@ def test_contrast_ratio_is_at_least_5_for_text_and_3_for_form_fields(scheme: int
     assert not {pair: ratio for pair, ratio in found.items() if ratio < least[pair]}
 
 
-def test_no_rule_hard_codes_a_color() -> None:
+def test_no_css_rule_hard_codes_a_color() -> None:
     assert not re.findall(r"(?:#[0-9a-f]{3,8}\b|rgba?\(|hsla?\()[^{}]*\}", re.sub(r"--\w+: #\w{6};", "", STYLE))
 
 
@@ -48,7 +48,7 @@ def test_the_stylesheet_and_the_script_stay_short(name: str, most: int) -> None:
     assert len((FOLDER / name).read_text().splitlines()) <= most
 
 
-async def test_a_first_visit_loads_three_files_and_the_icon_within_40_kb(tmp_path: Path) -> None:
+async def test_a_first_visit_downloads_at_most_40_kb(tmp_path: Path) -> None:
     """The size is measured on a front page that shows this project's README."""
     async with site(tmp_path) as here:
         ada = await here.account("ada")

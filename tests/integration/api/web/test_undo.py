@@ -1,4 +1,4 @@
-"""Restoring a branch from the list of pushes."""
+"""Tests restoring a branch from the web UI's list of pushes."""
 
 import re
 from html import unescape

@@ -151,7 +151,7 @@ PUSH = "repository = 'alice/project' AND version = 2"
         (f"DELETE FROM history WHERE {PUSH}", "1 of its 2 changes are missing"),
     ],
 )
-def test_an_edited_journal_is_reported_as_unproven(
+def test_the_audit_detects_an_edited_journal(
     recorded: Recorded, disk: Path, capsys: Capture, statement: str, words: str
 ) -> None:
     edit(disk, statement)
@@ -163,7 +163,7 @@ def test_an_edited_journal_is_reported_as_unproven(
     assert "NOT PROVEN" in capsys.readouterr().out
 
 
-def test_compressing_history_does_not_change_the_audit(
+def test_the_audit_output_is_unchanged_after_history_is_compressed(
     recorded: Recorded, disk: Path, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def age() -> None:
@@ -181,21 +181,21 @@ def test_compressing_history_does_not_change_the_audit(
     assert any("2 of its 4 changes are missing" in each["problem"] for each in lines(recorded, disk, capsys))
 
 
-def test_a_change_that_was_downloaded_late_is_shown_after_its_base(recorded: Recorded, disk: Path, capsys: Capture) -> None:
+def test_the_audit_order_does_not_depend_on_the_download_order(recorded: Recorded, disk: Path, capsys: Capture) -> None:
     before = lines(recorded, disk, capsys)
     edit(disk, "UPDATE history SET sequence = -1 WHERE repository = ? AND version = 3", REGISTER.key)
     assert lines(recorded, disk, capsys) == before
 
 
-def test_a_duplicated_change_cannot_hide_a_gap_in_history(recorded: Recorded, disk: Path, capsys: Capture) -> None:
-    with closing(sqlite3.connect(disk / ".journal" / "journal.sqlite")) as db:  # the same rows, without constraints
+def test_a_gap_in_history_is_detected_despite_a_duplicate_change(recorded: Recorded, disk: Path, capsys: Capture) -> None:
+    with closing(sqlite3.connect(disk / ".journal" / "journal.sqlite")) as db:  # copies the table without its constraints
         db.executescript("CREATE TABLE new AS SELECT * FROM history; DROP TABLE history; ALTER TABLE new RENAME TO history")
     edit(disk, f"DELETE FROM history WHERE {PUSH}")
     edit(disk, "INSERT INTO history SELECT * FROM history WHERE repository = 'alice/project'")
     assert any("1 of its 2 changes are missing" in each["problem"] for each in lines(recorded, disk, capsys, account="bob"))
 
 
-def test_a_change_without_a_certificate_is_proven_by_the_next_change(recorded: Recorded, disk: Path) -> None:
+def test_a_change_without_a_certificate_is_verified_through_its_successor(recorded: Recorded, disk: Path) -> None:
     first = "repository = 'alice/project' AND version = 1"
     edit(disk, f"UPDATE history SET certificate = NULL WHERE {first}")
     assert run(recorded, disk, Text()) == 0
@@ -212,7 +212,7 @@ def test_unexpected_voter_sets_must_be_trusted_explicitly(recorded: Recorded, di
         assert not any(each.flaw for each in more.changes(db))
 
 
-def test_the_audit_prints_as_text_and_as_csv(recorded: Recorded, disk: Path, capsys: Capture) -> None:
+def test_the_audit_supports_text_and_csv_output(recorded: Recorded, disk: Path, capsys: Capture) -> None:
     run(recorded, disk, Csv())
     rows = list(csv.DictReader(io.StringIO(capsys.readouterr().out)))
     assert (rows[-1]["who"], rows[-1]["what"]) == ("carol/write", MAIN)
@@ -255,7 +255,7 @@ def test_the_command_reads_the_journal_from_the_given_node_folder(
     assert "node-2" in capsys.readouterr().err
 
 
-async def test_old_records_are_still_in_a_nodes_packs(tmp_path: Path) -> None:
+async def test_old_access_records_can_be_read_from_the_packs_of_a_node(tmp_path: Path) -> None:
     async with git_node(tmp_path, access="tokens") as node:
         for patch in ({"bob": {"kind": "user"}}, {"bob": {"admin": True}}):
             await node.edits.edit(OPERATOR, patch)

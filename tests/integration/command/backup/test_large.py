@@ -1,4 +1,4 @@
-"""A restore can exceed the size limit of one push, and a backup lists any large files that are missing from it."""
+"""A restore may be larger than the push size limit. A backup lists the large files that it could not include."""
 
 import random
 from hashlib import sha256
@@ -81,7 +81,7 @@ def test_a_partial_restore_blocks_clones_and_can_be_resumed(node, monkeypatch, t
     node.git("clone", node.remote(BIG), str(tmp_path / "whole"))
 
 
-def test_only_an_admin_marks_and_unmarks_a_repository_as_incomplete(node):
+def test_only_an_admin_can_set_or_clear_the_incomplete_marker(node):
     token = node.do("POST", "/tokens", {"for": "bob", "name": "t", "may": "write"})["token"]
     node.git("push", node.remote(BIG, token), "main", cwd=node.work)
     pushed = node.git(
@@ -96,7 +96,7 @@ def test_only_an_admin_marks_and_unmarks_a_repository_as_incomplete(node):
     assert "refs/heads/main" in node.git("ls-remote", node.remote(BIG)).out
 
 
-def test_a_backup_checks_all_refs_and_lists_large_files_that_were_never_uploaded(node, monkeypatch):
+def test_a_backup_lists_large_files_that_were_never_uploaded(node, monkeypatch):
     search, searched = backing_up.unlisted_pointers, []
 
     def noting(folder, register, packs):

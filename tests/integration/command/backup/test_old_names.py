@@ -25,14 +25,14 @@ def node(tmp_path_factory):
         yield node
 
 
-def test_an_access_record_for_an_old_name_is_refused_with_the_reason(node):
+def test_an_access_record_is_refused_if_the_repository_name_ends_in_a_dot(node):
     answer = request(node.url, "PATCH", "/access", body={"ada/etc.": {"public": True}})
     assert answer.status == 422, answer
     assert "ends in a dot" in answer.body["detail"]
     node.do("PATCH", "/access", {"inc./web": {"public": True}})
 
 
-def test_repositories_with_old_names_are_restored(node, tmp_path):
+def test_repositories_with_legacy_names_are_restored(node, tmp_path):
     def refs():
         return [node.do("GET", f"/repos/{name}/refs")["refs"] for name in NAMES]
 
@@ -44,7 +44,7 @@ def test_repositories_with_old_names_are_restored(node, tmp_path):
     assert refs() == before
 
 
-def test_a_legacy_name_can_be_created_only_when_a_cluster_admin_restores_it(node):
+def test_only_a_restore_by_a_cluster_admin_can_create_a_legacy_name(node):
     assert request(node.url, "POST", "/repos", body={"repo_id": "ada/new."}).status == 422
     token = node.do("POST", "/tokens", {"for": "ada", "name": "t", "may": "all"})["token"]
     ada = Operated(node.server)

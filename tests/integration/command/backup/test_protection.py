@@ -39,7 +39,7 @@ def records(node):
     return node.do("GET", "/access")["records"]
 
 
-def test_a_partial_restore_restores_protection_and_lists_omitted_grants(node):
+def test_a_partial_restore_keeps_protection_rules_but_omits_grants(node):
     node.do("DELETE", f"/repos/{WEB}")
     result = restore(node.url, node.backup, Recorder(), only=[WEB])
     assert records(node)[WEB] == KEPT
@@ -65,7 +65,7 @@ def test_an_interrupted_restore_keeps_the_protection_rules_and_can_be_resumed(no
     assert records(node)[WEB] == KEPT
 
 
-def test_a_restored_rule_does_not_match_a_namesake_in_another_cluster(node, tmp_path):
+def test_a_restored_rule_grants_nothing_to_a_different_user_with_the_same_name(node, tmp_path):
     with operated(tmp_path) as other:
         other.do("PATCH", "/access", {"ada": {"kind": "user"}, "eve": {"kind": "user"}})
         left_out = "\n".join(restore(other.url, node.backup, Recorder())["left_out"])
@@ -76,7 +76,7 @@ def test_a_restored_rule_does_not_match_a_namesake_in_another_cluster(node, tmp_
         assert restore(other.url, node.backup, Recorder(), only=["gitquorum/notes"])["restored"] == ["gitquorum/notes"]
 
 
-def test_a_full_restore_after_a_partial_restore_restores_all_rights(node, tmp_path):
+def test_a_full_restore_adds_the_rights_that_a_partial_restore_omitted(node, tmp_path):
     with operated(tmp_path) as new:
         restore(new.url, node.backup, Recorder(), only=[WEB])
         restore(new.url, node.backup, Recorder())

@@ -14,5 +14,5 @@ def private_folders(tmp_path, monkeypatch):
 
 @pytest.fixture(autouse=True)
 def quick_imports(monkeypatch):
-    """Raises the time limit for a one-push import, so that the number of pushes does not depend on machine load."""
+    """Raises the time limit for quick imports. Otherwise a busy machine would change how many pushes an import makes."""
     monkeypatch.setattr(repository, "QUICK_S", 600)

@@ -59,7 +59,7 @@ def test_a_github_organization_is_listed_page_by_page(host: Server) -> None:
     assert {each.headers["Authorization"] for each in host.asked} == {"Bearer secret"}
 
 
-def test_a_github_users_private_repositories_are_listed_when_authenticated(host: Server) -> None:
+def test_private_github_repositories_are_listed_if_a_token_is_given(host: Server) -> None:
     host.answer(f"GET /api/v3/users/ada/repos?{GITHUB_QUERY}", 200, named("ada/open"))
     private = f"GET /api/v3/user/repos?{GITHUB_QUERY}&visibility=private&affiliation=owner,collaborator"
     host.answer(private, 200, named("ada/closed", "adam/shared"))
@@ -67,14 +67,14 @@ def test_a_github_users_private_repositories_are_listed_when_authenticated(host:
     assert listed(f"{host.url}/ada", token="") == (GITHUB, ["/ada/open.git"])
 
 
-def test_a_403_for_an_organization_does_not_fall_back_to_its_public_repositories(host: Server) -> None:
+def test_a_listing_fails_if_the_organization_api_returns_403(host: Server) -> None:
     host.answer(f"GET /api/v3/orgs/acme/repos?{GITHUB_QUERY}", 403, {"message": "protected by SAML"})
     host.answer(f"GET /api/v3/users/acme/repos?{GITHUB_QUERY}", 200, named("acme/open"))
     with pytest.raises(CommandError, match=r"403 \(protected by SAML\); check the token"):
         listed(f"{host.url}/acme")
 
 
-def test_a_gitea_listing_with_a_path_prefix_continues_after_an_empty_page(host: Server) -> None:
+def test_a_gitea_listing_continues_after_an_empty_page(host: Server) -> None:
     host.answer("GET /git/api/v1/users/ada/repos?limit=50", 200, [], Link='</ignored?limit=50&page=2>; rel="next"')
     host.answer("GET /git/api/v1/users/ada/repos?limit=50&page=2", 200, named("ada/web"))
     assert listed(f"{host.url}/git/ada") == (GITEA, ["/ada/web.git"])
@@ -92,7 +92,7 @@ def test_a_gitea_listing_with_a_path_prefix_continues_after_an_empty_page(host: 
         ("ada", f"users/ada/projects?{GITLAB_QUERY}", "ada/web"),
     ],
 )
-def test_gitlab_lists_groups_subgroups_and_users(host: Server, path: str, asked: str, project: str) -> None:
+def test_gitlab_projects_are_listed_for_groups_subgroups_and_users(host: Server, path: str, asked: str, project: str) -> None:
     host.answer(f"GET /api/v4/{asked}", 200, named(project, field="path_with_namespace"))
     assert listed(f"{host.url}/{path}") == (GITLAB, [f"/{project}.git"])
 
@@ -116,7 +116,7 @@ def test_links_and_redirects_never_leak_the_token_to_another_server(host: Server
         (401, {"message": "bad token"}, {}, "bad token.*GITQUORUM_SOURCE_TOKEN"),
     ],
 )
-def test_an_unusable_list_is_an_error(host: Server, status: int, body: Any, headers: dict[str, str], said: str) -> None:
+def test_an_invalid_listing_is_an_error(host: Server, status: int, body: Any, headers: dict[str, str], said: str) -> None:
     host.answer(GITEA_LIST, status, body, **headers)
     with pytest.raises(CommandError, match=said):
         listed(f"{host.url}/acme")
@@ -179,7 +179,7 @@ def test_a_url_without_an_owner_is_refused_and_not_echoed_in_the_error(url: str)
     assert (raised.value.code, "secret" in str(raised.value)) == (Exit.USAGE, False)
 
 
-def test_bad_or_colliding_names_are_refused_and_subgroups_are_flattened() -> None:
+def test_an_import_plan_refuses_invalid_or_colliding_names() -> None:
     paths = ["acme/tools/lint", "acme/a/b", "acme/A-b", "acme/-x", f"acme/{'x' * 65}", "acme/yarn.lock"]
     projects = [*(Listed(path) for path in paths), Listed("acme/issues", repository_access_level="disabled")]
     moves = plan(Host(GITLAB, "https://h", "https://h/api/v4", "acme"), projects, "team")
@@ -190,7 +190,7 @@ def test_bad_or_colliding_names_are_refused_and_subgroups_are_flattened() -> Non
     )
 
 
-def test_git_receives_the_token_only_for_the_sources_origin(tmp_path: Path) -> None:
+def test_git_sends_the_token_only_to_the_source_server(tmp_path: Path) -> None:
     settings = environment(git_settings(Host(GITEA, "https://127.0.0.1:1/git", "", "acme")), {})
 
     def password_for(url: str) -> str:

@@ -56,7 +56,7 @@ def test_branches_tags_notes_and_default_branch_are_imported_in_one_change(node:
     assert node.git("branch", "--show-current", cwd=node.folder / "copy").out.strip() == "develop"
 
 
-def test_refs_are_split_into_several_changes_at_the_request_limit(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_import_sends_large_numbers_of_refs_in_batches(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     path = source_of(node, "many")
     monkeypatch.setattr(ref_batches, "UPDATES_PER_REQUEST_MAX", 2)
     import_(address(node), str(path), "team/many", Recorder())
@@ -81,7 +81,7 @@ def test_notes_are_imported_regardless_of_the_default_remote_name(node: Server, 
     assert import_(address(node), str(path), "team/upstream", Recorder())["notes"] == 1
 
 
-def test_a_failure_between_two_changes_leaves_no_repository(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_import_that_fails_midway_leaves_no_repository(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     path = source_of(node, "between")
     pushes = []
 
@@ -165,7 +165,7 @@ def test_a_repository_is_not_deleted_if_somebody_else_pushed_meanwhile(node: Ser
     assert set(node.refs("team/raced")) == {"refs/heads/develop"}
 
 
-def test_an_import_waits_for_unknown_outcomes_and_splits_aborted_batches(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_import_recovers_from_unknown_outcomes_and_aborted_batches(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     path = source_of(node, "patient")
     import_(address(node), str(path), "team/first", Recorder())
     txn = latest(node, "team/first")
@@ -219,7 +219,7 @@ def latest(node: Server, name: str) -> str:
     return str(get(address(node), f"/repos/{name}/history").body["changes"][-1]["requests"][0]["transaction_id"])
 
 
-def test_a_truncated_report_is_an_unknown_outcome(node: Server) -> None:
+def test_a_truncated_push_report_counts_as_an_unknown_outcome(node: Server) -> None:
     path = source_of(node, "broken")
     with answering(Answers()) as server:
         server.answer("POST /repos", 201, {"version": 1})
@@ -260,7 +260,7 @@ def test_an_import_lists_everything_it_omits_or_changes(node):
 
 
 @pytest.mark.parametrize(("name", "branch", "reason"), [("latin", b"caf\xe9", "UTF-8"), ("long", b"x" * 251, "250 bytes")])
-def test_an_invalid_ref_name_is_either_skipped_or_refused_before_the_download(node, name, branch, reason):
+def test_an_import_refuses_invalid_ref_names_unless_told_to_skip_them(node, name, branch, reason):
     path = node.work(name)
     tip = node.git("rev-parse", "HEAD", cwd=path).out.strip()
     (path / ".git/packed-refs").write_bytes(b"%b refs/heads/%b\n" % (tip.encode(), branch))
@@ -291,7 +291,7 @@ def test_a_repository_can_be_imported_from_a_static_web_server(node):
         assert import_(address(node), static.url, "team/static", Recorder())["heads"] == 1
 
 
-def test_refs_of_other_tools_are_imported_at_level_2(node):
+def test_refs_created_by_other_tools_are_imported_at_cluster_level_2(node):
     path = node.work("tools")
     node.git("update-ref", "refs/bugs/1", "HEAD", cwd=path)
     node.git("update-ref", "refs/keep-around/1", "HEAD", cwd=path)

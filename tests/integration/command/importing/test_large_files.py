@@ -41,7 +41,7 @@ def install_git_lfs(tmp_path, monkeypatch, script):
 
 @pytest.fixture(scope="module")
 def old(node):
-    """Returns a source repository's URL. Its only large file is on a non-branch ref, and its .lfsconfig has a wrong server."""
+    """Returns the URL of a source repository. Its only large file is not on a branch, and its .lfsconfig names a wrong URL."""
     path = node.work("old", commits=1)
     node.git("config", "--file", ".lfsconfig", "lfs.url", f"{node.url('team/gone')}/info/lfs", cwd=path)
     node.commit(path, "configured")
@@ -53,14 +53,14 @@ def old(node):
 
 
 @pytest.mark.parametrize(("script", "reason"), [("exit 127", "git-lfs is not installed"), ("exit 0", "not available")])
-def test_an_import_fails_with_a_list_of_unfetched_large_files(node, old, tmp_path, monkeypatch, script, reason):
+def test_a_failed_import_lists_the_large_files_that_it_could_not_fetch(node, old, tmp_path, monkeypatch, script, reason):
     install_git_lfs(tmp_path, monkeypatch, script)
     with pytest.raises(CommandError, match=rf"{reason}.*--missing-files:\n  \w{{64}} art.bin$"):
         import_(node.address, old, "team/lacking", Recorder())
     assert get(node.address, "/repos/team/lacking").status == 404
 
 
-def test_all_files_are_imported_despite_odd_settings_and_a_stale_lfsconfig(node, old, tmp_path, monkeypatch):
+def test_large_files_are_imported_despite_misleading_lfs_settings(node, old, tmp_path, monkeypatch):
     (tmp_path / "config").write_text(f"[lfs]\nfetchexclude = *\nskipdownloaderrors = true\nstorage = {tmp_path}/elsewhere\n")
     monkeypatch.setenv("GIT_CONFIG_GLOBAL", str(tmp_path / "config"))
     result = import_(node.address, old, "team/new", output := Recorder())
@@ -69,7 +69,7 @@ def test_all_files_are_imported_despite_odd_settings_and_a_stale_lfsconfig(node,
     assert "git config --file .lfsconfig --unset-all lfs.url" in output.said[-1]
 
 
-def test_updates_and_mirrors_report_a_lost_file_and_copy_everything_else(node, tmp_path, monkeypatch, capsys):
+def test_a_missing_large_file_does_not_prevent_copying_the_other_files(node, tmp_path, monkeypatch, capsys):
     install_git_lfs(tmp_path, monkeypatch, "exit 127")
     path, target = node.work("lost", commits=1), tmp_path / "mirror.git"
     commit_large(node, path, b"first")

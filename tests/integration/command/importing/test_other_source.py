@@ -12,7 +12,7 @@ from tests.support.in_process.operated import operated
 MAIN = "refs/heads/main"
 
 
-def test_a_source_digest_ignores_protocol_and_credentials():
+def test_the_digest_of_a_source_url_ignores_its_protocol_and_credentials():
     same = "https://ada:p@ss@Git.example.org/acme/web.git/", "ssh://git@git.example.org:22/acme/web", "git.example.org:acme/web"
     others = "https://git.example.org/acme/web2", "https://example.org/acme/web", "/acme/web", "/acme/Web"
     assert len({source_digest(each) for each in same}) == 1

@@ -1,4 +1,4 @@
-"""``gitquorum repo import --all`` into a real node. The API is a mock of Gitea's, and git reads the sources from folders."""
+"""Tests ``gitquorum repo import --all`` with a real node and a mock Gitea API. The source repositories are local folders."""
 
 import json
 import os
@@ -54,7 +54,7 @@ async def migration(folder, capsys, monkeypatch):
             yield Migration(host, here, shell, sources)
 
 
-async def test_an_import_copies_settings_and_a_rerun_imports_the_remaining_repositories(tmp_path, capsys, monkeypatch):
+async def test_a_repeated_import_copies_only_the_remaining_repositories(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch) as move:
         move.add("open", anonymous=True, description="long\n" * 50)
         move.add("behind-sign-in", archived=True)

@@ -42,7 +42,7 @@ def send(node, path, name):
     return refs
 
 
-def test_a_long_history_a_large_commit_and_a_large_tagged_tree_are_fully_imported(node):
+def test_large_histories_commits_and_trees_are_imported_completely(node):
     path = history(node, "whole", [9000], [9000], [9000] * 4, [9000] * 3)
     node.git("tag", "-a", "-m", "a tree", "tree", "HEAD^{tree}", cwd=path)
     node.git("reset", "--hard", "HEAD~1", cwd=path)
@@ -54,7 +54,7 @@ def test_a_long_history_a_large_commit_and_a_large_tagged_tree_are_fully_importe
     assert node.refs("team/whole") == refs
 
 
-def test_an_interrupted_transfer_is_marked_incomplete_and_resumes_without_resending(node, monkeypatch):
+def test_an_interrupted_transfer_resumes_without_resending_data(node, monkeypatch):
     path, url, sizes = history(node, "resumed", [9000], [9000] * 4), f"http://127.0.0.1:{node.port}", []
 
     def push(*arguments, **options):

@@ -141,7 +141,7 @@ def test_a_repository_is_marked_as_incomplete_during_a_slow_download(node, monke
 
 
 @pytest.mark.slow
-def test_a_failed_update_of_an_empty_repository_leaves_no_incomplete_marker(node, monkeypatch):
+def test_a_failed_update_does_not_leave_an_empty_repository_marked_as_incomplete(node, monkeypatch):
     def failing(*arguments):
         wait(lambda: is_half("import", refs_of(node.url, "team/empty")), 30, "the repository is marked", 0.1)
         raise CommandError("git clone failed")
@@ -155,7 +155,7 @@ def test_a_failed_update_of_an_empty_repository_leaves_no_incomplete_marker(node
 
 
 @pytest.mark.slow
-def test_an_import_succeeds_even_if_a_hook_refuses_the_marker_ref_or_all_deletions(tmp_path, monkeypatch):
+def test_an_import_succeeds_even_if_a_hook_refuses_to_create_or_delete_the_marker_ref(tmp_path, monkeypatch):
     hook, refused = tmp_path / "hook", tmp_path / "refused"
     hook.write_text(f"#!/bin/sh\n! grep -E -f {refused}\n")
     hook.chmod(0o700)
@@ -169,7 +169,7 @@ def test_an_import_succeeds_even_if_a_hook_refuses_the_marker_ref_or_all_deletio
             assert sum("is not marked as incomplete" in line for line in output.said) == warnings
 
 
-def test_imports_never_share_a_folder_and_the_prune_option_requires_update():
+def test_two_imports_cannot_use_the_same_folder_at_once():
     with (
         workspace("source", "team/web", lasting=True),
         pytest.raises(CommandError, match="another import of team/web is running"),
@@ -181,7 +181,7 @@ def test_imports_never_share_a_folder_and_the_prune_option_requires_update():
 
 
 @pytest.mark.slow
-def test_a_mirror_tracks_renames_and_descriptions_and_refuses_a_working_copy(tmp_path):
+def test_a_mirror_follows_changes_to_the_repository_name_and_description(tmp_path):
     with operated(tmp_path / "node", replicas=3, trash_days=7) as node:
         path, target = node.server.work(commits=1), tmp_path / "mirror.git"
         import_(node.url, str(path), "alice/project", Recorder())

@@ -134,7 +134,7 @@ def test_adding_a_node_skips_a_folder_that_contains_data(home):
 @pytest.mark.parametrize(
     ("version", "state", "new"), [(0, "active", True), (2, "joining", True), (3, "active", False), (9, "removed", False)]
 )
-async def test_a_node_counts_as_new_until_it_is_listed_as_joined(home, version, state, new):
+async def test_a_node_is_new_until_the_node_list_shows_that_it_joined(home, version, state, new):
     node = init(home, nodes=2, regions={"us": 1, "eu": 1}).node("2")
     records = {"node-1": NodeRecord("", ()), node.id: NodeRecord("", (), state=state)}
     await DiskFolder.of_data(node.data).save_nodes(NodeList(version, records, ("node-1",)))

@@ -77,7 +77,7 @@ def test_up_creates_nothing_if_any_port_would_be_out_of_range(home: Home, port: 
     assert not home.exists
 
 
-def test_status_lists_replicas_instead_of_node_columns_for_a_large_cluster() -> None:
+def test_status_lists_the_replicas_of_each_repository_in_a_large_cluster() -> None:
     replicas = [{"node_id": "node-2", "version": 7, "state": "current"}, {"node_id": "node-29", "state": "unreachable"}]
     repositories = [{"repo_id": "ada/web", "replicas": replicas}, {"repo_id": "ada/api", "replicas": []}]
     shown = _versions_table(repositories, [f"node-{number}" for number in range(1, 31)])
@@ -182,7 +182,7 @@ def test_down_without_a_cluster_succeeds_and_creates_no_folder(home: Home) -> No
     assert not home.folder.exists()
 
 
-def test_kill_sends_sigkill_and_start_restarts_the_node(home: Home, options: UpOptions) -> None:
+def test_a_node_can_be_killed_and_started_again(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
     process = processes.running(home.load().node("node-3"))
     assert process is not None
@@ -195,7 +195,7 @@ def test_kill_sends_sigkill_and_start_restarts_the_node(home: Home, options: UpO
     assert faults.start_node(home, "3", Recorder())["started"] is False
 
 
-def test_an_unknown_node_is_not_found(home: Home, options: UpOptions) -> None:
+def test_killing_an_unknown_node_fails_with_not_found(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
     with pytest.raises(CommandError, match="the nodes are: node-1, node-2, node-3") as refused:
         faults.kill_node(home, "node-4", Recorder())
