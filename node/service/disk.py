@@ -26,7 +26,7 @@ class Disk:
         self._journal = journal
         self._store = store
         self.free_bytes: int | None = None
-        """The free space at the last evaluation of the ``short`` property. It is evaluated every few seconds."""
+        """The free disk space. The ``short`` property updates this value, and is read every few seconds."""
 
     @property
     def failed(self) -> str:

@@ -69,8 +69,8 @@ class NodeRouting:
         self._used = BoundedDict[str, None](USED_MAX)
 
     async def pin(self, repository: RepoId, *, read: bool = False) -> bool:
-        """Whether this node serves the repository, as a voter or (for a ``read``) as a read replica. If so, the node keeps its
-        copy until ``unpin`` is called, even if a handover replaces the node."""
+        """Pins the repository if this node serves it, and returns whether it did. If ``read`` is set, a read replica qualifies
+        too. The node keeps a pinned copy until ``unpin`` is called, even if a handover replaces the node."""
         serves = not self._cluster.catalog.enabled or await self._serves(repository, read)
         if serves:
             self._locator.pins[repository] += 1
@@ -83,7 +83,7 @@ class NodeRouting:
             del pins[repository]
 
     async def _serves(self, repository: RepoId, read: bool) -> bool:
-        """Whether to serve the request locally. Also true if forwarding is futile, in which case the handler refuses it."""
+        """Whether to handle the request on this node. If no other node could serve it, it is handled (and refused) here."""
         request = current()
         forwarded, listing = request is not None and request.via is not None, self._cluster.catalog.get(repository)
         if (
@@ -152,8 +152,8 @@ class NodeRouting:
         return self._locator.first(repository, replica.voters.nodes) != self._env.config.me
 
     async def voters(self, repository: RepoId, *, write: bool) -> AsyncGenerator[NodeId, None]:
-        """Yields the nodes to try, best first: the voters, and for a read also the read replicas. The caller advances only if
-        a node has failed. All nodes send a repository's writes to the same voter, to avoid competing claims.
+        """Yields the nodes to try, best first. These are the voters and, for a read, the read replicas. The caller takes the
+        next node only after a failure. To avoid competing claims, all nodes send a repository's writes to the same voter.
         Raises ``ReadUnavailable``."""
         locator, tried = self._locator, set[NodeId]()
         for node in () if write else self._nearby_read_replicas(repository)[:TRIES]:
@@ -185,14 +185,14 @@ class NodeRouting:
         return sorted((node for node in ranked if self._distance(node) < home), key=self._distance)
 
     def _distance(self, node: NodeId) -> tuple[float, bool]:
-        """Returns a sort key. Within a region, nodes are ranked by zone, because jitter in latency would defeat caching."""
+        """Returns a sort key. Nodes in this region rank by zone, not latency: an unstable order would defeat their caches."""
         nodes = self._cluster.nodes
         if nodes.region_of(node) != nodes.region:
             return self._cluster.peers.heartbeats.round_trip_s(node), True
         return 0.0, nodes.records[node].zone != nodes.records[self._env.config.me].zone
 
     async def silence(self, node: NodeId, seconds: float) -> None:
-        """Returns once the node has been considered down for this long."""
+        """Waits until ``node`` has been unresponsive for ``seconds``."""
         peers, clock = self._cluster.peers, self._env.clock
         heard_at = clock.now()
         while clock.now() - heard_at <= seconds + WATCH_S / 2:
@@ -235,7 +235,7 @@ class RoutedRequest:
     failure: Exception | None = None
     """The error from forwarding. The handler is rerun with this error, so that it can report the error in its own format."""
     repository: RepoId | None = None
-    """The target repository of a forwarded request. The forwarding node chooses between the home and an outpost."""
+    """The repository that a forwarded request is for. The forwarding node has already chosen its home or an outpost."""
     consistency: str = ""
     """The default consistency level of the node that the client originally contacted."""
     outpost: str = ""
@@ -243,7 +243,7 @@ class RoutedRequest:
     pinned: set[tuple[RepoId, bool]] = field(default_factory=set)
     """The pinned repositories, each with a flag that says whether it was pinned only for a read."""
     ended: bool = False
-    """Whether the request is over. Tasks and connections inherit context variables, and may outlive it."""
+    """Whether the request is over. Tasks and connections that outlive the request still see this object in their context."""
 
     def __enter__(self) -> Self:
         _current.set(self)
@@ -277,7 +277,7 @@ async def require_local(repository: RepoId, *, read: bool = False) -> None:
 
 
 def require_first(repository: RepoId) -> None:
-    """Raises ``Elsewhere`` unless this node is the first live voter. Call ``require_local`` first. Used for one-node jobs."""
+    """Raises ``Elsewhere`` unless this node is the first live voter, so one node runs a job. Call ``require_local`` first."""
     request = current()
     if request is not None and request.via is None and request.failure is None and request.routing.defers(repository):
         raise Elsewhere(repository)

@@ -72,7 +72,7 @@ class Issuers:
         return await self._by_url[issuer.url][1].metadata()
 
     async def credential(self, secret: str, now_s: int, *, id_token_of: Issuer | None = None) -> Credential:
-        """Verifies a JWT and returns its credential. With ``id_token_of``, the issuer and the client ID must match it."""
+        """Verifies a JWT and returns its credential. If ``id_token_of`` is set, the JWT must be an ID token of that issuer."""
         claimed = logins.claimed(secret)
         if claimed is None:
             return Credential(flaw="invalid token or login: make sure to copy all of it")

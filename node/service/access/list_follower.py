@@ -35,15 +35,15 @@ from node.replica.registry import Registry
 
 SAVE_DELAY_S = 1.0
 QUIET_POLL_S, QUIET_WAIT_S = 0.02, 10.0
-"""The poll interval and timeout while a move to disk waits for ``gitquorum/access`` to be idle. It then interrupts requests."""
+"""A move to disk polls at this interval until ``gitquorum/access`` is idle. After the timeout, the move interrupts requests."""
 MOVE_PAUSE_S = 60.0
 """The pause after a move to disk has failed. The list stays in memory meanwhile."""
 CHANGES_MAX = 20_000
-"""If the file is more than this many changes or tags behind the register, it is rebuilt, because that needs less memory."""
+"""The index file may lag by this many changes or tags. Beyond that it is rebuilt, as catching up would need more memory."""
 HISTORY_PAGE = 128
 BUILD_PAGE = 10_000
 BUILD_WAIT_S = 10.0
-"""Requests wait only during this first part of a build. Later requests are refused at once, so clients try another node."""
+"""Requests wait for an index build until it has run this long. After that they are refused, so clients try another node."""
 BEING_BUILT = "its index is being built; try again, or ask another node"
 DECODED_MAX = 4096
 """How many decoded blobs are cached. Repositories with the same initial voters share one blob until they are renamed."""
@@ -56,7 +56,7 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class Followed:
-    """One version of the repository list, plus the tags changed since the previous version and their blobs."""
+    """One version of the repository list. ``changed`` maps each tag that differs from the previous version to its blob."""
 
     entries: StoredEntries
     index: Index
@@ -118,11 +118,11 @@ class ListFollower:
 
     @property
     def damaged(self) -> bool:
-        """Whether ``follow`` must be called again, even for the same register."""
+        """Whether the index is damaged. If so, ``follow`` must be called again, even if the register is unchanged."""
         return self._list is not None and self._list.damaged
 
     async def follow(self, register: Register, *, continuous: bool) -> Followed:
-        """Returns the repository list in ``register``. Set ``continuous`` unless the node has rejoined since the last call.
+        """Returns the repository list in ``register``. ``continuous`` must be false on the first call after the node rejoins.
 
         Raises:
             NodeError: the list cannot be read now.
@@ -144,8 +144,8 @@ class ListFollower:
         return await self._advance(known, register, moves or {})
 
     async def _build_once(self, register: Register, limit_s: float | None = None) -> None:
-        """Builds a new file for ``register``, or waits for the build that is running. The build continues if the call is
-        cancelled, or if it has run for ``limit_s``. Raises ``ListUnreadable``."""
+        """Builds a new index file for ``register``, or waits for the running build. The wait ends when the build has run for
+        ``limit_s``. Neither this timeout nor a cancellation stops the build. Raises ``ListUnreadable``."""
         now = self._env.clock.now()
         if self._building is None or self._building.done():
             self._building, self._build_began_at = self._tasks.spawn(self._build_or_report(register)), now
@@ -158,7 +158,7 @@ class ListFollower:
     # ------------------------------------------------------------ moving to disk
 
     def move_if_due(self, register: Register) -> bool:
-        """Begins to move the list to disk, if ``register`` holds a long list in memory. Returns whether a move is running."""
+        """Starts moving the repository list from memory to disk if it has grown too long. Returns whether a move is running."""
         refs, level = register.refs, self._storage.journal.levels.current.active
         if self._moving is not None and not self._moving.done():
             return True
@@ -176,7 +176,7 @@ class ListFollower:
             until = clock.now() + QUIET_WAIT_S
             while (replica := await self._registry.get(REGISTER.key)).is_in_use and clock.now() < until:  # noqa: ASYNC110
                 await asyncio.sleep(QUIET_POLL_S)
-            if not replica.aside:  # a set-aside replica is reloaded by its repair
+            if not replica.aside:  # if the replica is being repaired, the repair reloads it
                 replica = await self._registry.reload(REGISTER.key, "the list of repositories is moving to disk; try again")
             if (refs := replica.register.refs).resident is refs:
                 raise ListUnreadable("the list is still in memory after the reload")
@@ -188,7 +188,7 @@ class ListFollower:
     # ------------------------------------------------------------ following
 
     async def _moves(self, known: _IndexedList, register: Register, continuous: bool) -> Moves | None:
-        """Returns the tags that differ between ``known`` and ``register``, or ``None`` if a build is needed."""
+        """Returns the tags that differ between ``known`` and ``register``, or ``None`` if the index must be rebuilt."""
         if known.position == register.position:
             return {}
         if continuous and (before := known.register) is not None:
@@ -196,7 +196,7 @@ class ListFollower:
                 tags = [tag for tag in register.refs.keys_changed_since(before.refs) if key_of(tag)]
                 return {tag: (_oid(before.refs.get(tag)), _oid(register.refs.get(tag))) for tag in tags}
             except ListUnreadable:
-                pass  # a damaged row may have been overwritten since; fall back to history, which does not need that row
+                pass  # fall back to the history, which does not need the damaged row (it may have been overwritten by now)
         try:
             return await self._moves_in_history(known.position, register.position) if known.position else None
         except (HistorySkipped, JournalDamaged):
@@ -237,7 +237,7 @@ class ListFollower:
         return Followed(StoredEntries(register.refs, known.entry, {}), known.index, changed)
 
     async def _read(self, register: Register, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
-        """Reads blobs from the packs. A missing entry is an error, because its name must not appear to be free."""
+        """Reads list entries from the packs. A missing entry is an error, or else its repository name would appear unused."""
         blobs = await (await self._registry.get(REGISTER.key)).read_blobs(register, oids)
         if missing := [oid for oid in oids if oid not in blobs]:
             self._storage.damage_signs.add(register, f"records are missing: {min(missing)}")
@@ -250,7 +250,7 @@ class ListFollower:
             await asyncio.sleep(SAVE_DELAY_S)
             terms, blobs, position = known.index.unsaved.copy(), known.unsaved.copy(), known.position
             try:
-                await self._storage.journal.flush()  # a file that is ahead of the journal would be useless after a crash
+                await self._storage.journal.flush()  # after a crash, the index file is useless if it is ahead of the journal
                 await known.file.save(terms, blobs, position)
             except NodeError as error:
                 log.warning("list index not saved", reason=str(error))

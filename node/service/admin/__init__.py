@@ -1,1 +1,1 @@
-"""Edits of ``gitquorum/access``: accounts, rights, webhooks and the lists."""
+"""Edits the accounts, rights, webhooks, and lists of nodes and repositories that are stored in ``gitquorum/access``."""

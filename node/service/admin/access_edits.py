@@ -46,7 +46,7 @@ from node.service.read.reads import Consistency, Reads
 from node.service.write.writes import Writes
 
 TRIES = 20
-"""Edits on one node are serialized, so only an edit on another node can cause a retry."""
+"""The maximum number of attempts per edit. Each node serializes its own edits, so only other nodes cause retries."""
 WAITING_MAX = 16
 """How many edits one client may queue on this node. The limit stops a client from delaying its own revocation."""
 FORGET_S = 2.0
@@ -78,7 +78,7 @@ class TokenRequest:
     refs: tuple[str, ...] | None = None
     """The only refs that the token may write. If ``None``, a rotated token keeps its refs, and a new token is unrestricted."""
     default_lifetime: bool = False
-    """Whether ``days`` is the default value. If so, replacing a token that has a lifetime in minutes is refused."""
+    """Whether ``days`` was left at its default. Such a request may not replace a token whose lifetime is in minutes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,7 +184,7 @@ class AccessEdits:
         create = partial(self._writes.create, name, by=by, head=head, key=key, parent=parent, object_format=object_format)
         if self._access.open:
             return await create()
-        if not await self._writes.deleted_at(name):  # skip the quorum read; the coordinator verifies that the name is new
+        if not await self._writes.deleted_at(name):  # no quorum read is needed: the coordinator verifies that the name is new
             outcome = await create(after=0)
             if outcome.kind is not OutcomeKind.REJECTED or not await self._writes.deleted_at(name):
                 return outcome
@@ -202,8 +202,8 @@ class AccessEdits:
         return outcome
 
     async def _forget(self, by: Credential, name: RepositoryName) -> int:
-        """Remove the settings of a nonexistent repository. The record is read before existence is checked, and only that exact
-        record is removed. If two creations race, the slower one thus cannot remove the new repository's settings.
+        """Remove the settings record of a deleted repository. This reads the record, checks that the repository is absent, and
+        removes the record only if it is unchanged. So if two creations race, the loser cannot remove the winner's settings.
 
         Return the version of the last deletion, or 0. A later deletion may leave another record behind."""
         for _ in range(TRIES):

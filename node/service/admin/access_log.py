@@ -14,7 +14,7 @@ from node.replica.registry import Registry
 from node.service.read.reads import ReadConsistency, Reads
 
 UPDATES_PER_PAGE = 100
-"""A page ends with the first change that reaches this total of ref updates. Each update reads two records of up to 48 KiB."""
+"""A page ends once its changes contain this many ref updates in total. Each update needs two records of up to 48 KiB."""
 INLINE_BYTES_MAX = 256 * 1024
 """If a page's records are larger than this in total, they are decoded in a thread."""
 
@@ -45,7 +45,7 @@ class AccessLogReader:
             register = await self._reads.read(REGISTER, consistency, at_least)
         except RepositoryAbsent:
             return AccessLogPage((), None)
-        since = max(since, register.deleted_at_version)  # release c5eb477 allowed an ordinary repository of this name
+        since = max(since, register.deleted_at_version)  # in release c5eb477, this could be an ordinary repository
         changes, updates = [], 0
         for entry in await self._journal.history(REGISTER.key, since, limit):
             if updates >= UPDATES_PER_PAGE or entry.change.position.version > register.position.version:

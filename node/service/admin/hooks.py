@@ -95,8 +95,8 @@ class HookService:
         return await self._edits.change(by, needed | {record: Right.ADMIN}, wished)
 
     def _with_fields(self, hook: Hook, fields: Mapping[str, object]) -> Hook:
-        """Returns the hook with these fields, encrypting any new secret. To change the URL or secret, the URL must be allowed
-        by this node's ``hook_targets``, because a node without that setting has no encryption key."""
+        """Returns the hook with these fields applied, and encrypts any new secret. The URL or secret can change only if this
+        node's ``hook_targets`` setting allows the URL. A node without that setting has no encryption key."""
         delivery = self._sender.delivery
         if secret := str(fields.get("secret", "")):
             if len(secret.encode()) > SECRET_BYTES_MAX:

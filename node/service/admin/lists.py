@@ -1,12 +1,12 @@
-"""Writes tags of ``gitquorum/access`` by compare-and-set, and enables the lists on a running cluster.
+"""Writes tags of ``gitquorum/access`` by compare-and-set, and enables the node and repository lists on a running cluster.
 
-Enabling has no coordinator, so a crash only delays it:
+Enabling the lists needs no coordinator, so a crash only causes a delay. The steps are:
 
 1. Any node writes the record ``ENABLED``. Once a member has read it, the member creates no repository without a list entry.
 2. Each member waits for its earlier creations and deletions, and records that it is ``ready``.
-3. When all are ready, each member adds its journal's repositories to the list and records that it is ``done``. Any earlier, it
-   could mistake a repository that is still being created for an absent one.
-4. When all are done, any of them writes ``COMPLETE``.
+3. When all members are ready, each one adds its journal's repositories to the list and records that it is ``done``. A member
+   that started earlier could mistake a repository that is still being created for an absent one.
+4. When all members are done, any member writes ``COMPLETE``.
 """
 
 import asyncio
@@ -48,11 +48,11 @@ ENABLE_S = 20.0
 """How long a client waits for the lists to be enabled. The work continues after this timeout."""
 POLL_S, RETRY_S = 0.05, 0.5
 RACING_MAX = 7
-"""With more founders than this, they record their steps one at a time, because each competing claim goes to every founder."""
+"""In a cluster with more founding nodes than this, the nodes take turns to write. Each competing claim would go to them all."""
 LAST_STEP_S = 5.0
-"""In a large cluster, how long the other founders wait for the last founder to mark the lists as complete."""
+"""In a large cluster, the last founding node marks the lists as complete. The other nodes wait this long before they try."""
 FIRST_STEP_S = 10.0
-"""In a large cluster, how long a founder waits, per founder ahead of it, before it starts enabling the lists itself."""
+"""In a large cluster, founding nodes try in turn to enable the lists. Each node waits this much longer than the one before."""
 
 log = structlog.get_logger()
 
@@ -80,7 +80,7 @@ class ListWriter:
         pushes: Pushes,
     ) -> None:
         self._unlisted = 0
-        """The number of running creations and deletions that began before this node read ``ENABLED``."""
+        """The number of running creations and deletions that have no entry in the list of repositories."""
         self._env, self._storage, self._cluster = env, storage, cluster
         self._catalog = cluster.catalog
         self._access = access
@@ -93,7 +93,7 @@ class ListWriter:
         self._changed.set()
 
     async def write(self, actor: str, admit: Admit, tags: Tags, old: Mapping[RefName, Ref]) -> Outcome:
-        """Write ``tags`` atomically. The outcome is REJECTED if any of them no longer has its value in ``old``."""
+        """Write ``tags`` atomically. The outcome is REJECTED if a tag's current value differs from the value in ``old``."""
         pack, oids = packed([content for content in tags.values() if content is not None])
         commands = [
             Command(tag, old[tag].oid if tag in old else ZERO_OID, ZERO_OID if content is None else oids[content])
@@ -111,7 +111,7 @@ class ListWriter:
         )
 
     def _is_stored(self, oid: Oid, refs: Mapping[RefName, Ref]) -> bool:
-        """Whether the blob is known to be stored. ``gitquorum/access`` is never swept, so tagged blobs are never removed."""
+        """Whether a tag is known to point to the blob. If so, the blob is stored, as ``gitquorum/access`` is never swept."""
         known = self._access.shared.get(oid)
         return known is not None and refs.get(known[0]) == Ref(oid)
 
@@ -150,12 +150,12 @@ class ListWriter:
 
     @property
     def wants_trash(self) -> bool:
-        """Whether deletions must wait until the lists are enabled, because there is no trash without the lists."""
+        """Whether deletions should use the trash. If so, they must wait until the list of repositories is enabled."""
         return bool(self._env.config.trash_days) and self._storage.journal.levels.current.active >= LEVEL
 
     async def prepare(self) -> None:
-        """Refresh ``catalog.enabled`` before a creation or deletion. In a new cluster that is configured to use the lists, wait
-        until they are enabled, so that the first repositories are placed and trashed like all later ones."""
+        """Refresh ``catalog.enabled`` before a creation or deletion. If a new cluster is configured to use the repository list,
+        wait until the list is enabled. Placement and the trash then work for the first repositories too."""
         if not self._catalog.loaded:
             await self._access.load()
         if self._wanted and self._storage.journal.levels.current.active >= LEVEL and not self._cluster.peers.silent:
@@ -171,7 +171,7 @@ class ListWriter:
             self._unlisted -= 1
 
     async def adopt(self, repository: RepoId) -> None:
-        """Adds a repository to the list right away, if it exists."""
+        """Adds an existing repository to the list of repositories right away. Does nothing if the repository does not exist."""
         try:
             if name := await self._name_of(repository):
                 await self._add({repository: Listing(self._catalog.founders.nodes, name)})
@@ -209,7 +209,7 @@ class ListWriter:
         await self.update(actor, begin)
 
     async def run(self) -> None:
-        """Performs this member's steps in enabling the lists, and returns when they are complete."""
+        """Runs this member's steps to enable the node and repository lists. Returns when the lists are complete."""
         told = ""
         while not self._catalog.complete:
             self._changed.clear()
@@ -232,7 +232,7 @@ class ListWriter:
                 async with asyncio.timeout(earlier * FIRST_STEP_S):
                     while not self._catalog.enabled:  # noqa: ASYNC110 - once in a cluster's life
                         await asyncio.sleep(POLL_S)
-                self._changed.set()  # the caller continues with this founder's steps
+                self._changed.set()  # wake ``run``, which performs this node's remaining steps
                 return
         await self._begin(SYSTEM)
 

@@ -52,7 +52,7 @@ class SignIns:
         return await code_flow.start(self._access.issuers, issuer, redirect_uri, again=again)
 
     async def finish(self, issuer: Issuer, attempt: Attempt, query: Mapping[str, str]) -> Credential:
-        """Returns the credential of an enabled account. Also raises the errors of ``AccessEdits.edit``."""
+        """Completes a sign-in, and returns the credential if the account is enabled. May raise like ``AccessEdits.edit``."""
         if self._redeeming.locked():
             raise SignInUnavailable(f"{REDEEMING_MAX} sign-ins are in progress: try again in a moment")
         async with self._redeeming:
@@ -63,7 +63,7 @@ class SignIns:
         return await self._admit(Credential(login=login))
 
     async def pasted(self, secret: str) -> Credential:
-        """Returns the credential for a pasted secret. For a JWT it includes the hash, so that the JWT can confirm forms."""
+        """Returns the credential for a pasted secret. It includes a JWT's hash, so the user can confirm forms with that JWT."""
         if self._access.open or not logins.is_jwt(secret):
             return await self._admit(self._access.signing_in(secret))
         self._check_level()
@@ -116,7 +116,7 @@ class SignIns:
         return name
 
     async def _owns_repositories(self, name: str) -> bool:
-        """Whether ``name`` owns a repository, even without an access record. A new account of that name would take it over."""
+        """Whether ``name`` owns a repository, even if no such account exists. A new account would gain that repository."""
         await self._access.refresh()
         return await self._directory.owns_any(name)
 
@@ -138,7 +138,7 @@ def _patch(access: Snapshot, login: Login, new_name: str, roles: Mapping[str, st
     patch: dict[str, object] = {}
     account = _account_of(access, login)
     if not account and new_name:
-        if access.unreadable:  # the login may belong to an unreadable, disabled account
+        if access.unreadable:  # an unreadable record may be a disabled account with this login
             raise SignInUnavailable("this node cannot read every access record: ask an operator")
         if new_name in access.records:
             raise _not_created(login, f"the name {new_name} is taken")

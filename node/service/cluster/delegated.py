@@ -44,7 +44,7 @@ class DelegatedWrites:
         return await asyncio.shield(self._answers[key])
 
     async def _take_hand_off(self, message: Delegate, in_round: int) -> Delegated:
-        """Submit a request sent to this node as the round's presumed owner. The coordinator detects duplicates (C10)."""
+        """Submit a request whose sender believes that this node owns the round. The coordinator detects duplicates (C10)."""
         try:
             replica = await self._registry.get(message.repository)
             if replica.register.position.version < message.committed.version:
@@ -77,7 +77,7 @@ class DelegatedWrites:
 
     async def _coordinate(self, sender: NodeId, message: Delegate) -> Delegated:
         request = message.request
-        known = await self._storage.journal.transaction(request.txn)  # the record is written no later than the acceptance
+        known = await self._storage.journal.transaction(request.txn)  # every accepted request already has a record
         if known is not None and known.outcome is not OutcomeKind.ABORTED:
             reason = "the voter has already received this request; look up the transaction for its outcome"
             return Delegated(Outcome(OutcomeKind.UNKNOWN, request.txn, reason=reason))

@@ -34,7 +34,7 @@ INVITATION_S = 30 * 60
 SKEW_S_MAX = 60
 PAGE = 1000
 CHECK_S, RESUME_S = 60.0, 30.0
-"""The time limit for checking repositories in one node removal request, and how soon a retry must come to resume the check."""
+"""A request to remove a node checks repositories for up to ``CHECK_S``. A retry within ``RESUME_S`` resumes the check."""
 
 Edit = Callable[[NodeList], NodeList]
 Probe = Callable[[NodeId, NodeRecord], Awaitable[Pong]]
@@ -165,7 +165,7 @@ class NodeService:
     # ------------------------------------------------------------ new nodes
 
     def check_region(self, region: str) -> None:
-        """Raises ``RecordRefused`` if the name is probably mistyped."""
+        """Raises ``RecordRefused`` if the region's name is probably mistyped."""
         edits.check_known(self._nodes.current, region, "; to create a new one, add --new-region")
 
     async def add(self, actor: str, node: NodeId, record: NodeRecord) -> None:
@@ -206,7 +206,7 @@ class NodeService:
                 )
             return edits.add(nodes, node, replace(invitation.record, public_keys=(request.public_key,)))
 
-        own = redeem(self._nodes.current).nodes[node]  # refuses an uninvited request without contacting any peer
+        own = redeem(self._nodes.current).nodes[node]  # rejects an invalid invitation before any peer is contacted
         self._check_machine(node, request.supported_level, request.at_ms)
         records = {peer: self._nodes.records[peer] for peer in self._nodes.current.having("active", "draining", "gone")}
         members = [_member(*each) for each in (records | {node: own}).items()]
@@ -232,7 +232,7 @@ class NodeService:
         try:
             return await self._probe(node, record)
         except TransportError as error:
-            if "wrong version" in str(error):  # every release uses these words for an envelope that it cannot read
+            if "wrong version" in str(error):  # all releases report an unreadable envelope with this text
                 raise NodeChangeRefused(f"{node} runs a version that is too old: upgrade it") from error
             raise NodeChangeRefused(
                 f"{node} must run at {record.url} with the given key, and list {self._config.me} in its members: {error}"
@@ -303,7 +303,7 @@ class NodeService:
             await self._check_empty(node, checked.version)
 
         def edit(nodes: NodeList) -> NodeList:
-            if nodes.version != checked.version:  # the node may have been active again since the check
+            if nodes.version != checked.version:  # the node may have been reactivated after the check
                 raise NodeChangeRefused("the list of nodes has changed meanwhile: try again")
             return edits.remove(nodes, node)
 

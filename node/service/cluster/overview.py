@@ -41,7 +41,7 @@ UPDATES_KEPT = 3
 
 @dataclass(frozen=True, slots=True)
 class Push:
-    """One request, as a line in a list."""
+    """One push or other request, as shown in the list of recent activity."""
 
     txn: TxnId
     repository: RepoId
@@ -60,7 +60,7 @@ class Push:
     took_ms: float | None = None
     """How long the request took. It is known only on the node that received the request."""
     label: str = ""
-    """A description of the change, if it is a label or a write of statuses or releases."""
+    """Describes the event if the change is a label (such as a rename), or if it writes statuses or releases."""
 
     @classmethod
     def of(cls, name: str, change: Change, request: Request, updates_max: int = UPDATES_KEPT) -> "Push":
@@ -125,7 +125,7 @@ class NodeOverview:
         return {**self.free_bytes, self._env.config.me: self._disk.free_bytes}
 
     def alarms(self) -> Sequence[tuple[str, str]]:
-        """Returns the repository's display name and the reason for each alarm, newest first."""
+        """Returns a (repository display name, reason) pair for each alarm, newest first."""
         lists = self._cluster.catalog.lists
         return [(reference_in(lists, repository), reason) for repository, reason in self._activity.alarms.newest_first()]
 
@@ -172,7 +172,7 @@ class NodeOverview:
         changes = await self._journal.recent(CHANGES_MAX)
         listed = cache(lambda repository: repository != REGISTER.key and shown(repository))
         pushes = await self._committed([each for each in changes if listed(each.repository)], count, earlier)
-        names = {each.repository: each.name for each in changes}  # a transaction record has only the lower-case name
+        names = {each.repository: each.name for each in changes}  # transaction records store names only in lower case
         pushes += (
             replace(each, name=names.get(each.repository, each.name)) for each in await self._refused(listed, count, earlier)
         )
@@ -236,7 +236,7 @@ def _not_committed(record: TransactionRecord) -> Push:
 
 
 def _per_minute(rows: Sequence[Committed], now_ms: int) -> int:
-    """Returns the changes per minute. The rate is extrapolated if ``CHANGES_MAX`` rows cover less than a minute."""
+    """Returns the number of changes per minute. It is extrapolated if the last minute had ``CHANGES_MAX`` changes or more."""
     lately = [each for each in rows if now_ms - each.at_ms < MINUTE_MS]
     covered_ms = max(now_ms - lately[-1].at_ms, 1) if len(lately) == CHANGES_MAX else MINUTE_MS
     return round(sum(each.repository != REGISTER.key for each in lately) * MINUTE_MS / covered_ms)

@@ -37,9 +37,9 @@ from node.replica.registry import Registry
 CATCH_UP_S = 0.5
 """How long a query waits for this node to catch up on a missed handover."""
 ABANDONED_S = 60.0
-"""The timeout for an abandoned snapshot of an on-disk list. Until it is dropped, it pins overwritten entries in memory (N7)."""
+"""When an abandoned snapshot of the on-disk list expires. Until then, the snapshot keeps overwritten entries in memory (N7)."""
 SNAPSHOTS_MAX = 64
-"""How many multi-page snapshots are kept while peers read them. They share their tables with the replicas."""
+"""The maximum number of multi-page snapshots that are kept for peers to read. A snapshot shares its replica's tables."""
 
 log = structlog.get_logger()
 
@@ -61,7 +61,7 @@ class PeerHistory:
         return replica.status()
 
     async def summaries(self, sender: NodeId, since: int, limit: int) -> SummaryPage:
-        """Return summaries of the repositories that the sender should store. Every node follows ``gitquorum/access``."""
+        """Return summaries of the repositories that the sender should store. All nodes store ``gitquorum/access``."""
         self._registry.check()
         journal = self._storage.journal
         sequence, page = await journal.changed(since, limit)
@@ -94,7 +94,7 @@ class PeerHistory:
         return HistoryPage(repository, entries, register.position, register.deleted_at_version, packs, far)
 
     async def _has_proof(self, register: Register) -> bool:
-        """Whether a snapshot can be verified against the last change. Changes from release c5eb477 have no ``value``."""
+        """Whether the last change has the ``value`` field needed to verify a snapshot. Release c5eb477 omitted that field."""
         entries = await self._storage.journal.history(register.repository, register.position.version - 1, 1)
         return bool(entries and entries[0].change.value)
 
@@ -142,7 +142,7 @@ class PeerHistory:
 
 
 def _are_gone(register: Register, wanted: Iterable[PackRef], along: Iterable[InlinePack]) -> bool:
-    """Whether requested tiny packs were replaced and deleted. If so, no node can supply them, and a snapshot is needed (K9)."""
+    """Whether a requested tiny pack was replaced and deleted. No node can supply it then, so the peer needs a snapshot (K9)."""
     here = {pack.sha256 for pack in along}
     replaced = (pack for pack in wanted if pack.name not in register.packs and size_of(pack) <= TINY_PACK_BYTES_MAX)
     return len(register.packs) <= PACKS_MAX and any(pack.sha256 not in here for pack in replaced)

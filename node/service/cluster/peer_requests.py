@@ -73,7 +73,7 @@ from node.service.lfs import in_bucket
 from node.service.read.directory import Directory
 
 CHANGES_MAX, CHANGES_WAIT_S = 64, 0.05
-"""Limits on reading summaries for a heartbeat reply, so that a slow disk cannot delay the reply. The peer fetches the rest."""
+"""A heartbeat reply reads repository summaries within these limits, in case the disk is slow. The peer fetches the rest."""
 
 log = structlog.get_logger()
 
@@ -130,10 +130,10 @@ class PeerService:
         self._hooks = hooks
         self._tasks = tasks
         self._reading: set[NodeId] = set()
-        """The peers for which a heartbeat reply is currently reading summaries."""
+        """The peers whose heartbeat replies are waiting for repository summaries to be read."""
 
     def on_request(self, sender: NodeId, number: str, message: TransportRequest) -> None:
-        """Handle a claim, prepare, abort or commit. No task is needed if the repository is in memory."""
+        """Handle a claim, prepare, abort or commit. A task is spawned only if the repository must be loaded first."""
         if (replica := self._registry.at_hand(message.repository)) is not None:
             self._pass_on(replica, sender, number, message)
         elif self._storage.fence.unrestored(message.repository):
@@ -153,7 +153,7 @@ class PeerService:
             self._pass_on(replica, sender, number, message)
 
     def _pass_on(self, replica: ReplicaHost, sender: NodeId, number: str, message: TransportRequest) -> None:
-        """Pass a request to its replica. A read replica copies a first commit at once, but throttles later copying."""
+        """Pass a request to its replica. A new read replica acts on the first commit at once; later copying is rate-limited."""
         if not (type(message) is Commit and message.position.version > 1 and self._read_replicas.defers(replica)):
             replica.request(sender, number, message, self._obstacle(message))
 
@@ -271,7 +271,7 @@ class PeerService:
         return await self._membership.vouchers.check(voucher)
 
     async def _with_changes(self, pong: Pong, sender: NodeId, since: int | Unset) -> Pong:
-        """Add summaries to a heartbeat reply, unless it carries a node list, in which case it could become too large."""
+        """Add repository summaries to a heartbeat reply. A reply with a node list gets none, as it could become too large."""
         if since is UNSET or since >= pong.sequence or pong.nodes or sender in self._reading:
             return pong
 
@@ -304,7 +304,7 @@ class PeerService:
         self, stream: AsyncIterator[bytes], sender: NodeId, message: Download, register: Register
     ) -> AsyncIterator[bytes]:
         """Stream a pack, and report progress to any push waiting for it (O3). If no push is waiting, the pack is old and may be
-        corrupt, in which case the peer tries another node. This node hashes the stream to detect the damage too."""
+        corrupt, so this node verifies its hash while sending. A peer that receives a corrupt pack tries another node."""
         pack, sent, old = message.pack, sha256(), message.offset == 0
         try:
             async for chunk in stream:

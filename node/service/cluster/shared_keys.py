@@ -1,4 +1,4 @@
-"""Shows and changes this node's shared keys for commands run on another member's machine (``crypto/key_exchange.py``)."""
+"""Lets a command on another member's machine show and change this node's shared keys (``crypto/key_exchange.py``)."""
 
 import asyncio
 
@@ -20,7 +20,7 @@ log = structlog.get_logger()
 
 
 class SharedKeyService:
-    """Answers key requests from members. Before each answer, ``keeper`` refreshes ``nodes`` from a majority."""
+    """Answers key requests from members. Before each answer, it refreshes the node list from a majority."""
 
     def __init__(self, config: Config, nodes: Nodes, signer: Signer, keeper: NodeListKeeper) -> None:
         self._config = config
@@ -32,7 +32,7 @@ class SharedKeyService:
         """Returns a sealed ``KeyAnswer``. Raises ``KeyRefused``, or ``NodeError`` if no majority is reachable."""
         self._check(request)  # refuse a non-member here, before any peer is contacted
         await self._keeper.refresh()
-        self._check(request)  # this node may have missed the sender's removal
+        self._check(request)  # the refreshed node list may show that the sender was removed
         members = {str(node): Address(url, self._nodes.records[node].public_keys) for node, url in self._nodes.urls.items()}
         return (await asyncio.to_thread(self._answer, request, members)).seal(request, self._signer.sign)
 

@@ -100,7 +100,7 @@ class SshState:
 
 
 class NodeStatus:
-    """Reports this node's health. ``started`` is set once the journal is replayed and every part runs."""
+    """Reports this node's health. ``started`` is set once the journal has been replayed and all components are running."""
 
     def __init__(
         self,
@@ -149,7 +149,7 @@ class NodeStatus:
         return self.ready(role) and self._access.known
 
     def passes_probe(self, role: str) -> bool:
-        """The result for /readyz. It is false until all repositories are restored, so that rolling replacements are safe."""
+        """Whether /readyz succeeds. It fails until all repositories are restored, so nodes can safely be replaced in turn."""
         return self.accepts_clients(role) and not self._storage.fence.restoring and not self.stopping
 
     @property

@@ -14,7 +14,7 @@ from node.ports.errors import FetchRefused
 Form = Literal["tar", "tar.gz", "zip"]
 
 ZIP_MEMBERS_MAX, ZIP_NAMES_BYTES_MAX = 200_000, 32 * 1024**2
-"""Limits on a zip file's member list, which stays in memory until it is written at the end of the file."""
+"""Limits on the member list of a zip file. The list is written last, so it stays in memory until then."""
 _ZIP_FIRST_S, _ZIP_LAST_S = 315_532_800, 4_354_819_198
 """A zip file can express times from 1980 to 2107."""
 _GZIP_WINDOW_BITS = 31
@@ -30,7 +30,7 @@ class Member:
 
 
 class TarWriter:
-    """Writes git's headers as they are. If ``level`` is given, the archive is compressed with gzip."""
+    """Writes a tar archive, and copies git's headers unchanged. If ``level`` is given, the archive is compressed with gzip."""
 
     def __init__(self, level: int | None) -> None:
         self._gzip = None if level is None else zlib.compressobj(level, wbits=_GZIP_WINDOW_BITS)

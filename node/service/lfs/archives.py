@@ -111,7 +111,7 @@ class Reader:
         self._held = bytearray()
 
     async def exactly(self, size: int) -> bytes:
-        """Raises ``FetchFailed`` if the output ends first."""
+        """Reads exactly ``size`` bytes. Raises ``FetchFailed`` if git's output ends too early."""
         while len(self._held) < size:
             if (piece := await anext(self._pieces, None)) is None:
                 raise FetchFailed("the output of git archive ended early")

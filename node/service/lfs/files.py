@@ -75,7 +75,7 @@ class LargeFileService:
         self._spools = ConcurrencyLimiter("asset uploads", at_once=16, at_once_each=8, waiting=128, wait_s=20, each="account")
 
     async def offer(self, register: Register, files: Collection[LargeFile]) -> Mapping[LargeFile, NodeError | None]:
-        """Map each new or lost file to its upload error, or ``None`` if it may be uploaded. Ignores other repositories (L3)."""
+        """Map each new or lost file to the reason to refuse its upload, or to ``None``. Only this repository counts (L3)."""
         refusals: dict[LargeFile, NodeError | None] = {}
         lost = await self._lost({register.files[file.sha256].file for file in files if file.sha256 in register.files})
         coming = 0
@@ -86,14 +86,14 @@ class LargeFileService:
         new = [file for file, refusal in refusals.items() if refusal is None and file.sha256 not in register.files]
         try:
             await self._quotas.check(register.repository, sum(file.size_bytes for file in new))
-        except QuotaExceeded as error:  # refuse them all, because the push needs every one
+        except QuotaExceeded as error:  # refuse all new files, because the push cannot succeed with only some of them
             refusals |= dict.fromkeys(new, error)
         return refusals
 
     async def adopt(self, register: Register, names: Collection[Digest], *, by: Credential) -> Register:
-        """Adds the named files from related repositories readable by the client, so that no pointer depends on another
-        repository (L3). As in a fork, no content is copied. Returns ``register`` with the added files. If a limit or a failure
-        prevents adding a file, the client must upload that file, and the upload reports the problem."""
+        """Adds the named files from related repositories that the client may read, and returns the updated ``register``. This
+        keeps pointers from depending on another repository (L3). As in a fork, no content is copied. If a file cannot be
+        added because of a limit or a failure, the client must upload it, and that upload reports the problem."""
         unlisted = [name for name in names if name not in register.files]
         if not unlisted or self._env.config.me not in register.voters.nodes:
             return register

@@ -57,7 +57,7 @@ class ForkTree:
                         return
 
     async def _read(self, repository: RepoId) -> None:
-        """Reads the repository's latest creation. A deleted repository has no parent, but still connects its own forks."""
+        """Reads a repository's parent from the journal. A deleted repository has no parent, but its forks remain related."""
         just_before = f"{repository[:-1]}{chr(ord(repository[-1]) - 1)}\x7f"
         parent, skipped = "", False
         try:

@@ -51,7 +51,7 @@ async def put(bucket: Bucket, file: LargeFile, pieces: AsyncIterator[bytes], con
 
 
 async def _read_back(bucket: Bucket, file: LargeFile) -> None:
-    """Verify an uploaded file, since some stores (SeaweedFS) ignore checksums. A corrupt copy stays unlisted and is pruned."""
+    """Verify an upload, since some stores (SeaweedFS) ignore checksums. A corrupt file is never recorded, and gets pruned."""
     try:
         async with aclosing(bucket.read(file, 0)) as pieces:
             async for _ in _checked(file, pieces):
@@ -126,8 +126,8 @@ async def unneeded(env: Environment, storage: Storage, cluster: ClusterView, buc
     """Return the bucket's old, unreferenced files. All nodes are queried twice, because a fork or a move can copy a file's
     entry to a node that has already answered.
 
-    Between the two rounds, each needed file is listed by some node. In the second round, that node either still lists the file
-    or reports a new generation, which causes another round."""
+    Between the two rounds of queries, every needed file is listed by at least one node. In the second round, that node either
+    still lists the file, or reports a new generation. A new generation triggers another round."""
     now_ms = await ClockQuorum(cluster.peers, env.clock).now_ms()
     old = [file async for file in bucket.older(prefix, now_ms - UNNAMED_MS)]
     before = None

@@ -54,9 +54,9 @@ class _Search:
 
     packs: frozenset[Digest] = frozenset()
     unlisted: frozenset[Digest] = frozenset()
-    """The files that were referenced by pointers in these packs, but missing from the repository during the search."""
+    """The files that pointers in these packs refer to, and that the repository lacked at the time of the search."""
     since: tuple[int, ...] = ()
-    """This value changes when the repository is deleted or swept. Nothing else removes pointers or files."""
+    """Changes with each deletion or sweep, which invalidates the search. No other operation removes pointers or files."""
 
     def __len__(self) -> int:
         return len(self.packs) + len(self.unlisted)
@@ -91,7 +91,7 @@ class MissingFiles:
         if (repacker := self._storage.store.repacker) is None:
             return Missing()
         if register.marked_packs and register.dropped > register.marked:
-            return Missing(complete=False)  # a sweep has dropped files, and has yet to remove their pointers
+            return Missing(complete=False)  # a running sweep has removed files, but not yet their pointers
         for _ in range(2):  # a search that is already running may be for an earlier version
             if self._is_searched(register) or (task := self._start(register, repacker)) is None:
                 break
@@ -104,7 +104,7 @@ class MissingFiles:
         return _missing(register, unlisted, lost, complete)
 
     def _known(self, register: Register) -> _Search:
-        """Returns the earlier result if it still applies, and otherwise an empty one."""
+        """Returns the cached search result if it is still valid, and otherwise an empty result."""
         since = register.deleted_at_version, register.marked, bool(register.marked_packs)
         known = self._results.get(register.repository)
         return known if known is not None and known.since == since else _Search(since=since)
@@ -149,8 +149,8 @@ def _packs(register: Register) -> frozenset[Digest]:
 
 
 def _missing(register: Register, unlisted: Collection[Digest], lost: Collection[str], complete: bool) -> Missing:
-    """Filters out the files accepted as lost. A record can store ``LOST_FILES_MAX`` name prefixes. A larger set is stored as
-    one checksum of all the names, so the whole set is reported again if it changes."""
+    """Filters out the files that an admin has accepted as lost. A record identifies up to ``LOST_FILES_MAX`` such files by name
+    prefix. For more files, it stores one checksum of all names, so all files are reported again if the set changes."""
     names, accepted = sorted(name for name in unlisted if name not in register.files), set(lost)
     checksum = sha256("".join(names).encode()).hexdigest()
     files = () if checksum in accepted else tuple(name for name in names if name[:PREFIX_LENGTH] not in accepted)

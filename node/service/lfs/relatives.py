@@ -51,7 +51,7 @@ class Relatives:
         return found
 
     async def all_readable(self, register: Register, by: Credential) -> list[Register]:
-        """Returns the relatives that ``find`` would search. Use this if the file names are not known in advance."""
+        """Returns the related repositories that the client may read. Use it instead of ``find`` if file names are not known."""
         found = list[Register]()
         with suppress(TimeoutError):
             async with asyncio.timeout(SEARCH_S), aclosing(self._readable(register, by)) as relatives:
@@ -62,7 +62,7 @@ class Relatives:
     async def _readable(self, register: Register, by: Credential) -> AsyncGenerator[Register, None]:
         """Yields the related repositories that are readable by the client, nearest first."""
         own = self._catalog.lists.home_id(register.repository)
-        by = replace(by, only=None)  # a ticket is limited to one repository, so use its holder's rights for the relatives
+        by = replace(by, only=None)  # a ticket covers only one repository, so check its holder's rights on the others
 
         def may_read(repository: RepoId) -> bool:
             return self._catalog.lists.is_live(repository) and (

@@ -39,7 +39,7 @@ class Chain:
 
 @dataclass(frozen=True, slots=True)
 class LogKind:
-    """How the lines of one kind of log are maintained."""
+    """Defines how one kind of log is compacted, and which large files its lines refer to."""
 
     compacted: Callable[[bytes, int], bytes]
     """Takes a log and the time in milliseconds, and returns the lines that are still needed."""

@@ -69,7 +69,7 @@ def latest_of(releases: Iterable[Release]) -> Release | None:
 
 
 def check_release(release: Release, releases: Sequence[Release]) -> None:
-    """Raises ``EditRefused`` if ``release`` is invalid or conflicts with ``releases``. The list may include its old version."""
+    """Raises ``EditRefused`` if ``release`` is invalid or conflicts with ``releases``, ignoring any entry with the same ID."""
     if not release.draft and any(each.tag == release.tag and each.id != release.id and not each.draft for each in releases):
         raise EditRefused(f"a release for the tag {release.tag} already exists", _duplicate("Release", "tag_name"))
     if len({asset.name for asset in release.assets}) < len(release.assets):
@@ -88,7 +88,7 @@ def changing(start: Release, change: Callable[[Release, int], Release], *, remov
         releases = _current(text)
         now_ms = max(now_ms, max((each.updated_ms for each in releases), default=0) + 1)
         old = next((each for each in releases if each.id == start.id), None) if start.id else structs.replace(start, id=now_ms)
-        if old is None or (old.tag, old.draft) != (start.tag, start.draft):  # the caller has checked rights and the tag
+        if old is None or (old.tag, old.draft) != (start.tag, start.draft):  # the caller's checks assumed these values
             raise EditRefused("another request has changed or deleted the release; try again")
         new = structs.replace(change(old, now_ms), updated_ms=now_ms)
         check_release(new, releases)

@@ -67,7 +67,7 @@ async def has_statuses(store: MetadataStore, register: Register, commit: str) ->
 
 
 def latest(statuses: Sequence[Status]) -> list[Status]:
-    """Takes statuses newest first, and returns the latest status of each context. Contexts are case-insensitive."""
+    """Returns the latest status of each context, ignoring the context's case. ``statuses`` must be sorted newest first."""
     return list({status.context.casefold(): status for status in reversed(statuses)}.values())
 
 
@@ -81,7 +81,7 @@ def _ref_of(commit: str) -> RefName:
 
 
 def _beginning(commit: str) -> bytes:
-    """Returns the prefix of every log line for this commit. It cannot occur inside a line, because JSON escapes quotes."""
+    """Returns the prefix of this commit's log lines. The prefix cannot occur in mid-line, because JSON escapes quotes."""
     return b'["%b",' % commit.encode()
 
 

@@ -52,8 +52,8 @@ class Edit:
     ref: RefName
     kind: LogKind
     line: Callable[[bytes, Register, int], bytes]
-    """Builds the line from the log, the repository and the time in milliseconds. Runs for each attempt, and may raise
-    ``EditRefused``."""
+    """A callback that builds the new line. It receives the log, the repository and the time in milliseconds. It runs once per
+    attempt, and may raise ``EditRefused``."""
     removes: bool = False
     """Whether the line removes data. The log is then compacted at once, and quotas do not apply."""
 
@@ -104,7 +104,7 @@ class MetadataStore:
         return {ref: chain.text for ref, chain in (await self._chains(register, refs)).items()}
 
     async def write(self, name: RepositoryName, edit: Edit, *, by: Credential) -> tuple[Outcome, bytes]:
-        """Returns the outcome (never REJECTED) and the new log line. The edit sees every change that this node has applied."""
+        """Applies the edit to this node's newest copy of the log. Returns the outcome (never REJECTED) and the new line."""
         self.check_level()
         queue, write, clock = self._queues[name.key, by], _Write(edit), self._env.clock
         if len(queue.writes) >= WAITING_MAX:
@@ -127,7 +127,7 @@ class MetadataStore:
         return write.result, write.line
 
     async def _write_batch(self, name: RepositoryName, by: Credential, batch: Sequence[_Write]) -> None:
-        """Sets the result of each write in the batch, unless the write must be rebuilt and retried."""
+        """Submits the batch, and sets the result of each write. A write that must be rebuilt and retried gets no result."""
         txn, is_retry = self._env.entropy.txn_id(), any(write.line for write in batch)
         try:
             await asyncio.sleep(random.uniform(0, PAUSE_S) if is_retry else 0)
@@ -166,7 +166,7 @@ class MetadataStore:
         pack: PackRef,
         content: InlinePack,
     ) -> Outcome:
-        """Submits the pack. It depends only on the refs' current commits, so it is safe from a concurrent sweep (K3)."""
+        """Submits the pack. A concurrent sweep is harmless, because the pack depends only on the refs' current commits (K3)."""
 
         async def part(index: bool, offset: int) -> AsyncIterator[bytes]:
             yield (content.index if index else content.pack)[offset:]
@@ -221,7 +221,7 @@ class MetadataStore:
 def _build(
     register: Register, old: Mapping[RefName, Chain], batch: Sequence[_Write], now_ms: int
 ) -> tuple[Mapping[RefName, Chain], PackBuilder]:
-    """Builds the log line for each write, or records why the write is refused. Returns the new chains and their objects."""
+    """Builds each write's log line, or stores the error if the write is refused. Returns the new chains and a pack builder."""
     builder, new = PackBuilder(register.object_format, now_ms), {}
     for ref, chain in old.items():
         writes, lines = [write for write in batch if write.edit.ref == ref], b""

@@ -1,1 +1,1 @@
-"""Reads: listings, refs, fetches, bundles and downloads."""
+"""Serves read requests: listings, refs, fetches, bundles and downloads."""

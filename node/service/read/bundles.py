@@ -35,7 +35,7 @@ GROWTH = 1.05
 AGE_S = 86_400.0
 """An outdated bundle is also replaced when it reaches this age."""
 AGAIN_S = 600.0
-"""The pause before rebuilding after a failure or a withdrawal. A tag may move with every CI build."""
+"""The pause before a failed or invalidated bundle is rebuilt. It limits rebuilds if every CI run moves a tag."""
 CHECK_S = 60.0
 """The maximum delay before a withdrawn bundle is removed from disk, even without client requests."""
 TAGS_MAX = 1000
@@ -127,7 +127,7 @@ class BundleCache:
         return _tag(repository, self._config.me)
 
     def keeper(self, repository: RepoId, tag: str) -> NodeId | None:
-        """Returns the other node that has this tag, if any."""
+        """Returns the peer that this URL tag identifies (see ``keeper_tag``), or ``None``."""
         return next((node for node in self._nodes.others if _tag(repository, node) == tag), None)
 
     async def for_clone(self, repository: RepoId) -> SpooledBundle | None:
@@ -223,7 +223,7 @@ class BundleCache:
         """Write the bundle in the format of gitformat-bundle(5)."""
         await self._contents.folder(register)
         signature = "# v2 git bundle"
-        if register.object_format is not ObjectFormat.SHA1:  # version 2 cannot name an object format
+        if register.object_format is not ObjectFormat.SHA1:  # a v2 bundle supports only SHA-1
             signature = f"# v3 git bundle\n@object-format={register.object_format.value}"
         lines = [signature, *(f"{oid} {name}" for name, oid in bundle.refs.items()), "", ""]
         held = bytearray("\n".join(lines).encode())
@@ -275,6 +275,6 @@ def _tag(repository: RepoId, node: NodeId) -> str:
 
 
 def _refs_of(register: Register) -> dict[RefName, Oid]:
-    """Return the default branch and the tags. Other branches are left out, because they are deleted and rewound too often."""
+    """Return the refs to bundle: the default branch and the tags. Other branches are deleted and rewound too often."""
     tags = nlargest(TAGS_MAX, (name for name in register.refs.resident if name.startswith("refs/tags/")))
     return {name: ref.oid for name in (register.head, *sorted(tags)) if (ref := register.refs.get(name))}

@@ -89,6 +89,6 @@ class RepositoryContents:
                 async for piece in pieces:
                     yield piece
         except FetchFailed as broke:
-            if not (isinstance(export, RemoteArchive) and isinstance(broke, FetchRefused)):  # git may just reject a bad name
+            if not (isinstance(export, RemoteArchive) and isinstance(broke, FetchRefused)):  # a bad name is not damage
                 self.doubt(register, str(broke))
             raise

@@ -30,7 +30,7 @@ ROWS = 64
 NAMES = 256
 """The number of names that are scanned before other tasks may run."""
 PREFIX_COST = 16
-"""Looking up an owner counts as scanning at least this many names."""
+"""The minimum cost of looking up one owner's repositories, measured in scanned names."""
 RECORDS_INLINE_MAX = 1000
 """With more access records than this, indexing runs in a thread."""
 
@@ -63,7 +63,7 @@ class Directory:
         return EVERYTHING if right_to_record(access, who, CLUSTER) else await self.related(access, who.holder)
 
     async def related(self, access: Snapshot, holder: str) -> Reach:
-        """Returns ``Reach.of``. The first call after a change of rights indexes the access records."""
+        """Returns the repositories that ``holder`` may have access to. The grants are reindexed if the rights have changed."""
         async with self._indexing:
             if (records := access.records) is not self._indexed:
                 is_long = len(records) > RECORDS_INLINE_MAX
@@ -88,8 +88,8 @@ class Directory:
     async def names(
         self, prefix: str, reach: Reach = EVERYTHING, after: str = ""
     ) -> AsyncGenerator[list[tuple[RepoId, RepoId]], None]:
-        """Yields pages of (lower-case name, ID) pairs, sorted by name. ``prefix`` is empty or selects one owner. No peer is
-        queried. A page may be empty, and may have names outside ``reach``: the caller checks rights."""
+        """Yields pages of (lower-case name, ID) pairs, sorted by name, without querying peers. A non-empty ``prefix`` selects
+        one owner. A page may be empty. It may also contain names outside ``reach``, so the caller must check rights."""
         self._registry.check()
         page: list[tuple[RepoId, RepoId]] = []
         work = 0

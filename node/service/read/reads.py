@@ -1,5 +1,5 @@
-"""Reads of one repository for a client. ``replica/reads.py`` decides when a read may be served; the limiter here bounds how
-many run at once."""
+"""Serves a client's reads of one repository, and limits how many reads run at once. ``replica/reads.py`` decides when a read
+may be served."""
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -34,7 +34,7 @@ class Bounded:
 
     max_age_s: float
     age_s: float = 0.0
-    """An upper bound on the age of the answer. The read fills it in."""
+    """An upper bound on the age of the answer. This field is set during the read."""
 
     @property
     def value(self) -> str:
@@ -75,8 +75,8 @@ class Reads:
         return await self._confirmed(name, consistency, lambda: self._read(name, consistency, at_least, client), at_least)
 
     async def require_exists(self, name: RepositoryName, consistency: ReadConsistency, *, client: str = "") -> Register:
-        """Returns this node's applied value, for a response that reveals only whether the repository exists. Peers are queried
-        only if the repository does not exist on this node and ``consistency`` requires certainty.
+        """Returns this node's state of the repository, for a response that reveals only whether it exists. Peers are queried
+        only if the repository is absent on this node and ``consistency`` requires certainty.
 
         Raises:
             RepositoryAbsent, Busy.
@@ -87,7 +87,7 @@ class Reads:
     async def _confirmed(
         self, name: RepositoryName, consistency: ReadConsistency, read: Callable[[], Awaitable[Register]], at_least: int = 0
     ) -> Register:
-        """Read, then check that the requested name still refers to this repository (N5). A read by ID includes the trash."""
+        """Read, then check that the name still refers to the same repository (N5). A read by ID also finds trashed ones."""
         if not isinstance(name, Resolved):
             return await self._patiently(name, read)
         self._registry.check()
@@ -105,7 +105,7 @@ class Reads:
         return register
 
     async def _confirm(self, name: Resolved, label: int = 0) -> None:
-        """Check that the name is still current. Like any refused read, a failure reports this node's version."""
+        """Check that the name is still current. If not, the error includes this node's version, as for any refused read."""
         try:
             await self._catalog.confirm(name, label)
         except ReadRefused as error:
@@ -137,7 +137,7 @@ class Reads:
             if isinstance(consistency, Bounded):
                 read, consistency.age_s = self._reader.confirm, 0.0
             async with self.limiter.turn(name.key, client):
-                replica = await self._registry.get(name.key)  # get it again, as it may have been closed meanwhile
+                replica = await self._registry.get(name.key)  # the replica may have been closed during the wait
                 return _existing(name, await read(replica, at_least))
         except ReadUnavailable as error:
             error.position = replica.applied_register.position
@@ -161,7 +161,7 @@ class Reads:
             register = await self._reader.local(replica)
             if linearizable and not register.exists:
                 async with self.limiter.turn(name.key, client):
-                    replica = await self._registry.get(name.key)  # get it again, as it may have been closed meanwhile
+                    replica = await self._registry.get(name.key)  # the replica may have been closed during the wait
                     register = await self._reader.linearizable(replica)
         except ReadUnavailable as error:
             error.position = replica.applied_register.position

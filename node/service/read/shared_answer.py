@@ -34,8 +34,8 @@ READ_BYTES = 256 * 1024
 
 GRACE_S = 2.0
 PACE_BYTES_PER_S = 32 * 1024
-"""While other fetches wait, a reader may lag ``GRACE_S`` seconds behind this rate. Reading faster earlier earns no credit,
-because socket buffers absorb the first piece at once, even if the client does not read."""
+"""The required reading speed while other fetches wait. A reader may fall ``GRACE_S`` seconds behind. An earlier burst does not
+make up for slow reading, because socket buffers absorb the first piece at once even if the client reads nothing."""
 
 LATELY_S = 30.0
 """A reader's speed is averaged over roughly this period."""
@@ -43,7 +43,7 @@ QUICK_BYTES_PER_S = 512 * 1024
 """A reader at this speed is never dropped as too slow. This is also the assumed speed of a new reader."""
 
 POLL_S = 0.25
-"""How often an answer checks for slow readers while git waits for them."""
+"""The interval between checks for slow readers while git is blocked on its output."""
 
 NOTICE_S = 5.0
 """How often a reader is notified that it is still waiting for its turn."""
@@ -98,8 +98,8 @@ class SharedAnswer:
         may_store: Callable[["SharedAnswer", int], bool],
         held_up: Callable[["SharedAnswer"], None],
     ) -> None:
-        """Produces the answer, and returns once all but the last ``LEFT_BYTES`` are stored or read. ``may_store(size)`` checks
-        for room in the spool. ``held_up`` is called repeatedly while git waits for readers."""
+        """Produces the answer. Returns once everything except the last ``LEFT_BYTES`` has been spooled or read. The callback
+        ``may_store`` checks for room in the spool. The callback ``held_up`` runs repeatedly while git waits for readers."""
         async for piece in pieces:
             self._first = self._first or piece
             self._pieces.append((self._end, piece))
@@ -162,8 +162,8 @@ class SharedAnswer:
         return bool(self.stored and self.readers) and all(reader.slow for reader in self.readers)
 
     def drop_slow_readers(self, bytes_per_s: float = 0.0) -> bool:
-        """Drops the readers that are behind the required pace. If there are none, drops the reader that has read the least,
-        provided that it is slower than ``bytes_per_s``. Returns whether a reader was dropped."""
+        """Drops all readers that are behind the required pace. If no reader is behind, drops the one that has read the least,
+        but only if its speed is below ``bytes_per_s``. Returns whether any reader was dropped."""
         going = [reader for reader in self.readers if reader.slow]
         if not going:
             last = sorted(self.readers, key=attrgetter("at"))[:1]
@@ -232,7 +232,7 @@ class AnswerReader:
         """How far the reader was behind the required pace when it requested the last piece."""
         self._piece_bytes = 0
         self._lately_bytes = QUICK_BYTES_PER_S * LATELY_S
-        """The number of bytes read, with older bytes weighted less."""
+        """A decaying sum of the bytes read, in which recent reads count most."""
         self._held_since: float | None = clock.now()
         """When the reader received its current piece, or ``None`` while it waits for the next one."""
         self._gave_way = False

@@ -39,8 +39,8 @@ ALONE_BYTES_MAX = 64 * 1024**2
 """The spool limit for a single-reader answer. Above it, the oldest bytes are discarded and git waits for the reader."""
 
 STRICTER_S = 30.0
-"""git keeps its turn while it waits for a reader. So the minimum speed for readers rises by ``PACE_BYTES_PER_S`` for every
-``STRICTER_S`` that another fetch has waited. The slowest reader is dropped first, and the minimum speed is then reset."""
+"""A slow reader blocks git, and thereby the queued fetches. The minimum reading speed therefore rises by ``PACE_BYTES_PER_S``
+each time a queued fetch has waited this long. The slowest reader is dropped first, which resets the minimum speed."""
 
 POSITIONS_S = 1.0
 """How long queue positions are cached. Hundreds of readers may each ask for their position every few seconds."""
@@ -78,7 +78,7 @@ class Turns:
         return Load(self._at_once - self._free, len(self._waiting), self._at_once, self._refused)
 
     def before(self, answer: SharedAnswer) -> int | None:
-        """Returns the number of answers queued before this answer (briefly cached), or ``None`` if it is not queued."""
+        """Returns how many answers are ahead in the queue, or ``None`` if this one is not queued. Positions are cached."""
         now = self._clock.now()
         if now >= self._positions_until:
             self._positions = {waiter.answer: place for place, (_, waiter) in enumerate(self._order())}
@@ -86,8 +86,8 @@ class Turns:
         return self._positions.get(answer)
 
     def held_up(self, answer: SharedAnswer) -> None:
-        """Called while the answer's git process keeps its turn but waits for readers. If other answers are waiting, slow
-        readers are dropped."""
+        """Drops the answer's slow readers if other answers are queued. Called while git is blocked by readers and still
+        occupies a turn."""
         if not self._waiting:
             return
         now = self._clock.now()
@@ -140,7 +140,7 @@ class Turns:
     def _release(self, client: str) -> None:
         """Passes the turn to the next waiter. Skips cancelled waiters, which remove themselves from the queue."""
         order = self._order()
-        self._held -= Counter([client])  # decrement after computing the order, as ``concurrency_limiter.py`` does
+        self._held -= Counter([client])  # as in ``concurrency_limiter.py``, the order above still counts the released turn
         for following, waiter in order:
             if not waiter.turn.done():
                 self._waiting.remove(waiter)
@@ -187,9 +187,9 @@ class Fetches:
         client: str = "",
         ready: Callable[[], Awaitable[None]] | None = None,
     ) -> AnswerReader:
-        """Returns a reader of the answer. ``make`` produces the answer unless one exists for the same ``key``. ``doubt`` is
-        called if the answer may be corrupt even though git succeeded, since git copies some data unparsed. ``client``
-        identifies the caller (see ``concurrency_limiter.py``). ``ready`` is awaited before the answer queues for a turn."""
+        """Returns a reader of the answer for ``key``. If no such answer is available, ``make`` produces it. Because git copies
+        some data unchecked, even a successful answer may be corrupt; the ``doubt`` callback reports such a suspicion.
+        ``client`` identifies the caller (see ``concurrency_limiter.py``). ``ready`` is awaited before the answer is queued."""
         answer = self._answers.get(key)
         lately = self._clock.now() - self._requested_at.get(key, -KEEP_S) < KEEP_S
         if lately and (answer is None or not answer.readers):
@@ -223,7 +223,7 @@ class Fetches:
             async with self._turns.turn(answer), aclosing(make()) as pieces:
                 await answer.make(pieces, self._may_store, self._turns.held_up)
         except Exception as error:
-            answer.fail(error)  # the answer's readers raise the error
+            answer.fail(error)  # each reader will raise this error
         except asyncio.CancelledError:
             answer.fail(Busy("this node is stopping"))
             raise
@@ -255,8 +255,8 @@ class Fetches:
         answer.close()
 
     def _may_store(self, answer: SharedAnswer, size: int) -> bool:
-        """Whether ``size`` more bytes fit in the spool. To make room, it first drops answers without readers, and then answers
-        whose readers are all too slow."""
+        """Whether ``size`` more bytes fit in the spool. To make room, this method drops answers that have no readers. If that
+        is not enough, it drops answers whose readers are all too slow."""
         spare_bytes = self._store.free_bytes() - self._free_bytes_min
         if spare_bytes < size or (not answer.shared and answer.stored + size > ALONE_BYTES_MAX):
             return False

@@ -37,7 +37,7 @@ class FetchService:
         self.shared = fetches
 
     def expect_fetch(self, register: Register) -> None:
-        """Starts writing the advertised refs' files to disk, while the client is still deciding what to fetch."""
+        """Starts writing pending changes to the repository's folder while the client is still deciding what to fetch."""
         if (replica := self._registry.peek(register.repository)) is not None:
             replica.write_out_soon()
 
@@ -75,7 +75,7 @@ class FetchService:
                 git = self._store.reader.upload_pack(register.name, protocol=wanted.protocol, request=wanted.body)
                 async with aclosing(git) as pieces:
                     piece = await anext(pieces, b"")
-                    await self._read_repair.ensure_intact(register)  # git would silently send newly corrupted bytes
+                    await self._read_repair.ensure_intact(register)  # git sends corrupt bytes without noticing
                     if run == RUNS_MAX or self._read_repair.repair_number(register.repository) == repairs:
                         begun = True
                         while piece:
@@ -89,7 +89,7 @@ class FetchService:
                 if begun:
                     self._read_repair.doubt(register, str(broke))
                     raise
-                if run == RUNS_MAX:  # every run found damage, so the request is not the cause
+                if run == RUNS_MAX:  # each attempt found damage, so the request did not cause the failure
                     raise FetchFailed(str(broke), broke.answer) from broke
                 if not await self._read_repair.failed(register, str(broke), repairs):
                     raise

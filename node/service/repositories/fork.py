@@ -1,9 +1,9 @@
-"""Forks a repository: creates it, then fills it with ordinary changes whose packs and large files are already on disk.
+"""Forks a repository in four steps. The fork is filled by ordinary changes, whose packs and large files are already on disk.
 
-    create   the first change records the parent, so that a retry can recognize the fork that it started
-    files    large files are added by name only
-    packs    each node hard-links the packs. They are all added with the first refs, as their objects refer to each other
-    refs     the default branch comes last; until then, the fork is unfinished
+1. Create the fork. Its first change records the parent, so that a retry can recognize the fork.
+2. Add the large files, by name only.
+3. Hard-link the packs on each node. All packs are added with the first refs, because their objects refer to each other.
+4. Write the refs. The default branch comes last, and marks the fork as finished.
 
 Forking requires ``WRITE`` on the parent, because packs also hold unreachable commits, which the fork's owner could then access.
 """
@@ -50,7 +50,7 @@ _ALONE = INLINE_TOTAL_BYTES_MAX + 1
 
 @dataclass(frozen=True, slots=True)
 class Forked:
-    """The result of a fork: the outcome of its last change, and counts that are valid only if that change committed."""
+    """The result of forking. ``outcome`` belongs to the last change. The counts are valid only if that change was committed."""
 
     outcome: Outcome
     parent: Register
@@ -117,10 +117,10 @@ class Forks:
                 return Forked(created, parent)
             name = self._catalog.lists.resolve(name)
             if created.kind is OutcomeKind.REJECTED and not (await self.registry.get(name.key)).votes:
-                return Forked(created, parent)  # not our fork: this node votes on every fork of this parent
+                return Forked(created, parent)  # it cannot be a fork of this parent, or this node would be one of its voters
             for _ in range(TRIES):
                 fork, finished = await self._unfinished(name, parent)
-                if finished:  # a repeated Idempotency-Key gets its original answer; other requests learn that the fork exists
+                if finished:  # a retry with the same Idempotency-Key gets the original outcome; other requests are rejected
                     return Forked(created, parent)
                 if fork is None:
                     reason = "it exists, and was changed by others before the fork was complete"
@@ -192,7 +192,7 @@ class _Filling:
         return last
 
     async def _check_bucket(self) -> None:
-        """Checks that the parent still lists its large files. This is the only proof that they exist in the bucket."""
+        """Checks that the parent still lists its large files. Otherwise, the files may have been removed from the bucket."""
         now = await self._forks.reads.read(RepositoryName.parse(self._parent.name), Consistency.LINEARIZABLE)
         if any(name not in now.files or now.files[name].file != each.file for name, each in self._parent.files.items()):
             self._fail(f"large files were removed from {self._parent.name} meanwhile")

@@ -102,8 +102,8 @@ class NameService:
         return replace(outcome, reason=f"{found} exists") if outcome.reason.endswith(" exists") else outcome
 
     async def _reservation(self, name: RepositoryName, parent: Register | None, home: str) -> Callable[[Snapshot], Tags]:
-        """Returns the edit that reserves the name. A fork is placed on its parent's nodes. A repository that reuses a name is
-        placed on the previous repository's nodes, so that earlier idempotency keys can be found."""
+        """Returns the edit that reserves the name. A fork is placed on its parent's nodes. If the name was used before, the new
+        repository is placed on the old repository's nodes, because those nodes store the earlier idempotency keys."""
         catalog = self._catalog
         if not catalog.complete and catalog.get(name.key) is None:
             await self._writer.adopt(name.key)
@@ -133,7 +133,7 @@ class NameService:
 
         def edit(access: Snapshot) -> Tags:
             listing = _listing(access.lists, name, "live")
-            if listing.key != requested_name(name).key:  # refuse an old name: the caller may mistake it for a copy
+            if listing.key != requested_name(name).key:  # the caller may think that the old name is a separate copy
                 reason = f"the repository was renamed to {listing.name}, and can be deleted only by that name"
                 raise AccessRefused(Decision(Ruling.HIDDEN, who, reason))
             kept = access.lists.trash_days and not permanent and name.owner_id != SYSTEM
@@ -233,15 +233,15 @@ class NameService:
     # ------------------------------------------------------------ shared steps
 
     async def admit_name(self, by: Credential, name: RepositoryName) -> Who:
-        """Requires the right to take or release this name. Ignores rights on an earlier repository with the same name."""
+        """Requires admin rights on the name's owner. Rights on an earlier repository with the same name do not count."""
         return await self._access.require(by, Right.ADMIN, name.key if name.key == REGISTER.key else name.owner_id)
 
     async def _admit_trash(self, by: Credential, repository: RepoId) -> Who:
-        """Requires admin rights on the owner of a trashed repository. Rights on the repository itself are ignored."""
+        """Requires admin rights on the account that owns a trashed repository. Rights on the repository alone do not count."""
         return await self._access.require(by, Right.ADMIN, RepositoryName.parse(repository))
 
     async def _check_exists(self, name: RepositoryName) -> None:
-        """Checks that the repository exists, and that its voters can commit the label that finishes the change."""
+        """Checks that the repository exists, and that enough of its voters are reachable to finish the change."""
         await self._reads.require_exists(name, Consistency.LINEARIZABLE)
         if not (found := await self._cluster.locator.find(name.key, fresh=True)).exists:
             raise RepositoryAbsent(f"repository {requested_name(name)} does not exist")
@@ -260,7 +260,7 @@ class NameService:
     async def _transition(
         self, repository: RepoId, actor: str, edit: Callable[[Snapshot], Tags], admit: Callable[[], Awaitable[Who]]
     ) -> Outcome | None:
-        """Returns the outcome of the label or deletion. If another node did that step, returns the list write's outcome."""
+        """Writes and finishes a transition. If another node finishes it first, returns the outcome of the write instead."""
         try:
             written = await self.transitions.change(actor, edit, admit)
         except NotWritten as error:
@@ -274,7 +274,7 @@ class NameService:
             return replace(written, kind=OutcomeKind.UNKNOWN, reason=reason)
 
     async def _done_before(self, kind: ChangeKind, name: RepositoryName, key: str | None) -> Outcome | None:
-        """Returns the outcome of an earlier request with this key. A retry must not affect a newer repository of this name."""
+        """Returns the outcome of an earlier request with this key, so that a retry cannot affect a newer repository."""
         repository = self._catalog.id_of(name.key)
         for _ in range(NAMESAKES_MAX):
             if key is None or (listing := self._catalog.get(repository)) is None:

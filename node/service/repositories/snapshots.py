@@ -51,8 +51,8 @@ class NodeSnapshots:
         )
 
     async def copies(self, after: str, *, name: str = "", fresh: bool = False) -> CopyPage | None:
-        """Returns a page of copies sorted by id, or only the copy of ``name``. Returns ``None`` if the list of repositories is
-        incomplete. ``fresh`` requires a majority."""
+        """Returns a page of copies sorted by ID, or only the copy of ``name``. Returns ``None`` if the list of repositories is
+        incomplete. If ``fresh`` is set, that list is first refreshed from a majority."""
         catalog = self._cluster.catalog
         self._registry.check()
         await (self._refresh() if fresh else catalog.source.load())
@@ -70,7 +70,7 @@ class NodeSnapshots:
         return CopyPage(tuple(found), ids[-1] if len(ids) == COPIES_PAGE else None)
 
     async def _rows(self, ids: Sequence[RepoId]) -> dict[RepoId, Held]:
-        """Returns the journal's rows from the first to the last of the given IDs, which must be sorted."""
+        """Returns the journal rows in the range that ``ids`` spans. ``ids`` must be sorted."""
         rows, after = dict[RepoId, Held](), f"{ids[0][:-1]}{chr(ord(ids[0][-1]) - 1)}\x7f" if ids else ""
         while ids and after < ids[-1] and (page := await self._storage.journal.held(after, COPIES_PAGE)):
             rows.update((row.repository, row) for row in page)
@@ -78,7 +78,7 @@ class NodeSnapshots:
         return rows
 
     async def _refresh(self) -> None:
-        """Refreshes the lists, since this node may not know yet that a repository was created or the lists were enabled."""
+        """Refreshes the catalog, since this node may have missed a new repository or the enabling of the repository list."""
         if self._storage.journal.levels.current.sending > LOWEST:
             await self._cluster.catalog.refresh()
 
@@ -87,8 +87,8 @@ class NodeSnapshots:
         return (await self._registry.get(repository)).register
 
     async def known(self, node: NodeId, since: int) -> SummaryPage:
-        """Returns the IDs in the list of repositories, without positions. If there is no list, returns the IDs in the given
-        node's journal. Deleted repositories are included. Raises ``ReadUnavailable``."""
+        """Returns all repository IDs, including deleted ones, without their versions. The IDs come from the repository list, or
+        from the given node's journal if the cluster has no such list. Raises ``ReadUnavailable``."""
         journal, catalog = self._storage.journal, self._cluster.catalog
         self._registry.check()
         await self._refresh()
@@ -123,7 +123,7 @@ class NodeSnapshots:
         raise ReadUnavailable(f"no reachable node has the certificate of version {version}; {advice}")
 
     async def _with_value(self, register: Register) -> Register:
-        """Commits an empty update if the last change was written by release c5eb477, which omits the proof's ``value``."""
+        """Commits an empty update if the last change lacks the ``value`` field that a proof needs (release c5eb477)."""
         last = await self._entries(self._env.config.me, register.repository, register.position.version)
         if not last or last[0].change.value:
             return register

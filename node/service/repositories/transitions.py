@@ -46,7 +46,7 @@ class Transitions:
         self._writer = writer
 
     def step(self, action: Action, before: Listing, actor: str, key: str | None = None) -> Transition:
-        """Returns a transition that is based on the current version of the list."""
+        """Builds a ``Transition`` that records the current time and the current version of the repository list."""
         return Transition(action, before.name, actor, self._cluster.peers.heartbeats.wall_ms(), self._catalog.version, key)
 
     async def change(self, actor: str, edit: Callable[[Snapshot], Tags], admit: Admit = always) -> Outcome | None:
@@ -59,7 +59,7 @@ class Transitions:
         raise Busy("this repository is being renamed or deleted by other requests; try again")
 
     async def finish(self, repository: RepoId) -> Outcome | None:
-        """Returns the outcome of the label or deletion, or ``None`` if another node has written it. Raises ``NodeError``."""
+        """Finishes the pending transition. Returns its outcome, or ``None`` if another node did so. Raises ``NodeError``."""
         listing = self._catalog.get(repository)
         if listing is None or not listing.pending or (step := listing.last) is None:
             return None
@@ -77,8 +77,8 @@ class Transitions:
         return outcome
 
     async def _erase(self, repository: RepoId, listing: Listing, step: Transition) -> Outcome | None:
-        """Deletes the repository. Its ID may be reused, so the request refers to the previous deletion; a delayed duplicate is
-        then rejected (N6). The previous deletion is read while the list entry is still in state ``erasing``."""
+        """Deletes the repository. IDs can be reused, so the request includes the version of the previous deletion, and a late
+        duplicate is rejected (N6). That version must be read while the list entry is still in state ``erasing``."""
         found = await self._cluster.locator.find(repository, fresh=True)
         await self._catalog.refresh()
         if not found.exists or self._catalog.get(repository) != listing:
@@ -91,7 +91,7 @@ class Transitions:
     async def _submit(
         self, kind: ChangeKind, repository: RepoId, request: Request, *, listed: int | None = None, after: int | None = None
     ) -> Outcome | None:
-        """Submits a label or deletion. ``listed`` lets the coordinator reject a duplicate label for the same transition."""
+        """Submits a label or a deletion. The coordinator uses the list version in ``listed`` to reject duplicate labels."""
         outcome = await self._writes.submit(kind, RepositoryName.parse(repository), request, always, listed=listed, after=after)
         if outcome.kind in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
             raise ReadUnavailable(outcome.reason)
