@@ -84,7 +84,7 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Iterator[None]:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Marks the tests with real git, servers or clusters as slow, except the smoke tests of one cluster over RabbitMQ."""
+    """Marks a test as slow if it uses real git, servers or clusters. Smoke tests are exempt."""
     real = folder_of(item.nodeid)[0].startswith(("tests/integration", "tests/cluster")) or item.get_closest_marker("cluster")
     if real and not item.get_closest_marker("smoke"):
         item.add_marker(pytest.mark.slow)
@@ -99,8 +99,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 def _turn(item: pytest.Item) -> int:
-    """Returns a test's position in the run order. Container tests run alongside the fast tests, which are not timing-sensitive.
-    They all use one process, so running them last would leave a core idle."""
+    """Returns a test's position in the run order. The container tests share one process, so running them last would leave
+    a core idle. They run alongside the fast tests instead, which are not sensitive to timing."""
     marks = {mark.name for mark in item.iter_markers()}
     if "alone" in marks:
         return 4
@@ -111,7 +111,7 @@ def _turn(item: pytest.Item) -> int:
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
-    """Runs each test under a file lock, which is exclusive for tests marked ``alone``. The timeout excludes the lock wait."""
+    """Runs each test under a file lock. Tests marked ``alone`` lock exclusively. Waiting does not count toward the timeout."""
     with open(__file__) as file:
         fcntl.flock(file, fcntl.LOCK_EX if item.get_closest_marker("alone") else fcntl.LOCK_SH)
         return (yield)
@@ -129,7 +129,7 @@ def pytest_deselected(items: Sequence[pytest.Item]) -> None:
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
-    """Notes where RabbitMQ comes from, if any selected test may need it."""
+    """Adds the source of RabbitMQ to the summary if any selected test may need a broker."""
     if not any(item.get_closest_marker("cluster") for item in session.items):
         return
     from tests.support.cluster.sources import SourceRefused, sources
@@ -141,7 +141,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
-    """Fails the run if a test was skipped although CI should have every tool. The summary lists the skipped test."""
+    """Fails the run if a test was skipped in CI, where every tool should be installed. The summary lists skipped tests."""
     if hasattr(session.config, "workeroutput"):
         session.config.workeroutput["notes"] = list(_notes)
     reporter = session.config.pluginmanager.get_plugin("terminalreporter")

@@ -18,7 +18,7 @@ ARCHIVE_BYTES_MAX = 500_000
 MISSED_CHANGES = 270
 """A node that has missed more than 256 changes requests a snapshot."""
 TRASH_DAYS = 3650
-"""Set to the maximum, because the trash in the fixtures is erased when the retention period ends."""
+"""The maximum retention period. Deleted repositories in the fixtures are erased when this period ends."""
 
 
 def record(cluster, target):
@@ -129,7 +129,7 @@ def _repositories(cluster):
 def _accounts(cluster):
     run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "laptop", "-f", "laptop"], os.environ, cluster.folder)
     cluster.cli("user", "add", "bob")
-    cluster.cli("token", "revoke", "--all", "--user", "bob", "--yes")  # bob's initial token has an expiry date, so remove it
+    cluster.cli("token", "revoke", "--all", "--user", "bob", "--yes")  # bob's initial token would expire
     for line in (
         "group add acme",
         "group set acme bob write",
@@ -258,7 +258,7 @@ def _leave_node_behind(cluster, work):
 
 
 def _kill_in_a_push(cluster, work):
-    """Kills node-1 right after it decides a push. node-2 has voted, but cannot determine the outcome on its own."""
+    """Kills node-1 right after it decides the outcome of a push. node-2 has voted, but cannot determine the outcome alone."""
     cluster.kill(1)
     cluster.cli("start", "1", env={"GITQUORUM_FAULT_POINTS": '["before-commit-sent"]'})
     for node in (1, 2):

@@ -1,6 +1,6 @@
-"""Prints the installed gitquorum's interface, one fact per line: commands, flags, settings, and the documented function.
+"""Prints the interface of the installed gitquorum, one fact per line: commands, flags, settings, and one function signature.
 
-Run this file by its path, using the Python interpreter of the release to describe.
+To describe a release, run this file by its path with that release's Python interpreter.
 """
 
 import inspect

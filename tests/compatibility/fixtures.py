@@ -1,12 +1,12 @@
 """Unpacks the cluster folders recorded from earlier releases, and runs gitquorum on them.
 
-    clean.tar.xz    three nodes, stopped by ``gitquorum down``; with a backup, if the release had backups
-    killed.tar.xz   the same cluster later: node-3 is hundreds of changes behind, and the others were killed in a push
-    grown.tar.xz    for releases that can add nodes: a cluster that node-1 founded alone. node-2 and node-3 were added, node-4
-                    was added and removed, and node-5 is in a second region, with an outpost that has an unsent push
+    clean.tar.xz    Three nodes, stopped by ``gitquorum down``. Includes a backup if the release supported backups.
+    killed.tar.xz   The same cluster later. node-3 is hundreds of changes behind. The other nodes were killed during a push.
+    grown.tar.xz    Only for releases that can add nodes. The cluster began with node-1, and node-2 and node-3 joined. node-4
+                    joined and was removed. node-5 is in a second region, and its outpost has an unsent push.
 
-Each archive has ``.gitquorum/``, and ``expected.json`` with the release's own description of the data. The keys and tokens
-in them were generated for these archives and protect nothing.
+Each archive contains ``.gitquorum/`` and ``expected.json``, in which the release describes its own data. The keys and tokens
+were generated for these archives and protect nothing.
 """
 
 import json
@@ -32,7 +32,7 @@ STATES = ("clean", "killed")
 NODES = (1, 2, 3)
 FAR_NODE = 5
 GROWN_BASE_PORT = 10940
-"""A grown cluster's ports are fixed by its signed history, so run such a cluster only within ``receiver.receiving``."""
+"""The "grown" fixture has fixed ports, because its signed history contains them. Run it only within ``receiver.receiving``."""
 TIMEOUT_S = 180
 
 Response = namedtuple("Response", "status headers body")
@@ -40,7 +40,7 @@ Response = namedtuple("Response", "status headers body")
 
 @dataclass
 class Installation(Cluster):
-    """A cluster configured only by its own files. It runs the gitquorum installation of the interpreter ``python``."""
+    """A cluster that is configured only by its own files. ``python`` selects the gitquorum installation to run."""
 
     broker: str = "direct"
     python: str = sys.executable
@@ -106,17 +106,17 @@ class Installation(Cluster):
 
 
 def richest(release):
-    """Returns the name of the fixture that uses the most features. That fixture has a backup if the release had backups."""
+    """Returns the name of the release's most complete fixture. It includes a backup if the release supported backups."""
     return "grown" if (FOLDER / release / "grown.tar.xz").exists() else "clean"
 
 
 def marked_if_grown(mark):
-    """Returns all releases as test parameters. Applies ``mark`` to releases with a grown cluster, whose tests are slow."""
+    """Returns all releases as test parameters. Releases that have a "grown" fixture are slow to test, and get ``mark``."""
     return [pytest.param(release, marks=mark if richest(release) == "grown" else ()) for release in RELEASES]
 
 
 def unpack(release, state, folder):
-    """Unpacks a stopped cluster into ``folder/.gitquorum``, and gives it free ports. A grown cluster keeps its ports."""
+    """Unpacks a stopped cluster into ``folder/.gitquorum``. Assigns free ports, except for the "grown" fixture."""
     folder.mkdir(parents=True, exist_ok=True)
     run(["tar", "--no-same-owner", "-xpf", "-"], os.environ, folder, stdin=_archive(release, state))
     expected = json.loads((folder / "expected.json").read_text())

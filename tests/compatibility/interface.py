@@ -1,7 +1,7 @@
 """Describes the interface of a release as a set of facts. A later release may add facts, but must keep all earlier ones.
 
-declared.txt   commands, flags, settings, metrics, log events, chart values, the documented function
-observed.txt   the OpenAPI document, and the results of ``calls.txt``: exit codes, statuses, headers, fields and their types
+declared.txt lists commands, flags, settings, metrics, log events, chart values, and the signature of the documented function.
+observed.txt lists the OpenAPI document, and the exit codes, statuses, headers and typed fields that ``calls.txt`` produces.
 """
 
 import ast
@@ -64,7 +64,7 @@ def _manual(checkout):
 
 
 def observed(cluster, release, calls):
-    """Starts the release's fixture, and makes the calls. Unsupported calls yield no facts."""
+    """Starts the release's fixture, runs ``calls``, and returns the observed facts. Unsupported calls produce no facts."""
     known = recorded(release, "declared")
     drills = {"GITQUORUM_DRILLS": "true"} if "setting drills" in known else {"GITQUORUM_DRILL_TOKEN": DRILL_TOKEN}
     cluster.settings = receiver.SETTINGS | drills
@@ -116,7 +116,7 @@ def _command(cluster, call, known):
         return
     ran = cluster.cli(*words[1:], ok=False, env={"GITQUORUM_TOKEN": cluster.token} if words[1] == "login" else None)
     (cluster.folder / "last-output").write_text(ran.out)
-    if words[1] != "doctor":  # its exit code depends on the machine
+    if words[1] != "doctor":  # the exit code of `doctor` depends on the machine
         yield f"exit {ran.code}"
     if "--json" in words and ran.out:
         yield from _fields(ran.json())
@@ -163,7 +163,7 @@ def _fields(value, path="$"):
 
 
 def missing(earlier, present):
-    """Returns the earlier facts that are no longer true. Null matches any type, because a field may be null in only one run."""
+    """Returns the earlier facts that are no longer true. A null field matches any type, since values vary between runs."""
     fields = {fact.rpartition(": ")[0] for fact in present}
 
     def holds(fact):

@@ -1,4 +1,4 @@
-"""Receives the fixtures' webhooks. The URL is part of signed history, so the port is fixed and tests must use it in turn."""
+"""Receives webhooks from the fixtures. Their signed history fixes the port, so only one test can use it at a time."""
 
 import json
 import threading
@@ -44,7 +44,7 @@ def receiving():
 
 
 def announcement(deliveries, hook, commit):
-    """Waits until the hook delivers an event for the commit, and returns (headers, body). Slack's format shortens the ID."""
+    """Waits until the hook delivers an event for the commit, and returns (headers, body). Matches the short commit ID."""
 
     def found():
         return [(headers, body) for path, headers, body in deliveries if path == hook and commit[:7].encode() in body]

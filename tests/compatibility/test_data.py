@@ -28,7 +28,7 @@ def clients():
     need("ssh", "git-lfs")
 
 
-# Releases marked ``long`` here are still covered in CI, because the killed-cluster test makes the same checks.
+# CI skips the releases marked ``long`` here, but it makes the same checks in the test for a killed cluster.
 @pytest.mark.parametrize("release", [pytest.param(each, marks=() if each in GROWN else pytest.mark.long) for each in RELEASES])
 @pytest.mark.xdist_group("webhook port")
 def test_a_stopped_cluster_starts_with_all_its_data_and_replicates_a_push(release, tmp_path):
@@ -117,7 +117,7 @@ def start(cluster):
 
 
 def check_no_data_was_given_up(cluster):
-    """Checks that no node has rejoined. A node that was added to a running cluster starts at incarnation 2."""
+    """Checks that no node has discarded its data and rejoined. The first incarnation is 1, or 2 for a node added later."""
     for node in cluster.nodes:
         incarnation = 2 if "node_list" in cluster.expected and node != 1 else 1
         assert cluster.read(node, "/health")["incarnation"] == incarnation, f"node-{node} gave up its data and rejoined"
@@ -190,7 +190,7 @@ def check_job_token(cluster, node):
 
 
 def check_regions(cluster, branch):
-    """Checks that the node list is unchanged, and that the outpost retains its conflict ref and forwards a new push home."""
+    """Checks that the node list and the outpost's conflict ref are unchanged, and that the outpost forwards a new push."""
     check_no_data_was_given_up(cluster)
     listed, expected = cluster.read(2, "/-/nodes"), cluster.expected["node_list"]
     assert all(listed[key] == expected[key] for key in ("home", "replicas", "read_replicas"))

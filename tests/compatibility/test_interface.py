@@ -76,6 +76,6 @@ def test_requests_commands_and_webhooks_behave_as_in_earlier_releases(release):
     earlier = interface.recorded(release, "observed")
     made = {fact.partition(" => ")[0] for fact in earlier}
     calls = [call for call in interface.CALLS if call in made]
-    with tempfile.TemporaryDirectory() as folder:  # on a real disk, because a node cannot detect encryption on tmpfs
+    with tempfile.TemporaryDirectory() as folder:  # avoids tmpfs, where a node cannot tell whether the disk is encrypted
         gone = interface.missing(earlier, interface.observed(unpack(release, richest(release), Path(folder)), release, calls))
     assert not gone, "\n".join(gone)

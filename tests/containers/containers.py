@@ -31,7 +31,7 @@ with warnings.catch_warnings():
 
 HEALTHY_TIMEOUT_S = 90.0
 STOP_TIMEOUT_S = 30
-"""``stop_grace_period`` in compose.yaml."""
+"""The same value as ``stop_grace_period`` in compose.yaml."""
 
 _numbers = count(1)
 
@@ -51,7 +51,7 @@ def settings(folder: Path) -> dict[str, str]:
 
 
 class Operator:
-    """An operator's credentials, derived from the node keys in ``folder``. They grant all rights (``client.acting_with``)."""
+    """Operator credentials that grant all rights (see ``client.acting_with``). They are derived from a node's key."""
 
     def __init__(self, folder: Path) -> None:
         self._wallet = CredentialStore(Home(folder / ".gitquorum-compose" / "node-1"))
@@ -102,7 +102,7 @@ class Containers:
         self._stack.close()
 
     def _make_rabbitmq(self, secrets: Path, network: Network) -> RabbitMqContainer:
-        """Creates the broker's container. testcontainers waits for a login as ``node-1``, so the definitions must be loaded."""
+        """Creates the broker's container with its user definitions. testcontainers waits until it can log in as ``node-1``."""
         password = read_passwords(secrets)["node-1"]
         made = RabbitMqContainer(self._engine.rabbitmq_image, username="node-1", password=password, vhost="gitquorum")
         made.ports["5672"] = ("127.0.0.1", None)  # type: ignore[assignment]

@@ -24,7 +24,7 @@ os.environ.setdefault("TESTCONTAINERS_RYUK_DISABLED", "true")
 """Ryuk's image cannot be pulled on machines without a registry. The fixtures clean up instead."""
 os.environ.setdefault("TESTCONTAINERS_CONNECTION_MODE", "docker_host")
 os.environ.setdefault("TESTCONTAINERS_HOST_OVERRIDE", "127.0.0.1")
-"""The host of published ports. Without this, testcontainers mistakes a sandbox for a container and uses the gateway."""
+"""Published ports are on loopback. In a sandbox, testcontainers would otherwise wrongly use the gateway's address."""
 
 
 @dataclass(frozen=True)
@@ -55,7 +55,7 @@ class Engine:
         docker("rmi", self.image, self.stage)
 
     def left(self) -> list[str]:
-        """Lists the remaining resources that have this run's token in their name."""
+        """Lists the remaining Docker resources that this test run created."""
         kinds = {"container": "{{.Names}}", "network": "{{.Name}}", "volume": "{{.Name}}"}
         found = []
         for kind, name in kinds.items():
@@ -85,7 +85,7 @@ def find() -> Engine | str:
 
 
 def _image(variable: str, usual: tuple[str, ...]) -> str | None:
-    """Returns the image set in the environment variable. Falls back to a local image, and then to pulling the public image."""
+    """Returns the image named by the environment variable, or else a local image. If neither exists, pulls the public image."""
     if named := os.environ.get(variable):
         return named
     for name in usual:

@@ -55,7 +55,7 @@ def test_the_compose_file_is_valid(compose: str, engine: Engine, tmp_path: Path,
 
 
 def test_every_profile_is_valid(compose: str, engine: Engine, tmp_path: Path) -> None:
-    """The profiles' images are not started, because these tests cannot reach a registry."""
+    """The test starts no containers, because it cannot pull their images from a registry."""
     profiles = {
         "observability": {"prometheus", "alertmanager", "grafana"},
         "traces": {"jaeger"},
@@ -71,7 +71,7 @@ def test_every_profile_is_valid(compose: str, engine: Engine, tmp_path: Path) ->
 @pytest.mark.long
 @pytest.mark.parametrize("command", [("build",), ("up", "--no-start")])
 def test_a_missing_image_is_built(compose: str, engine: Engine, image: str, tmp_path: Path, command: tuple[str, ...]) -> None:
-    """One service builds the image for all three nodes, reusing the build cache of the other tests' image."""
+    """One service builds the image for all three nodes. The build reuses the cache from the other tests."""
     copy_build_context(tmp_path)
     built = f"{engine.token}-{command[0]}:latest"
     with Composed(engine, built, compose, tmp_path) as project:
@@ -85,7 +85,7 @@ def test_a_missing_image_is_built(compose: str, engine: Engine, image: str, tmp_
             docker("rmi", built, ok=False)
 
 
-@pytest.mark.parametrize("compose", [*VARIANTS[:-1], *VARIANTS[-1].values], indirect=True)  # CI runs the last variant
+@pytest.mark.parametrize("compose", [*VARIANTS[:-1], *VARIANTS[-1].values], indirect=True)  # CI runs only the last one
 def test_a_compose_cluster_works_from_start_to_removal(compose: str, engine: Engine, image: str, tmp_path: Path) -> None:
     with Composed(engine, image, compose, tmp_path) as project:
         project.up()
@@ -188,7 +188,7 @@ def replicated(project: Composed) -> bool:
 
 
 def check_doubt(project: Composed, work: Work, name: str) -> None:
-    """Checks that a push in doubt refers the client to the published URL, not to a name on the container network.
+    """Checks that the error for a push with an unknown outcome shows the published URL, not a container's internal name.
 
     The other nodes are paused after the client has read the refs. If node-1 suspects them (after 1.5 s) before the push
     arrives, it refuses the push without sending anything. That is a different case, so the check tries again.

@@ -26,7 +26,7 @@ def test_a_push_to_one_container_is_cloned_from_another(containers: Containers, 
     name = containers.create()
     tip = work.commit("first")
     pushed = work.git("push", containers.url(1, name), "HEAD:main")
-    # The response waits only 0.1 s for the slowest node. An acknowledgement guarantees two copies.
+    # Only two copies are guaranteed, because the response waits just 0.1 s for the slowest node.
     assert re.search("committed on [23]/3", pushed.err), pushed.err
     wait(lambda: containers.states(1, name) == ["current"] * 3, 30, "all three replicas are current")
     git("clone", "--quiet", "--branch", "main", containers.url(3, name), "copy", cwd=work.path.parent)
@@ -34,7 +34,7 @@ def test_a_push_to_one_container_is_cloned_from_another(containers: Containers, 
 
 
 def test_a_container_serves_the_page(containers: Containers, work: Work) -> None:
-    """The image contains the templates and static files, and the process that renders pages can start in it."""
+    """The image must contain the templates and static files, and must be able to start the page renderer."""
     name = containers.create()
     work.commit("seen in a browser")
     work.git("push", containers.url(1, name), "HEAD:main")
@@ -160,13 +160,13 @@ def test_pushes_to_a_stopping_node_are_either_stored_or_refused(containers: Cont
     assert there == acknowledged[-1] or "unknown" in pushed.err
 
 
-def test_pid_1_reaps_orphans_and_a_container_runs_one_node_process(containers: Containers) -> None:
+def test_pid_1_reaps_orphaned_processes(containers: Containers) -> None:
     node = containers.node(1)
     assert node.exec_run(["sh", "-c", "(sleep 0.2 &) ; exit 0"]).exit_code == 0
     rows: list[str] = []
 
     def reaped() -> bool:
-        """Must be polled: an exiting child is briefly a zombie, and a new child looks like a second node until it execs."""
+        """Poll this check. An exiting child is briefly a zombie, and a new child looks like a second node until it execs."""
         rows[:] = [" ".join(row) for row in node.top()["Processes"]]
         nodes = sum("gitquorum serve" in row and "tini" not in row for row in rows)
         return nodes == 1 and not any("sleep" in row or "defunct" in row for row in rows)
@@ -179,7 +179,7 @@ def test_pid_1_reaps_orphans_and_a_container_runs_one_node_process(containers: C
 
 
 def wait_until_read(address: str) -> None:
-    """Waits until the node answers later requests, which proves that it has begun to read an earlier request."""
+    """Waits until the node has begun to read an earlier request. The proof is that the node answers newer requests."""
     for _ in range(3):
         assert request(f"http://{address}", "GET", "/livez", timeout_s=30).ok
         time.sleep(0.15)

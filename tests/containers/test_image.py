@@ -27,8 +27,8 @@ def test_the_image_declares_its_user_signal_health_check_volume_and_ports(image:
     assert docker("run", "--rm", "--network", "none", image, "--version").out.startswith("gitquorum ")
 
 
-def test_a_node_can_write_to_its_data_and_nowhere_else(image: str) -> None:
-    """Checks the image's own user, and another user in group 0."""
+def test_a_node_can_write_only_to_its_data_folder(image: str) -> None:
+    """The test runs as the image's default user, and then as another user in group 0."""
     script = "touch /data/x && echo data; touch /opt/gitquorum/x 2>&1; touch /usr/local/bin/x 2>&1; id -u"
     for user in ("10001:0", "4711:0"):
         said = docker("run", "--rm", "--network", "none", "--user", user, "--entrypoint", "sh", image, "-c", script).out
@@ -55,7 +55,7 @@ def test_the_image_contains_precompiled_modules(image: str) -> None:
     assert compiled == []
 
 
-def test_s3_requests_can_be_signed_without_botocores_service_descriptions(image: str) -> None:
+def test_s3_request_signing_works_in_the_image(image: str) -> None:
     script = (
         "from node.storage.lfs.bucket import AWSRequest, Credentials, SigV4Auth\n"
         "SigV4Auth(Credentials('a', 'b'), 's3', 'c').add_auth(request := AWSRequest('GET', 'https://d/e'))\n"
@@ -71,8 +71,8 @@ def test_a_missing_configuration_causes_a_one_line_error(image: str) -> None:
 
 
 @pytest.mark.long
-def test_an_ordinary_user_needs_nothing_but_docker(engine: Engine, image: str, tmp_path: Path) -> None:
-    """A non-root user creates the secrets with the image, and runs the nodes. They can read their key and write their data."""
+def test_a_non_root_user_can_start_a_node_using_only_docker(engine: Engine, image: str, tmp_path: Path) -> None:
+    """The user creates the secrets by running the image. The node must be able to read its key and write its data."""
     (tmp_path / "compose.yaml").write_bytes((ROOT / "compose.yaml").read_bytes())
     uid = os.geteuid() or 4711
     os.chown(tmp_path, uid, -1)
@@ -111,7 +111,7 @@ def test_the_build_context_contains_no_secrets_and_no_git_history() -> None:
     }
 
 
-def test_the_copied_layers_are_smaller_than_120_megabytes(image: str) -> None:
+def test_the_copy_instructions_add_less_than_120_megabytes_to_the_image(image: str) -> None:
     """Counts gitquorum and its dependencies. The optional layer that installs git and tini counts as part of the base image."""
     history = docker("history", "--no-trunc", "--format", "{{.Size}} {{.CreatedBy}}", image, "--human=false").out
     sizes = [int(line.split()[0]) for line in history.splitlines() if " COPY " in line][:3]  # newest first

@@ -1,1 +1,1 @@
-"""Components with real git, sockets and servers, in the test's own process. Mirrors the source tree."""
+"""Tests components in process, with real git, sockets and servers. The folders mirror the source tree."""

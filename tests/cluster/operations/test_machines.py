@@ -73,7 +73,7 @@ def machines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machin
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_nodes_on_separate_machines_replicate_and_forward_over_tls(machines: Machines, tmp_path: Path) -> None:
+def test_nodes_on_separate_machines_replicate_a_push_over_tls(machines: Machines, tmp_path: Path) -> None:
     assert request(machines.urls[0], "POST", "/repos", body={"repo_id": "alice/project"}).status == 201
     machines.stop(2)
     work, trusted = tmp_path / "work", {"GIT_SSL_CAINFO": str(tmp_path / "cert.pem")}
@@ -121,7 +121,7 @@ def test_a_node_with_an_untrusted_certificate_is_not_reported_as_down(
 
 
 @pytest.mark.slow
-def test_a_rolled_back_founder_is_fenced_even_with_strict_mutual_tls(tmp_path, monkeypatch, capsys) -> None:
+def test_a_first_node_restored_from_an_old_copy_is_fenced_under_strict_mutual_tls(tmp_path, monkeypatch, capsys) -> None:
     def gitquorum(*words):
         capsys.readouterr()
         assert main(["-C", str(founder), *words, "--json"]) == 0

@@ -23,7 +23,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.long
-def test_a_local_cluster_adds_nodes_and_then_removes_its_first_node(tmp_path, work):
+def test_the_first_node_can_be_removed_after_other_nodes_are_added(tmp_path, work):
     with closing(Cluster(tmp_path, "direct", base_port=free_port_range(3))) as cluster:
         cluster.cli("up", "--nodes", "1", "--broker", "direct", "--base-port", str(cluster.base_port))
         name, first = cluster.create(), work.commit()

@@ -61,7 +61,7 @@ def test_a_partitioned_read_replica_serves_clones_large_files_and_web_pages(regi
     for node in regions.far:
         wait(lambda url=node.url: request(url, "GET", f"/repos/{name}", unknown=True).ok, PATIENCE_S, f"{name} is public")
     with regions.cut():
-        for node in regions.far:  # the other node forwards to the read replica
+        for node in regions.far:  # a node without a replica forwards requests to the read replica
             url, into = f"{node.url}/{name}.git", tmp_path / node.id
             git(*header_options(regions.headers | LOCAL), "clone", "-q", url, str(into), cwd=tmp_path, **FILTER)
             assert (Work(into).tip(), (into / "logo.psd").read_bytes()) == (tip, logo)
@@ -71,7 +71,7 @@ def test_a_partitioned_read_replica_serves_clones_large_files_and_web_pages(regi
 
 
 @pytest.mark.long
-def test_a_read_replica_serves_git_over_ssh_and_forwards_a_push_to_home(regions, tmp_path):
+def test_a_read_replica_supports_reads_and_pushes_over_ssh(regions, tmp_path):
     need("ssh")
     keys = {"ada": {"keys": {"desk": {"key": new_key(tmp_path / "id")}}}}
     assert request(regions.at_home[0].url, "PATCH", "/access", body=keys).ok
@@ -105,7 +105,7 @@ def test_read_staleness_stays_bounded_despite_partitions_and_clock_jumps(regions
 
 
 @pytest.mark.long
-def test_every_conflict_policy_keeps_the_commits_of_both_regions(regions):
+def test_commits_from_both_regions_are_kept_under_every_conflict_policy(regions):
     assert not outposts(regions, "always", branches=2, cuts=1, cut_s=3.0, up_s=0.5, rate=4.0).bad
 
 

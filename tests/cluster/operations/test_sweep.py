@@ -41,7 +41,7 @@ def test_a_sweep_erases_a_pushed_password_from_every_file(tmp_path: Path, work: 
         name, password = cluster.create(), secrets.token_hex(12)
         good = work.commit("good")
         work.git("push", cluster.url(1, name), "main")
-        for number, size in enumerate((10, 3000, 20_000) * 2):  # packs both smaller and larger than a journal page
+        for number, size in enumerate((10, 3000, 20_000) * 2):  # some packs fit into a journal page, and some do not
             (work.path / "secret").write_text(f"{secrets.token_hex(size)} {password}\n")
             work.git(*STORED, "add", "secret")
             bad = work.commit()
@@ -56,7 +56,7 @@ def test_a_sweep_erases_a_pushed_password_from_every_file(tmp_path: Path, work: 
         cluster.cli("repo", "sweep", name)
         assert page_of(cluster, name, bad) == 200, "it is not 14 days old"
         assert cluster.cli("repo", "sweep", name, "--now", "--yes").out.startswith(f"swept {name}: ")
-        wait(lambda: not holders(cluster, password), 150, "no file has the password", 3.0)  # the stage keeps packs for 60 s
+        wait(lambda: not holders(cluster, password), 150, "no file has the password", 3.0)  # staged packs are kept for 60 s
         assert page_of(cluster, name, bad) == 404
         for node in NODES:
             assert cluster.clone(node, name, tmp_path / f"copy-{node}").tip() == good
@@ -65,7 +65,7 @@ def test_a_sweep_erases_a_pushed_password_from_every_file(tmp_path: Path, work: 
 
 @pytest.mark.long
 def test_a_rejoining_node_does_not_copy_a_swept_password_into_its_journal(tmp_path: Path, work: Work) -> None:
-    """The rejoining node copies the history, and its peers still serve the obsolete packs."""
+    """The rejoining node copies the history while its peers still serve the obsolete packs that contain the password."""
     with closing(Cluster(tmp_path / "cluster", "direct")) as cluster:
         cluster.up()
         name, password, good = cluster.create(), secrets.token_hex(12), work.commit("good")

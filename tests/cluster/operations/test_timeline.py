@@ -16,7 +16,7 @@ pytestmark = pytest.mark.cluster
 
 PAGE = (ROOT / "docs/troubleshooting.md").read_text().partition("### A push is slow")[2].partition("\n#")[0]
 TRIES = 8
-"""The test retries, because on a busy machine another node may really be the slowest, and ``tx show`` then names that node."""
+"""The maximum number of attempts. On a busy machine, ``tx show`` may correctly report a different node as the slowest."""
 
 
 @pytest.mark.long

@@ -48,8 +48,8 @@ def test_the_trace_of_an_aborted_push_links_to_the_clients_trace(direct: Cluster
 
 
 @pytest.mark.long
-def test_a_hanging_receiver_causes_dropped_traces_but_blocks_no_push(direct: Cluster) -> None:
-    """If a push waited for the receiver, it would exceed the client's timeout of 8 s."""
+def test_a_hanging_trace_receiver_does_not_block_pushes(direct: Cluster) -> None:
+    """A push that waited for the receiver would exceed the client's timeout of 8 s. The node must drop traces instead."""
     with receiver() as jaeger:
         jaeger.answers.clear()
         direct.start_with({"GITQUORUM_OTLP_URL": jaeger.url, "GITQUORUM_TRACE_SHARE": "1"}, 1)

@@ -43,7 +43,7 @@ def test_every_node_opens_two_named_connections_as_its_own_user(own_rabbitmq: Cl
 
     def named() -> Counter[tuple[str, str]]:
         found = rows(Management(own_rabbitmq), "connections")
-        # The UI opens no connections, except unnamed ones while a user inspects a queue.
+        # Only gitquorum's connections are counted. The UI opens unnamed connections while a user inspects a queue.
         return Counter(
             (each["client_properties"]["connection_name"], each["user"])
             for each in found

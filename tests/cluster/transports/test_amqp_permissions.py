@@ -163,7 +163,7 @@ def test_a_forged_user_id_is_refused(broker: Broker) -> None:
 
 
 @pytest.mark.parametrize("user", [ONE, OPERATOR])
-def test_same_operations_succeed_for_a_user_with_permission(broker: Broker, user: str) -> None:
+def test_the_refused_operations_succeed_for_a_user_with_permission(broker: Broker, user: str) -> None:
     """Shows that the refusals in the other tests are caused by missing permissions, not by malformed operations."""
     allowed = (
         {
@@ -181,8 +181,8 @@ def test_same_operations_succeed_for_a_user_with_permission(broker: Broker, user
 
 
 @pytest.mark.parametrize("what", ALLOWED)
-def test_node_users_can_perform_the_documented_exceptions(broker: Broker, what: str) -> None:
-    """Documents that these operations are allowed, so that nobody relies on the broker to block them."""
+def test_a_node_user_can_perform_the_operations_documented_as_allowed(broker: Broker, what: str) -> None:
+    """Nobody should rely on the broker to block these operations."""
     try:
         assert refusal(broker, ONE, ALLOWED[what]) == (0, "")
     finally:
@@ -223,7 +223,7 @@ async def test_dead_lettering_cannot_be_used_to_impersonate_a_node(broker: Broke
     await asyncio.to_thread(broker.purge)
 
 
-def test_operator_may_only_read_the_inspect_and_dead_letter_queues(broker: Broker) -> None:
+def test_the_operator_can_read_the_inspect_and_dead_letter_queues_but_no_others(broker: Broker) -> None:
     shelves = {"get from gitquorum.inspect", "get from gitquorum.dead-letters", "purge gitquorum.inspect"}
     for what, act in REFUSED.items():
         expected = 0 if what in shelves else ACCESS_REFUSED  # permission to read a queue includes purging it
@@ -282,8 +282,8 @@ def holding(url: str, connections: int) -> Iterator[None]:
 
 
 def in_the_end(attempt: Callable[[], str], wanted: str) -> str:
-    """Retries until the attempt's error contains ``wanted``. If ``wanted`` is empty, retries until the attempt succeeds.
-    RabbitMQ updates its counts of connections and channels with a delay."""
+    """Retries until the attempt fails with an error that contains ``wanted``, or until it succeeds if ``wanted`` is empty.
+    Retries are needed because RabbitMQ updates its connection and channel counts with a delay."""
     give_up_at = time.monotonic() + PATIENCE_S
     while True:
         words = attempt()
@@ -292,7 +292,7 @@ def in_the_end(attempt: Callable[[], str], wanted: str) -> str:
         time.sleep(0.5)
 
 
-def test_guest_user_does_not_exist_and_node_users_cannot_use_the_management_ui(broker: Broker) -> None:
+def test_the_broker_refuses_guest_logins_and_ui_logins_by_nodes(broker: Broker) -> None:
     if not (source := sources().users) or not source.killable:
         pytest.skip("who else has an account on a broker that was given is not ours to say")
     words = refused_when_opening(f"amqp://guest:guest@{broker.host}:{broker.amqp_port}/{VHOST}")
@@ -306,7 +306,7 @@ def test_guest_user_does_not_exist_and_node_users_cannot_use_the_management_ui(b
 
 
 async def test_a_node_connects_even_if_the_broker_refuses_passive_declares(broker, monkeypatch):
-    """Simulates the 403 that RabbitMQ 4.2.6 and 4.3.0 return, by using active declares, which every version refuses."""
+    """RabbitMQ 4.2.6 and 4.3.0 refuse passive declares with a 403. The test uses active declares to simulate that error."""
     make_missing, checked = consuming._make_missing, []
 
     async def strictly(session, act, what):
@@ -320,8 +320,8 @@ async def test_a_node_connects_even_if_the_broker_refuses_passive_declares(broke
     assert "exchange gitquorum" in checked
 
 
-def test_connection_and_channel_limits_stop_a_leaking_node_but_not_its_peers(broker: Broker) -> None:
-    """Connects as ``GHOST``, which no other test uses. Closed connections and channels briefly count toward a user's limits."""
+def test_a_node_that_leaks_connections_or_channels_is_limited_without_affecting_peers(broker: Broker) -> None:
+    """Uses the otherwise unused ``GHOST`` account, because closed connections briefly count toward an account's limits."""
     refused, leaks = f"({NOT_ALLOWED})", broker.url(GHOST)
     assert in_the_end(lambda: refused_when_opening(leaks, channels=NODE_CHANNELS_MAX), "") == ""
     words = in_the_end(lambda: refused_when_opening(leaks, channels=NODE_CHANNELS_MAX + 1), refused)
@@ -365,7 +365,7 @@ def test_the_live_broker_has_the_limits_defined_in_the_topology(broker: Broker) 
 
 
 async def test_deleting_the_inspect_queue_does_not_affect_other_nodes(broker: Broker) -> None:
-    """A node may delete the inspect queue, because its length is a node setting. It may delete no other shared resource."""
+    """The inspect queue is the only shared resource that a node may delete. A node deletes it to apply a new length."""
     async with amqp_cluster(broker) as cluster:
         two, three = await cluster.start(TWO), await cluster.start(THREE)
         assert await asyncio.to_thread(refusal, broker, ONE, lambda c: c.queue_delete(INSPECT_QUEUE)) == (0, "")

@@ -42,7 +42,7 @@ async def test_broker_accepts_every_queue_argument_and_creates_the_declared_queu
     assert {queue["type"] for queue in found} == {"quorum"}
 
 
-async def test_requests_inspection_and_fast_failure_work_with_quorum_queues(cluster: AmqpCluster) -> None:
+async def test_the_transport_works_with_quorum_queues(cluster: AmqpCluster) -> None:
     one, _ = await cluster.start(ONE), await cluster.start(TWO)
     assert isinstance(await one.ask(TWO, prepare(pack_bytes=100_000)), Refused)
     one.post(GHOST, claim())
@@ -81,7 +81,7 @@ async def test_repeatedly_requeued_request_is_eventually_dead_lettered(cluster: 
     """A request that crashes its node on every delivery must not be redelivered forever."""
 
     def take(channel: Any, *, expected: bool) -> int | None:
-        """Returns the next delivery's tag, or ``None`` on a timeout. A quorum queue requeues only after consensus."""
+        """Returns the next delivery's tag, or ``None`` on a timeout. Polls because a quorum queue requeues with a delay."""
         give_up_at = time.monotonic() + (PATIENCE_S if expected else 5.0)
         while time.monotonic() < give_up_at:
             method, _, _ = channel.basic_get(inbox(TWO))
@@ -105,7 +105,7 @@ async def test_repeatedly_requeued_request_is_eventually_dead_lettered(cluster: 
     assert await asyncio.to_thread(come_back) == DELIVERIES_MAX + 1, "the first delivery, and as many returns"
 
 
-async def test_queue_of_the_wrong_type_is_reported_by_name_and_left_alone(cluster: AmqpCluster) -> None:
+async def test_the_error_for_a_queue_of_the_wrong_type_names_the_queue(cluster: AmqpCluster) -> None:
     cluster.queue_type = "classic"
     with pytest.raises(TimeoutError):
         await cluster.start(ONE, timeout_s=1.0)

@@ -21,13 +21,13 @@ pytestmark = pytest.mark.cluster
 
 @pytest.fixture(autouse=True)
 def no_time_limit_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Increases the timeouts, so that a slow broker is not skipped, and a node that waits for a timeout fails the test."""
+    """Increases the timeouts, so that nodes do not skip a slow broker. If a node waits for a timeout, the test fails."""
     for name in ("CONNECT_TIMEOUT_S", "HANDSHAKE_TIMEOUT_S"):
         monkeypatch.setattr(f"broker.connection.{name}", 4 * PATIENCE_S)
 
 
 def url_of(user: str, *brokers: Broker | int) -> str:
-    """Returns a URL that lists the brokers in order. A number stands for a port without a broker."""
+    """Returns a URL that lists the brokers in order. An integer argument is a port on which no broker listens."""
     first = next(each for each in brokers if isinstance(each, Broker))
     dead = first.url(user).replace(f"{first.host}:{first.amqp_port}", "127.0.0.1:{}")
     return ",".join(each.url(user) if isinstance(each, Broker) else dead.format(each) for each in brokers)

@@ -36,7 +36,7 @@ async def cluster(broker: Broker) -> AsyncIterator[AmqpCluster]:
         yield started
 
 
-async def test_prepare_can_be_read_from_the_inspect_queue_repeatedly(cluster: AmqpCluster) -> None:
+async def test_a_prepare_message_can_be_read_from_the_inspect_queue_repeatedly(cluster: AmqpCluster) -> None:
     """The headers describe the message for inspection, and a reply identifies the request that it answers (M6)."""
     one, _ = await cluster.start(ONE), await cluster.start(TWO)
     await one.ask(TWO, prepare(pack_bytes=100))
@@ -61,7 +61,7 @@ async def test_prepare_can_be_read_from_the_inspect_queue_repeatedly(cluster: Am
 
 
 def of(message: dict[str, Any]) -> tuple[list[dict[str, Any]], str]:
-    """Returns the messages in an envelope, and its sender."""
+    """Returns an envelope's messages and the envelope's sender."""
     envelope = json.loads(message["payload"])
     return envelope["letters"], envelope["sender"]
 
@@ -193,7 +193,7 @@ async def test_nodes_work_when_the_dead_letter_queue_is_missing(cluster: AmqpClu
     await asyncio.to_thread(cluster.broker.purge)  # recreates the queue, which the next test may need
 
 
-async def test_the_inspect_queue_follows_changes_to_its_length_setting(cluster: AmqpCluster) -> None:
+async def test_the_inspect_queue_is_resized_when_its_length_setting_changes(cluster: AmqpCluster) -> None:
     def lengths() -> list[int]:
         queues = cluster.broker.api(f"queues/{VHOST}")
         return [q["arguments"]["x-max-length"] for q in queues if q["name"] == INSPECT_QUEUE]

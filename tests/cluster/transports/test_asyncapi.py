@@ -84,13 +84,13 @@ async def test_dead_lettering_adds_headers_and_keeps_the_original_ones(cluster: 
 
 
 def test_messages_of_a_running_cluster_match_the_document(own_rabbitmq: Cluster, work: Work) -> None:
-    """Pushes through each node, then with two nodes paused. This produces every checked message kind regardless of timing."""
+    """To produce every checked message kind reliably, the test pushes through each node, and again with two nodes paused."""
     name = own_rabbitmq.create(label="asyncapi")
     for node in (1, 2, 3, 1):
         work.commit()
         work.git("push", own_rabbitmq.url(node, name), "HEAD:main")
     work.commit()
-    work.hook("pre-push", own_rabbitmq.will_be_paused(2, 3))  # peers paused earlier would be suspected and get no prepare
+    work.hook("pre-push", own_rabbitmq.will_be_paused(2, 3))  # node 1 would not contact peers paused earlier
     work.git("push", own_rabbitmq.url(1, name), "HEAD:main", ok=False)
     own_rabbitmq.resume(2)
     own_rabbitmq.resume(3)

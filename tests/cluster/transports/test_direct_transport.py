@@ -60,14 +60,14 @@ async def drained(peers: HttpPeers, message: Download = DOWNLOAD, stall_s: float
 
 
 async def test_a_vote_reaches_a_peer_that_accepts_no_connections(cluster: DirectCluster) -> None:
-    """The vote travels in the response to the request."""
+    """The vote is sent in the HTTP response, so the voter does not need to open a connection."""
     one, two = await cluster.start(ONE, listens=False), await cluster.start(TWO)
     for number in range(1, 4):
         assert await one.ask(TWO, claim(round_=number)) == refused(number)
     assert not two.lost
 
 
-async def test_requests_are_also_carried_in_responses(cluster: DirectCluster) -> None:
+async def test_an_http_response_can_carry_protocol_requests(cluster: DirectCluster) -> None:
     one, two = await cluster.start(ONE, listens=False), await cluster.start(TWO, lambda sender, message: None)
     one.post(TWO, claim())
     await until(lambda: two.requests, PATIENCE_S, 0.02)
@@ -126,7 +126,7 @@ async def test_an_answer_to_another_request_is_rejected(cluster: DirectCluster) 
         await cluster.peers[ONE].request(TWO, Ping(), timeout_s=PATIENCE_S)
 
 
-async def test_a_pack_is_streamed_from_its_offset(cluster: DirectCluster) -> None:
+async def test_a_pack_download_starts_at_the_requested_offset(cluster: DirectCluster) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO, download=serving([BYTES[:400], BYTES[400:1000]]))
     assert await drained(cluster.peers[ONE]) == BYTES[:1000]
@@ -190,7 +190,7 @@ async def test_an_oversized_history_page_is_truncated_to_its_first_entries(
 
 
 @pytest.mark.parametrize(("kind", "status"), [("mail", 404), ("claim", 404), ("nonsense", 404), ("pong", 404), ("ping", 400)])
-async def test_protocol_messages_are_refused_without_a_direct_transport(kind: str, status: int) -> None:
+async def test_a_node_that_has_no_direct_transport_refuses_protocol_messages_over_http(kind: str, status: int) -> None:
     server = DirectServer(codec(TWO), Answering(pong, nothing), transport=None)
     answer = await server.serve(kind, sealed(claim()))
     assert (answer.status, answer.content_type) == (status, "application/problem+json")
@@ -218,12 +218,12 @@ async def test_bad_envelopes_are_refused_and_counted(cluster: DirectCluster) -> 
     assert (await server.serve("mail", good)).status == 200
 
 
-async def test_a_stopping_node_finishes_pending_responses_and_returns_503(cluster: DirectCluster) -> None:
+async def test_stopping_a_node_completes_its_pending_responses(cluster: DirectCluster) -> None:
     two = await cluster.start(TWO, lambda sender, message: None)
     server = cluster.servers[TWO]
     waiting = asyncio.create_task(server.serve("mail", sealed(claim())))
     await asyncio.sleep(0)
-    async with asyncio.timeout(PATIENCE_S):  # expires before a pending response would time out
+    async with asyncio.timeout(PATIENCE_S):  # shorter than the timeout of a pending response
         await two.transport.stop()
         assert (await waiting).body == b""
         answer = await server.serve("mail", sealed(claim()))
@@ -265,7 +265,7 @@ async def raw_server(cluster: DirectCluster, respond: Any) -> asyncio.Server:
     return await asyncio.start_server(respond, "127.0.0.1", port)
 
 
-async def test_a_peer_that_hangs_up_is_retried_once_and_then_reported_lost(cluster: DirectCluster) -> None:
+async def test_a_peer_that_hangs_up_twice_is_reported_as_lost(cluster: DirectCluster) -> None:
     calls = 0
 
     async def hang_up(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

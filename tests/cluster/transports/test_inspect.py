@@ -47,7 +47,7 @@ def management(own_rabbitmq: Cluster) -> Management:
 
 
 def of(messages: list[dict[str, Any]], name: str, kind: str) -> list[dict[str, Any]]:
-    """The messages of one kind about one repository."""
+    """Returns the messages that have the given kind and refer to the given repository."""
     kept = [each for each in messages if each["properties"].get("type") == kind]
     return [each for each in kept if each["properties"]["headers"].get("repository") == name.lower()]
 
@@ -58,7 +58,7 @@ def test_a_prepare_stays_in_the_queue_after_it_is_read(own_rabbitmq: Cluster, ma
     txn = work.git("push", own_rabbitmq.url(1, name), "HEAD:main").transaction
 
     def of_both() -> list[dict[str, Any]]:
-        """Returns the prepare messages once each peer's prepare has arrived. A prepare may be late or retransmitted."""
+        """Returns the prepare messages, or an empty list until both peers have one. Messages may be late or duplicated."""
         found = [each for each in of(management.messages(), name, "gitquorum.prepare.v1") if txn in each["payload"]]
         return found if len({each["routing_key"] for each in found}) > 1 else []
 
@@ -98,7 +98,7 @@ def test_all_messages_of_a_push_can_be_inspected(own_rabbitmq: Cluster, manageme
     wait(lambda: len(of(management.messages(), name, "gitquorum.commit.v1")) >= 2, 60, "commits are seen, too")
 
     def yeses() -> list[tuple[dict[str, Any], dict[str, Any]]]:
-        """Pairs each prepare with its vote. A late vote may arrive in a batch, and a resent prepare gets two votes."""
+        """Pairs each prepare message with its yes vote. Late votes may be batched, and a resent prepare gets two votes."""
         messages = management.messages()
         return [
             (prepare, vote)
@@ -146,7 +146,7 @@ def test_the_inspecting_user_cannot_change_anything_or_read_inboxes(own_rabbitmq
 
 @pytest.mark.slow
 def test_a_sweep_empties_the_queue_without_disabling_it(own_rabbitmq: Cluster, management: Management, work: Work) -> None:
-    """The queue's copies of messages could still contain a password that the sweep removed (K3)."""
+    """Messages in the inspect queue could otherwise still contain a password that the sweep removed (K3)."""
     name = own_rabbitmq.create(label="swept")
 
     def receivers(txn: str) -> set[str]:

@@ -95,7 +95,7 @@ async def test_messages_from_another_cluster_are_refused(cluster: Any) -> None:
     assert not two.deliveries
 
 
-async def test_a_forged_reply_never_arrives(cluster: Any) -> None:
+async def test_a_forged_reply_is_never_delivered(cluster: Any) -> None:
     liar = codec(TWO)
     one, _ = await cluster.start(ONE), await cluster.start(TWO, its_codec=liar)
     assert isinstance(await one.ask(TWO, claim()), Refused)

@@ -1,4 +1,4 @@
-"""Creates a cluster with an installed release c5eb477, upgrades the cluster, and checks that nothing is lost.
+"""Creates a cluster with release c5eb477, upgrades the cluster, and checks that nothing is lost.
 
     python -m tests.compatibility.migration.live OLD/.venv/bin/gitquorum [--broker local]
 
@@ -26,7 +26,7 @@ NEW = (sys.executable, "-P", "-m", "node")
 
 
 class Upgraded(Cluster):
-    """A cluster that runs ``program``, with no settings in the environment."""
+    """A cluster that runs ``program`` without inheriting any ``GITQUORUM_`` environment variables."""
 
     program = NEW
 
@@ -69,7 +69,7 @@ def write_old_data(cluster, work):
     assert work.git("push", cluster.url(1, DOUBT), "main", ok=False).code != 0
     assert cluster.fired(1, "before-decision") == 1
     cluster.kill(2)
-    refs[DOUBT] |= {ref: work.tip() for ref in refs[DOUBT] if ref in ("HEAD", "refs/heads/main")}  # a majority accepted it
+    refs[DOUBT] |= {ref: work.tip() for ref in refs[DOUBT] if ref in ("HEAD", "refs/heads/main")}  # a majority voted yes
     return refs
 
 

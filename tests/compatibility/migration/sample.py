@@ -1,4 +1,4 @@
-"""The data directory of one node, written by release c5eb477. The node was killed with a push in doubt.
+"""Provides a sample data directory from release c5eb477. Its node was killed while the outcome of a push was unknown.
 
 To record it again: python -m tests.compatibility.migration.sample OLD/.venv/bin/gitquorum
 """

@@ -1,6 +1,6 @@
-"""Interrupts the migration at each system call that changes the disk, and checks the next start.
+"""Interrupts the migration at each system call that changes the disk, and checks that the node can start afterwards.
 
-python -m tests.compatibility.migration.steps [N]    N: interrupt only every N-th page write
+Usage: python -m tests.compatibility.migration.steps [N]. If N is given, only every N-th page write is interrupted.
 """
 
 import asyncio

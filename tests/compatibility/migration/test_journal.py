@@ -52,7 +52,7 @@ async def replayed(journal, name):
     return reduce(Register.applied, (entry.change for entry in await journal.history(name, 0, 99)), Register(name, VOTERS))
 
 
-async def test_rows_are_preserved_and_values_match_history(data):
+async def test_migration_preserves_the_rows_of_the_journal(data):
     before = preserved(data / JOURNAL)
     async with opened(data) as journal:
         assert list(await journal.in_doubt()) == ["alice/doubt"]
@@ -66,7 +66,7 @@ async def test_rows_are_preserved_and_values_match_history(data):
     assert select(data / JOURNAL, "PRAGMA integrity_check") == [("ok",)]
 
 
-async def test_the_scrub_replaces_an_old_git_config_without_reporting_damage(data):
+async def test_an_old_git_config_is_replaced_and_not_reported_as_damage(data):
     assert (data / "Alice/Busy.git/config").read_bytes() != config_of(ObjectFormat.SHA1)
     async with opened(data) as journal:
         register = (await journal.load("alice/busy", VOTERS)).register
@@ -118,7 +118,7 @@ async def test_a_damaged_repository_stays_damaged_until_it_is_repaired(data, tmp
         "ALTER TABLE refs RENAME COLUMN oid TO oie",
     ],
 )
-async def test_a_damaged_promise_or_file_record_forces_a_rejoin(data, damage):
+async def test_a_node_rejoins_if_essential_journal_data_is_damaged(data, damage):
     edit(data, damage)
     async with opened(data) as journal:
         assert journal.epochs.member_record.state is MemberState.REJOINING
@@ -132,7 +132,7 @@ async def test_a_damaged_promise_or_file_record_forces_a_rejoin(data, damage):
         ("version 3: two digests", SetAside(Cause.HISTORY, "version 3: two digests")),
     ],
 )
-async def test_a_stopped_replica_is_still_set_aside_after_migration(data, stopped, aside):
+async def test_a_stopped_replica_stays_out_of_service_after_migration(data, stopped, aside):
     columns = f"repository, sequence, present, name, head, voters, floor, refs_sum, applied, synced, '{stopped}'"
     edit(data, f"UPDATE registers SET stopped = '{stopped}', value_sum = row_sum('registers value', {columns})")
     async with opened(data) as journal:
@@ -157,7 +157,7 @@ def test_the_journal_of_another_node_is_not_migrated(data):
 @needs_seccomp
 @pytest.mark.slow
 @pytest.mark.long
-def test_a_kill_or_a_full_disk_loses_nothing():
+def test_migration_loses_no_data_if_it_is_killed_or_the_disk_is_full():
     subprocess.run(
         [sys.executable, "-m", "tests.compatibility.migration.steps", "7"], cwd=Path(__file__).parents[3], check=True
     )

@@ -1,4 +1,4 @@
-"""Changes of release c5eb477 have no ``value``, so they cannot be used to verify a snapshot."""
+"""Release c5eb477 wrote changes without a ``value`` field, so those changes cannot be used to verify a snapshot."""
 
 from node.protocol.model.register import Register
 from node.protocol.recovery import snapshot
@@ -26,7 +26,7 @@ async def test_a_node_that_is_far_behind_catches_up_from_history(monkeypatch):
 
 
 @simulated
-async def test_only_the_first_backup_commits_an_empty_change(monkeypatch):
+async def test_old_history_gets_one_empty_change_even_after_two_backups(monkeypatch):
     async with InProcessCluster() as cluster:
         await write_old_changes(cluster, monkeypatch, 2)
         before = await cluster.read(A)

@@ -1,4 +1,4 @@
-"""The settings and clients of release c5eb477 keep working, and a node is never opened to the network implicitly."""
+"""Tests that settings and clients from release c5eb477 still work, and that no node is exposed to the network implicitly."""
 
 import json
 import subprocess
@@ -37,14 +37,14 @@ def cluster_in(*folders):
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_a_node_on_loopback_keeps_open_access(config, encoding):
+def test_migration_keeps_access_open_if_the_node_listens_on_loopback(config, encoding):
     config.write_text(config.read_text(), encoding=encoding)
     assert [migrate_settings(config), migrate_settings(config)] == [True, False]
     assert Config.from_file(config).access == "open"
     assert config.stat().st_mode & 0o777 == 0o600
 
 
-async def test_migration_keeps_access_control_on_a_configured_or_newer_node(config, monkeypatch):
+async def test_migration_does_not_open_access_if_access_is_configured_or_the_journal_is_new(config, monkeypatch):
     monkeypatch.setenv("GITQUORUM_ACCESS", "tokens")
     assert not migrate_settings(config)
     await open_journal(config.with_name("data")).close()
@@ -53,7 +53,7 @@ async def test_migration_keeps_access_control_on_a_configured_or_newer_node(conf
 
 
 @pytest.mark.parametrize("line", ['host = "0.0.0.0"', 'public_url = "https://proxy.example.org"'])
-def test_migration_of_an_exposed_node_fails_with_working_advice(config, line):
+def test_the_migration_error_for_an_exposed_node_suggests_valid_settings(config, line):
     config.write_text(config.read_text().replace('host = "127.0.0.1"', line))
     before = files(config.parent)
     with pytest.raises(JournalRefused) as refused:
@@ -65,7 +65,7 @@ def test_migration_of_an_exposed_node_fails_with_working_advice(config, line):
     assert "git.example.org" in Config.from_file(config).hosts
 
 
-def test_the_up_command_sets_open_access_even_on_a_node_without_data(config, tmp_path):
+def test_the_up_command_configures_open_access_even_if_the_node_has_no_data(config, tmp_path):
     (lost := tmp_path / "lost").mkdir()
     (lost / "node.toml").write_text(config.read_text())
     prepare_migration(cluster_in(tmp_path, lost), output := Recorder())
@@ -87,7 +87,7 @@ def test_init_compose_lists_the_settings_missing_from_an_old_configuration(confi
     assert not missing_in_compose(cluster_in(tmp_path))
 
 
-async def test_an_open_node_warns_and_accepts_only_its_drill_token(tmp_path):
+async def test_drills_require_the_drill_token_even_with_open_access(tmp_path):
     settings = {"access": "open", "public_url": "https://git.example.org", "drill_token": "s" * 16}
     async with site(tmp_path, **settings) as running:
         app = create_app(running.service, running.cluster.config(A), isolation=Isolation())

@@ -1,4 +1,4 @@
-"""Tests which SSH keys are accepted, and that each key has only one holder."""
+"""Tests which SSH keys are accepted. Also tests that each key has only one owner."""
 
 import asyncio
 import subprocess

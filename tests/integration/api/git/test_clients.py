@@ -40,7 +40,7 @@ def test_a_push_is_committed_and_reported_as_committed(server: Server) -> None:
     assert server.service.calls.count("push") == 1
 
 
-def test_the_quarantine_is_removed_soon_after_the_response(server: Server) -> None:
+def test_the_quarantine_folder_is_removed_soon_after_a_push(server: Server) -> None:
     server.git("push", "origin", "main", cwd=server.work())
     deadline = time.monotonic() + 60
     while server.service.quarantines():
@@ -48,7 +48,7 @@ def test_the_quarantine_is_removed_soon_after_the_response(server: Server) -> No
         time.sleep(0.01)
 
 
-def test_progress_needs_a_terminal_but_the_outcome_is_always_shown(server: Server) -> None:
+def test_a_quiet_push_shows_the_outcome_but_no_progress(server: Server) -> None:
     work = server.work()
     said = {}
     for name, option in (("loud", "--progress"), ("quiet", "--quiet")):
@@ -87,7 +87,7 @@ def test_ls_remote_shows_peeled_tags_and_head(filled: Server, protocol: str) -> 
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_cloning_an_empty_repository_sets_its_default_branch(server: Server, protocol: str) -> None:
+def test_a_clone_of_an_empty_repository_gets_the_default_branch(server: Server, protocol: str) -> None:
     server.create("alice/empty", head="refs/heads/trunk")
     ran = server.git("-c", f"protocol.version={protocol}", "clone", server.url("alice/empty"), "empty")
     assert "empty repository" in ran.err
@@ -106,7 +106,7 @@ def test_a_fetch_transfers_only_new_objects(filled: Server, protocol: str) -> No
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_a_shallow_clone_by_depth_can_be_deepened(filled: Server, protocol: str) -> None:
+def test_a_shallow_clone_can_be_deepened(filled: Server, protocol: str) -> None:
     version = ("-c", f"protocol.version={protocol}")
     filled.git(*version, "clone", "--quiet", "--depth=2", filled.url(), "copy")
     copy = filled.folder / "copy"
@@ -261,7 +261,7 @@ def test_branches_and_tags_are_deleted(filled: Server) -> None:
     assert list(filled.service.bare("alice/project").glob("objects/pack/*")) == packs, "no pack is sent, none is received"
 
 
-def test_the_current_branch_is_not_deleted(filled: Server) -> None:
+def test_deleting_the_current_branch_is_refused(filled: Server) -> None:
     ran = filled.git("push", "origin", ":main", cwd=filled.folder / "work", ok=False)
     assert "[remote rejected] main (deletion of the current branch prohibited)" in ran.err
 
@@ -285,7 +285,7 @@ def test_many_refs_are_pushed_and_listed(filled: Server) -> None:
         assert len(out.splitlines()) == 1002
 
 
-def test_one_branch_is_listed_without_the_others(filled: Server) -> None:
+def test_ls_remote_can_list_a_single_branch(filled: Server) -> None:
     assert filled.git("ls-remote", filled.url(), "main").out.endswith("\trefs/heads/main\n")
 
 
@@ -302,7 +302,7 @@ def test_the_repository_name_in_a_push_is_case_insensitive(server: Server) -> No
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_ls_remote_makes_one_read_at_the_requested_consistency(filled: Server, protocol: str) -> None:
+def test_ls_remote_reads_once_and_uses_the_requested_consistency_level(filled: Server, protocol: str) -> None:
     version = ("-c", f"protocol.version={protocol}")
     for header, consistency in (("X-Gitquorum-Consistency: local", "local"), ("X-Nothing: 1", "linearizable")):
         filled.service.consistencies.clear()
@@ -336,7 +336,7 @@ def test_git_shows_why_a_read_cannot_be_served(filled: Server, protocol: str) ->
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_git_shows_a_busy_error_even_if_only_the_final_request_fails(filled: Server, protocol: str) -> None:
+def test_git_shows_the_busy_message_when_only_its_last_request_fails(filled: Server, protocol: str) -> None:
     filled.service.fails["upload_pack"] = Busy("16 fetches run on this node already")
     ran = filled.git("-c", f"protocol.version={protocol}", "clone", filled.url(), "copy", ok=False)
     assert ran.code == 128
@@ -370,7 +370,7 @@ def test_a_queued_client_sees_its_queue_position(filled: Server, protocol: str, 
 
 
 @pytest.mark.parametrize(("protocol", "environment"), [("0", {}), ("2", {}), ("2", OLDER)])
-def test_a_failed_queued_fetch_shows_the_reason(filled: Server, protocol: str, environment: dict[str, str]) -> None:
+def test_git_shows_why_a_queued_fetch_failed(filled: Server, protocol: str, environment: dict[str, str]) -> None:
     filled.service.queue = (1,)
     filled.service.fails["upload_pack"] = Busy("the fetch did not start within 60 minutes; try again later")
     ran = filled.git("-c", f"protocol.version={protocol}", "clone", filled.url(), "copy", ok=False, **environment)
@@ -385,7 +385,7 @@ def test_a_failed_queued_fetch_shows_the_reason(filled: Server, protocol: str, e
 
 @pytest.mark.parametrize("protocol", ["0", "2"])
 def test_a_failed_fetch_is_explained_and_not_cached(filled: Server, protocol: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise git's truncated response would be served again for a minute, even after git has recovered."""
+    """A cached failure would be served for another minute, even after the server's git works again."""
 
     def clone(name: str) -> Ran:
         return filled.git("-c", f"protocol.version={protocol}", "clone", filled.url(), name, ok=False)

@@ -1,4 +1,4 @@
-"""Smart HTTP over real sockets: large packs in constant memory, clients that vanish, and responses that are sent early."""
+"""Tests smart HTTP over real sockets. Covers memory use for large packs, client disconnects, and early responses."""
 
 import os
 import socket
@@ -22,7 +22,7 @@ GROWTH_BYTES_MAX = 40 * 1024**2
 """How much the server's memory may grow, regardless of the transfer size. The limit covers a few buffers per connection."""
 
 FORBIDDEN = (ZERO, "1" * 40, "refs/changes/1")
-"""A command that is refused before its pack is read."""
+"""A ref update that the server refuses before it reads the pack."""
 
 UNPACKED = ("-c", "core.compression=0", "-c", "pack.compression=0", "-c", "core.bigFileThreshold=1m", "-c", "pack.depth=0")
 
@@ -36,7 +36,7 @@ def server(tmp_path: Path) -> Iterator[Server]:
 
 @pytest.fixture
 def foreign(tmp_path: Path) -> Iterator[tuple[Server, psutil.Process]]:
-    """A server in a process of its own."""
+    """Yields a server that runs in a separate process, together with that process."""
     process = subprocess.Popen(
         [sys.executable, "-m", "tests.support.in_process.git_server", str(tmp_path)],
         stdin=subprocess.PIPE,

@@ -24,7 +24,7 @@ PACK = pkt(b"\x01PACK and objects") + FLUSH_PKT
         (pkt(b"NAK\n") + b"PACK without side-bands", b""),
     ],
 )
-def test_the_notice_precedes_the_pack_regardless_of_chunking(before: bytes, after: bytes) -> None:
+def test_the_rename_notice_precedes_the_pack_for_any_chunk_size(before: bytes, after: bytes) -> None:
     answer = before + after
     for size in range(1, len(answer) + 1):
         inserter = NoticeInserter("moved")
@@ -34,7 +34,7 @@ def test_the_notice_precedes_the_pack_regardless_of_chunking(before: bytes, afte
 
 
 @pytest.mark.slow
-async def test_git_shows_the_new_address_once_and_only_to_readers(tmp_path):
+async def test_git_shows_the_new_url_only_to_users_with_read_access(tmp_path):
     need("ssh")
     async with ssh_site(tmp_path) as here, serving(tmp_path, Limits(), here.site.apps[A]) as front:
         committed(await Client(here.site.cluster).rename("ada/web", "ada/shop"))
@@ -54,7 +54,7 @@ async def test_git_shows_the_new_address_once_and_only_to_readers(tmp_path):
             ):
                 said = (await here.git(*command, cwd=clone)).err
                 assert said.count(f"git remote set-url origin {base}/ada/shop.git") == 1, (command, said)
-        await here.git("-c", "http.followRedirects=false", "fetch", http, "main", cwd=clone)  # a redirect would fail
+        await here.git("-c", "http.followRedirects=false", "fetch", http, "main", cwd=clone)  # must work without a redirect
         for url in (f"http://x:{bob}@{host}/ada/web.git", here.url):
             assert "shop" not in (await here.git("fetch", url, key="bob", cwd=clone, ok=False)).err
         assert "moved" not in (await here.git("push", http.replace("/web", "/SHOP"), "fetched:other", cwd=clone)).err

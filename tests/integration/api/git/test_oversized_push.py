@@ -37,7 +37,7 @@ def test_the_error_for_a_huge_push_suggests_repo_import(tmp_path):
         objects._git.limits = objects._shared.limits = replace(objects._git.limits, pack_bytes_max=100_000)
         server.create("alice/project")
         work = server.work(commits=1)
-        for size in (200_000, 500_000, 6_000_000):  # refused by git, by the Content-Length check, and mid-stream, respectively
+        for size in (200_000, 500_000, 6_000_000):  # each size hits a different check: git, Content-Length, or the stream limit
             (work / "noise").write_bytes(random.Random(size).randbytes(size))
             server.commit(work, str(size))
             pushed = server.git("push", "origin", "main", cwd=work, ok=False)

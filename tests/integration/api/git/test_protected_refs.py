@@ -17,7 +17,7 @@ FORCE = "(protected: force needs admin)"
 
 @pytest.fixture
 def work(tmp_path: Path) -> Iterator[tuple[Server, Path]]:
-    """Yields a server and a working copy. Bob has write access, has pushed main and v1, and has rewritten both locally."""
+    """Yields a server and a working copy. Bob pushed main and v1 with write access, and then rewrote both refs locally."""
     with serve(tmp_path, access="tokens") as server:
 
         def run(what: Coroutine[Any, Any, Any]) -> None:

@@ -1,4 +1,4 @@
-"""Smart HTTP without a socket: statuses, headers, outcomes, and the cost of handling garbage."""
+"""Tests smart HTTP without a socket: status codes, headers, push outcomes, and the cost of handling invalid input."""
 
 import asyncio
 import gzip
@@ -35,7 +35,7 @@ UPLOAD_TYPE = ("Content-Type", "application/x-git-upload-pack-request")
 RECEIVE_TYPE = ("Content-Type", PUSH_TYPE)
 V2 = ("Git-Protocol", "version=2")
 GONE = (ZERO_OID, "1" * 40, "refs/heads/gone")
-"""A command that refers to a missing object."""
+"""A ref update that points to a missing object."""
 BEGUN = 2
 """The number of setup transactions: one creates the repository, and one fills it."""
 
@@ -71,7 +71,7 @@ def push_of(service: GitNode, *refs: str, capabilities: str = CAPABILITIES, pack
 
 
 def delay(service: GitNode, wait: Callable[[Callable[[str], None]], Awaitable[None]]) -> None:
-    """Delays each push until its pack has been received and ``wait`` has returned."""
+    """Makes each push receive its whole pack, and then await ``wait`` before it continues."""
 
     async def push(
         name: RepositoryName, commands: Any, pack: Any, *, progress: Callable[[str], None], **others: Any
@@ -97,7 +97,7 @@ def bands(answer: Answer) -> dict[int, bytes]:
 
 
 def agentless(advertisement: bytes) -> list[object]:
-    """Returns the advertisement's packets without the agent and ``object-info``, which the node does not offer."""
+    """Returns the advertisement's packets, minus the agent string and ``object-info``. The node lacks ``object-info``."""
     lines = [line if isinstance(line, bytes) else str(line).encode() for line in packets(advertisement)]
     return [b" ".join(w for w in line.split(b" ") if not w.startswith(b"agent=")) for line in lines if line != b"object-info"]
 
@@ -115,7 +115,7 @@ async def test_the_fetch_advertisement_matches_stock_git(
     path = str(service.bare(f"alice/{repository}"))
     # The node uses this setting for its own git processes.
     real = git("-c", "uploadpack.allowSidebandAll=true", "upload-pack", "--http-backend-info-refs", path, env=env)
-    if b" capabilities^{}" in real:  # newer git always sends capabilities, to name the hash; clients accept either form
+    if b" capabilities^{}" in real:  # newer git sends capabilities even without refs; clients accept both forms
         real = b"0000"
     assert answer.body.startswith(b"001e# service=git-upload-pack\n0000")
     assert agentless(answer.body.removeprefix(b"001e# service=git-upload-pack\n0000")) == agentless(real)
@@ -172,8 +172,8 @@ async def test_a_local_read_is_marked_as_local(app: SmartHttp) -> None:
     assert answer.headers["x-gitquorum-consistency"] == "local"
 
 
-async def test_every_answer_carries_version_digest_and_consistency(app: SmartHttp, service: GitNode) -> None:
-    """The v2 capabilities are served without a majority and marked as local. A push's response shows the new version."""
+async def test_every_response_reports_the_version_digest_and_consistency_level(app: SmartHttp, service: GitNode) -> None:
+    """Protocol v2 capabilities need no majority, so they are marked as local. The response to a push has the new version."""
     before = await service.position("alice/project")
     ls_refs = b"".join(map(pkt, (b"command=ls-refs\n", b"object-format=sha1"))) + b"0000"
     fetch = pkt(f"want {main_of(service)} side-band-64k".encode()) + b"0000" + pkt(b"done\n")
@@ -245,11 +245,11 @@ async def test_an_invalid_request_is_refused_with_a_problem_document(
 
 
 @pytest.mark.parametrize("lonely", [False, True], ids=["others are slow", "no majority"])
-async def test_a_push_waits_for_the_peers_before_returning_404(
+async def test_a_node_waits_for_its_peers_before_it_answers_a_push_with_404(
     app: SmartHttp, service: GitNode, monkeypatch: pytest.MonkeyPatch, lonely: bool
 ) -> None:
-    """The repository was just created on another node. Even if the peers take longer to answer than a push normally waits, this
-    node must not fall back on its local state and report the repository as missing."""
+    """The repository was just created on another node, and the peers answer later than a push normally allows. This node
+    must still wait, because its local state would wrongly report the repository as missing."""
 
     async def read(name: RepositoryName, consistency: Consistency, at_least: int = 0, *, client: str = "") -> Register:
         if consistency is Consistency.LOCAL:
@@ -383,7 +383,7 @@ async def test_buffered_requests_share_one_memory_limit(service: GitNode, monkey
 async def test_identical_large_fetches_are_admitted_even_if_clients_stall(
     service: GitNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Identical requests must share memory while they download. Otherwise, with 20,000 tags, some of 70 clones get a 503."""
+    """Identical fetches must share memory. Otherwise, 70 concurrent clones of a repository with 20,000 tags cause 503s."""
     monkeypatch.setattr(budget, "SMALL_BYTES", 1000)
     monkeypatch.setattr(budget, "BYTES_MAX", 0)
     app = SmartHttp(service, service.config.model_copy(update={"push_commands_bytes_max": 8192}))
@@ -424,7 +424,7 @@ async def test_no_report_is_sent_unless_the_client_requests_it(app: SmartHttp, s
     assert (await service.position("alice/project")).version == 3
 
 
-async def test_a_lone_flush_packet_is_answered_as_a_probe(app: SmartHttp, service: GitNode) -> None:
+async def test_a_request_with_only_a_flush_packet_gets_an_empty_response(app: SmartHttp, service: GitNode) -> None:
     for target, content_type in ((UPLOAD, UPLOAD_TYPE), (RECEIVE, RECEIVE_TYPE)):
         answer = await ask(app, "POST", target, b"0000", [content_type])
         assert (answer.status, answer.body) == (200, b"")
@@ -447,7 +447,7 @@ async def test_a_lone_flush_packet_is_answered_as_a_probe(app: SmartHttp, servic
         (Outcome(OutcomeKind.REJECTED, TxnId("t9"), rejections=((RefName("refs/heads/x"), "fetch first"),)), b"fetch first"),
     ],
 )
-async def test_the_quorums_outcome_is_reported_for_the_ref(
+async def test_the_push_report_shows_the_outcome_that_the_quorum_decided(
     app: SmartHttp, service: GitNode, outcome: Outcome, reason: bytes
 ) -> None:
     async def decided(*_: object, **__: object) -> Outcome:
@@ -485,7 +485,7 @@ async def test_the_report_says_why_a_pack_was_refused(app: SmartHttp, service: G
         (StorageError("the journal refuses writes"), b"unpacker error"),
     ],
 )
-async def test_an_unavailable_node_sends_a_push_report_to_git_and_a_503_to_others(
+async def test_a_push_to_an_unavailable_node_returns_503_unless_the_client_is_git(
     app: SmartHttp, service: GitNode, error: Exception, reason: bytes
 ) -> None:
     service.fails["push"] = error
@@ -543,7 +543,7 @@ async def test_a_long_wait_sends_keepalives_and_progress(
 
 async def test_a_submitted_push_continues_after_its_client_disconnects(app: SmartHttp, service: GitNode) -> None:
     async def lost(event: dict[str, Any]) -> None:
-        if event.get("more_body"):  # do not block on headers, or on a response that is sent in one piece
+        if event.get("more_body"):  # blocks only on the chunks of a streamed body
             await asyncio.Event().wait()  # the client never reads
 
     async def talk(progress: Callable[[str], None]) -> None:
@@ -604,7 +604,7 @@ async def test_a_stalled_reader_is_dropped_and_its_upload_pack_is_stopped(app: S
     assert service.fetches_closed == 1
 
 
-async def test_a_failed_response_is_left_incomplete(app: SmartHttp, service: GitNode) -> None:
+async def test_a_response_is_left_incomplete_if_upload_pack_fails_midway(app: SmartHttp, service: GitNode) -> None:
     async def broken() -> Any:
         yield b"PACK"
         raise StorageError("git upload-pack was killed")

@@ -93,7 +93,7 @@ class Gh:
         return output
 
     async def lists(self, command, *names):
-        """Waits until the output's first column has exactly these names. Lists and settings may lag behind a write."""
+        """Waits until the output's first column equals ``names``. Polls because lists and settings may be briefly stale."""
         deadline = time.monotonic() + 30
         while sorted(line.partition("\t")[0] for line in (await self(command)).splitlines()) != sorted(names):
             assert time.monotonic() < deadline, (command, await self(command))

@@ -48,7 +48,7 @@ def expanded(template, values):
     return re.sub(r"\{([+/?]?)([\w,]+)\}", expand, template)
 
 
-async def test_every_link_returns_its_resource_or_reports_an_unsupported_feature(tmp_path, monkeypatch):
+async def test_every_link_works_unless_its_feature_is_unsupported(tmp_path, monkeypatch):
     monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.0)
     monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.02)
     async with site(tmp_path, hook_targets=(TARGET,), public_url=SITE) as here:

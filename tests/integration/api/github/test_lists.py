@@ -1,4 +1,4 @@
-"""Tests the root routes, organizations, lists of repositories and GraphQL, on four nodes that forward requests."""
+"""Tests GraphQL, the root routes, organizations, and repository lists. The four nodes forward requests to each other."""
 
 import asyncio
 import re

@@ -10,7 +10,7 @@ from tests.support.in_process.git_node import git
 from tests.support.in_process.site import site
 
 
-async def test_unusual_files_and_paths_are_served_or_refused_correctly(tmp_path):
+async def test_the_api_handles_unusual_files_and_paths(tmp_path):
     async with site(tmp_path, access="open") as here:
         api = Api(here)
         await here.create(WEB)
@@ -59,7 +59,7 @@ async def test_unusual_files_and_paths_are_served_or_refused_correctly(tmp_path)
         await api("GET", "contents/d/a", status=406, accept="application/vnd.github.html")
 
 
-async def test_paging_and_etags_work_and_a_repository_may_be_named_api_v3(tmp_path):
+async def test_reads_support_pagination_and_etags(tmp_path):
     async with site(tmp_path, access="open") as here:
         api = Api(here)
         await here.create(WEB)

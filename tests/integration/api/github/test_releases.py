@@ -1,4 +1,4 @@
-"""Releases and assets: API responses, rights, quotas, web pages, and durability across maintenance and restores."""
+"""Tests releases and their assets: API responses, permissions, quotas, web pages, maintenance, and restoring from backup."""
 
 import random
 from hashlib import sha256
@@ -103,7 +103,7 @@ async def test_statuses_and_releases_survive_maintenance_and_a_restore(tmp_path,
         monkeypatch.setattr(module, name, 0.02)
     monkeypatch.setattr(repacker, "NICE", 0)
     monkeypatch.setattr("node.protocol.messages.INLINE_PACK_BYTES_MAX", 64 * 1024)
-    content, notes = random.randbytes(300_000), random.randbytes(60_000).hex()  # the notes do not fit into a small pack
+    content, notes = random.randbytes(300_000), random.randbytes(60_000).hex()  # the notes exceed the inline pack limit
     with capture_logs():
         async with forwarding_site(tmp_path, replaced_packs_keep_s=0.05) as here:
             tip = await here.create(WEB, {"a": "1"})
@@ -150,7 +150,7 @@ async def test_statuses_and_releases_survive_maintenance_and_a_restore(tmp_path,
             await api("POST", f"/api/v3/repos/acme/back/statuses/{tip}", {"state": "failure"}, 201)
 
 
-async def test_statuses_and_releases_from_an_outpost_region_are_stored_in_the_home_region(tmp_path, monkeypatch):
+async def test_an_outpost_forwards_statuses_and_releases_to_the_home_region(tmp_path, monkeypatch):
     monkeypatch.setattr("api.github.releases.TAG_POLLS", 1)
     async with world(tmp_path) as regions:
         await regions.add_outpost()

@@ -44,7 +44,7 @@ FROM_TERRAFORM = {
 
 
 class Client(Api):
-    """Validates responses, and removes each called route from ``unused``."""
+    """An API client that validates responses. It removes each route that it calls from ``unused``."""
 
     def __init__(self, here, account, unused):
         super().__init__(here, token=f"{account}-all")
@@ -221,7 +221,7 @@ async def check_hooks(here, ada, root):
     await ada("POST", f"{path}/pings", status=204)
     await event("second", form=True)
 
-    # A node without hook_targets has no key, so it must not store a secret.
+    # A node without hook_targets has no key for secrets, so it must refuse to store a secret.
     config = sender.delivery._config
     sender.delivery._config = config.model_copy(update={"hook_targets": ()})
     await ada.refuses("PATCH", path, {"config": {"secret": "third"}}, "hook_targets")
@@ -261,7 +261,7 @@ async def check_teams(here, root, ada, eve):
     await root.refuses("POST", TEAMS, {"name": "QA"}, "unique")
     await root.refuses("POST", TEAMS, {"name": "…"}, "Invalid name")
     await root.refuses("DELETE", f"{TEAMS}/qa", None, "not a team")
-    await here.create("acme-web-team-2/secret")  # a group of this name would own the repository
+    await here.create("acme-web-team-2/secret")  # makes the group name acme-web-team-2 unavailable
     for number in ("", "-3"):  # the second team reuses the deleted team's slug, but does not inherit its grants
         made = await root.shows("TeamFull", "POST", TEAMS, body, 201)
         team = "/api/v3" + made["url"].partition("/api/v3")[2] if number else f"{TEAMS}/web-team"
@@ -368,14 +368,14 @@ async def test_an_open_cluster_refuses_settings_that_need_access_control(tmp_pat
         ),
     ],
 )
-def test_the_new_fields_of_records_need_level_3(name, fields):
+def test_the_new_record_fields_require_cluster_level_3(name, fields):
     record = decode(name, json.dumps(fields).encode())
     check_level(record, 3)
     with pytest.raises(RecordRefused, match="needs cluster level 3"):
         check_level(record, 2)
 
 
-def test_records_without_the_new_features_omit_the_new_fields():
+def test_optional_fields_with_default_values_are_omitted_from_records():
     hook = {"kind": "hook", "url": URL, "repos": [WEB], "by": "ada", "since": 0, "format": "github"}
     defaults = json.loads('{"secret": "", "content_type": "json", "active": true}')
     assert json.loads(encode(msgspec.convert(hook | defaults, Hook))) == hook

@@ -1,4 +1,4 @@
-"""Commit statuses: GitHub's answers, concurrent writers, expiry, the pages, and the hidden refs that store them."""
+"""Tests commit statuses: API responses, concurrent writers, expiry, web pages, and storage in hidden refs."""
 
 import asyncio
 from dataclasses import replace
@@ -32,7 +32,7 @@ NAME = RepositoryName.parse(WEB)
 DAY_MS = 86_400_000
 
 
-async def test_statuses_are_listed_combined_and_shown_on_pages(tmp_path, monkeypatch):
+async def test_commit_statuses_appear_in_the_api_and_on_web_pages(tmp_path, monkeypatch):
     async with site(tmp_path) as here:
         ada = await here.account("ada", admin=True)
         api, first = Api(here, token=ada.token), await here.create(WEB, {"a": "1"})
@@ -139,7 +139,7 @@ async def test_concurrent_writers_on_three_nodes_lose_no_status(tmp_path, monkey
         commits = [await here.create(WEB, {"a": "1"}), await here.commit(WEB, {"a": "2"}, branch="topic")]
         before = (await here.service.reads.read(NAME, Consistency.LINEARIZABLE)).position.version
         for node in here.cluster.nodes:
-            await here.cluster.read(node, NAME)  # a write starts from the node's local copy
+            await here.cluster.read(node, NAME)  # updates the local copy, on which writes are based
             here.cluster[node].service.metadata._limiter._wait_s = 120.0
 
         async def write(number):
@@ -178,7 +178,7 @@ def test_the_statuses_of_a_commit_expire_together():
     assert statuses._compacted(text, 701 * DAY_MS) == text.splitlines(keepends=True)[-1]
 
 
-def test_a_full_log_drops_whole_commits_and_keeps_every_context(monkeypatch):
+def test_compacting_a_full_status_log_keeps_or_drops_all_contexts_of_a_commit(monkeypatch):
     monkeypatch.setattr(statuses, "HISTORY_MAX", 2)
     text = log_of(("aa1", "x", 1), ("aa1", "y", 1), *(("aa2", context, 2) for context in "abbbb"))
     assert contexts(statuses._compacted(text, 0), "aa2", 2) == ["b", "b", "a"]

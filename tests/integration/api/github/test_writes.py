@@ -29,7 +29,7 @@ async def version(here):
     return (await here.service.reads.read(NAME, Consistency.LINEARIZABLE)).position.version
 
 
-async def test_bad_input_is_explained_and_changes_nothing(tmp_path):
+async def test_invalid_input_is_refused_with_an_explanation(tmp_path):
     async with site(tmp_path, access="open") as here:
         api, first = Api(here), await here.create(WEB, {"d/a": "1"})
         other = await here.commit(WEB, {"d/a": "2"}, branch="topic", onto=first)
@@ -129,11 +129,11 @@ async def test_git_can_check_out_every_commit_created_through_rest(tmp_path):
         await api("POST", NATIVE, files({"link": None, "b": ""}, branch="bad"))
         await api("POST", "merges", merge, 201)
 
-        await api("GET", "contents/b")  # a read writes out the repository's files
+        await api("GET", "contents/b")  # makes the node write the repository to disk
         clone, protected = tmp_path / "clone", ("-c", "core.protectHFS=true", "-c", "core.protectNTFS=true")
         git(*protected, "clone", "--quiet", str(here.cluster[A].store.path(WEB)), str(clone))
         assert (git("status", "--short", cwd=clone), (clone / "b").exists()) == (b"", True)
-        git("rm", "-rq", ".", cwd=clone)  # the absolute paths are too long for pytest's cleanup
+        git("rm", "-rq", ".", cwd=clone)  # pytest's cleanup cannot delete such long paths
 
 
 async def test_a_json_body_may_have_a_byte_order_mark_or_be_utf_16(tmp_path):
@@ -178,7 +178,7 @@ async def test_a_merge_leaves_the_stored_packs_untouched(tmp_path):
         assert (await api("GET", "contents/a?ref=other", accept="application/vnd.github.raw")).body == b"x\n2\ny\n"
 
 
-async def test_rest_writes_obey_protection_rules_tokens_quotas_and_hooks(tmp_path):
+async def test_rest_writes_are_subject_to_the_same_rules_as_pushes(tmp_path):
     program = tmp_path / "pre-receive"
     program.write_text('#!/bin/sh\nread old new ref\n! git log -1 --format=%s "$new" | grep WIP\n')
     program.chmod(0o755)
@@ -250,7 +250,7 @@ async def test_an_idempotency_key_creates_one_commit_across_all_nodes(tmp_path, 
         await one("POST", NATIVE, files({"y": ""}), 503, idempotency_key="perhaps-in-the-skipped-history")
 
 
-async def test_an_idempotency_key_of_a_repository_token_survives_a_rename(tmp_path):
+async def test_an_idempotency_key_still_works_after_the_repository_is_renamed(tmp_path):
     async with site(tmp_path, trash_days=7) as here:
         await here.edit({"acme": {"kind": "user"}})
         await here.create(WEB)
@@ -294,11 +294,11 @@ async def test_unreferenced_objects_survive_sweeps_until_they_expire(tmp_path, m
         git("fsck", "--strict", cwd=here.cluster[A].store.path(WEB))
 
 
-async def test_the_empty_tree_is_stored_when_it_is_tagged(tmp_path):
+async def test_tagging_the_empty_tree_stores_it_in_a_pack(tmp_path):
     async with site(tmp_path, access="open") as here:
         await here.create(WEB)
         await Api(here).create("tags", tag="empty", message="m", type="tree", object=ObjectFormat.SHA1.empty_tree)
         await Api(here).create(
             "refs", ref="refs/tags/tree", sha=ObjectFormat.SHA1.empty_tree
-        )  # refused unless a pack contains the tree
+        )  # this call would fail if no pack contained the tree
         assert await Api(here).get("tags") == []

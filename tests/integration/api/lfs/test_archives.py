@@ -80,7 +80,7 @@ async def test_archives_include_large_files_only_while_the_setting_is_on(tmp_pat
 
 
 @pytest.mark.slow
-async def test_archives_over_ssh_include_large_files_and_relay_git_errors(tmp_path: Path) -> None:
+async def test_archives_fetched_over_ssh_include_large_files(tmp_path: Path) -> None:
     need("ssh")
     async with ssh_site(tmp_path) as here:
         await fill(here.site)

@@ -1,4 +1,4 @@
-"""Tests Git LFS over HTTP, and forks, with a real node: permissions, and the responses to bad requests."""
+"""Tests Git LFS and forks over HTTP with a real node. Covers permissions and bad requests."""
 
 import json
 from collections.abc import AsyncIterator, Mapping
@@ -106,7 +106,7 @@ async def test_knowing_a_hash_gives_no_access_to_files_of_other_repositories(sit
     assert "actions" not in (await site.batch("ada", "upload")).json["objects"][0]
 
 
-async def test_a_ticket_is_valid_for_one_repository_and_one_direction(site: LfsNode, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_ticket_is_limited_to_one_repository_and_one_operation(site: LfsNode, monkeypatch: pytest.MonkeyPatch) -> None:
     down, up = await site.ticket("ada", "download"), await site.ticket("ada", "upload", "acme/other")
     assert (await site.ask(down, "GET", f"objects/{OID}")).body == LOGO
     assert (await site.ask(down, "PUT", f"objects/{OID}", LOGO)).status == 403
@@ -195,7 +195,7 @@ async def test_locks_are_paginated_and_only_an_admin_can_break_a_lock(site: LfsN
     assert [lock["id"] for lock in (await site.ask("ada", "GET", "locks?path=c")).json["locks"]] == ids[2:]
 
 
-async def test_forking_needs_write_access_to_the_parent_and_the_fork_is_private(site: LfsNode) -> None:
+async def test_forking_requires_write_access_to_the_parent(site: LfsNode) -> None:
     async def fork(who: str, name: str) -> Answer:
         headers = {"Host": "localhost", "Authorization": f"Bearer {site.tokens[who]}"}
         return await ask(site.app, "POST", "/repos", headers=headers, json_body={"repo_id": name, "from": "acme/web"})

@@ -1,4 +1,4 @@
-"""Pointers whose files were never uploaded: the push's warning, the reports, and accepting the loss (L4)."""
+"""Tests LFS pointers whose files were never uploaded. A push warns about them, and a user can mark them as lost (L4)."""
 
 import asyncio
 import json
@@ -38,7 +38,7 @@ async def test_all_nodes_report_a_missing_file_until_it_is_uploaded_or_unreferen
     async with site(tmp_path, (A, B, "node-3"), access="open") as web:
 
         async def reported() -> list[set[str]]:
-            """Returns the missing files as reported by two nodes and by a new service instance, which simulates a restart."""
+            """Returns the missing files according to node A, node B, and a new service instance that simulates a restart."""
             restarted = MissingFiles(web.cluster[A].runtime.storage, web.service.contents, web.service.access)
             found = []
             for node, service in ((A, web.service.missing_files), (B, web.cluster[B].service.missing_files), (A, restarted)):
@@ -62,7 +62,7 @@ async def test_all_nodes_report_a_missing_file_until_it_is_uploaded_or_unreferen
 
 
 @pytest.mark.slow
-async def test_missing_files_are_reported_until_the_loss_is_accepted(tmp_path: Path, capsys) -> None:
+async def test_missing_files_are_reported_until_a_user_marks_them_as_lost(tmp_path: Path, capsys) -> None:
     async with site(tmp_path) as web, terminal(web, capsys) as shell:
         ada, bob = await web.account("ada"), await web.account("bob")
         await web.create("ada/old", {"a": pointer(b"a"), "b": pointer(b"b")})
@@ -105,7 +105,7 @@ async def test_a_push_over_ssh_warns_about_missing_files(tmp_path: Path) -> None
 
 
 @pytest.mark.slow
-async def test_the_documented_recipe_moves_the_files_despite_a_committed_lfsconfig(tmp_path: Path, capsys) -> None:
+async def test_the_documented_steps_move_large_files_even_if_an_lfsconfig_is_committed(tmp_path: Path, capsys) -> None:
     if not shutil.which("git-lfs"):
         pytest.skip("git-lfs is not installed")
     async with site(tmp_path) as web, terminal(web, capsys) as shell:
@@ -128,7 +128,7 @@ async def test_the_documented_recipe_moves_the_files_despite_a_committed_lfsconf
         assert len((await web.service.reads.read(NAME, Consistency.LINEARIZABLE)).files) == 1
 
 
-def test_accepting_the_loss_of_very_many_files_stores_a_single_entry() -> None:
+def test_marking_many_files_as_lost_stores_a_single_entry() -> None:
     register = Register(NAME.key, None)
     names = [file_of(b"%d" % number).sha256 for number in range(LOST_FILES_MAX + 2)]
     acceptance = _missing(register, names[1:], (), True).acceptance
@@ -138,7 +138,7 @@ def test_accepting_the_loss_of_very_many_files_stores_a_single_entry() -> None:
 
 
 @pytest.mark.parametrize("record", [RepositoryRecord(archive_lfs=True), RepositoryRecord(lost_files=("0" * 16,))])
-def test_the_settings_for_large_files_need_level_3(record: RepositoryRecord) -> None:
+def test_the_large_file_settings_require_cluster_level_3(record: RepositoryRecord) -> None:
     check_level(record, 3)
     with pytest.raises(RecordRefused, match="needs cluster level 3"):
         check_level(record, 2)

@@ -75,7 +75,7 @@ async def test_a_fork_and_its_parent_serve_each_others_large_files(family: Famil
     assert (await family.download("ada", PARENT, UNRELATED)).status == 404
 
 
-async def test_a_new_repository_with_a_deleted_forks_name_is_not_a_fork(family: Family) -> None:
+async def test_reusing_the_name_of_a_deleted_fork_gives_no_access_to_the_parents_files(family: Family) -> None:
     assert (await family.download("ada", FORK, PARENT)).status == 200
     await family.web.service.names.delete(RepositoryName.parse(FORK), by=OPERATOR, key=None, permanent=True)
     await family.web.create(FORK, public=True)
@@ -115,13 +115,13 @@ async def test_credentials_for_a_fork_cannot_download_files_of_its_private_paren
         assert [(await family.download(who, FORK, holder)).status for holder in (FORK, PARENT)] == [200, 404]
 
 
-async def test_a_push_copies_no_private_files_for_other_users_pointers(family: Family) -> None:
+async def test_a_push_does_not_copy_a_private_file_that_another_user_referenced(family: Family) -> None:
     assert (await family.push("bob", FORK, PARENT, b"missing-files")).kind is OutcomeKind.COMMITTED
     assert (await family.push("ada", FORK, PARENT, ref="refs/heads/other")).kind is OutcomeKind.COMMITTED
     assert (await family.download("bob", FORK, PARENT)).status == 404
 
 
-async def test_an_archive_reads_each_related_repository_once(family: Family, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_archiving_a_fork_reads_its_parent_only_once(family: Family, monkeypatch: pytest.MonkeyPatch) -> None:
     service, contents = family.web.service, [b"lost", PARENT.encode(), b"also lost"]
     register, read, names = await family.register(FORK), service.reads.read, []
     monkeypatch.setattr(service.reads, "read", lambda name, *rest: names.append(name.key) or read(name, *rest))

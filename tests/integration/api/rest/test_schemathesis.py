@@ -32,7 +32,7 @@ SERVER_ERRORS = CHECKS.get_one("not_a_server_error")
 
 
 def no_server_error_but_a_version_not_reached(ctx: Any, response: Any, case: Any) -> bool | None:
-    """Accepts a 503 with Retry-After if the client asks for a version that this node has not reached."""
+    """Fails on server errors, but allows a 503 with Retry-After when the node has not reached the requested version."""
     asked = any(name.lower() == "x-gitquorum-min-version" for name in case.headers or {})
     if asked and response.status_code == 503 and response.json()["type"] == "/problems/version-not-reached":
         assert int(response.headers["retry-after"][0]) > 0

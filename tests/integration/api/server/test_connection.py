@@ -131,7 +131,7 @@ async def test_well_framed_requests_share_a_connection(server: Server) -> None:
 async def test_headers_and_body_of_a_response_are_sent_in_one_write(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     """A single write takes one system call and one packet, and wakes the client only once."""
     client = await server.connect()
-    transport = type(client.writer.transport)  # the server's transports have the same type
+    transport = type(client.writer.transport)  # the server uses this class too, so the patch below affects it
     plain, alone = transport.write, []
 
     def write(self: Any, data: Any) -> None:
@@ -251,7 +251,7 @@ async def test_data_after_connection_close_is_dropped(server: Server) -> None:
     assert (status, received.count(b"HTTP/1.1 "), server.service.calls) == (200, 1, [])
 
 
-async def test_an_upgrade_is_ignored_and_the_connection_closed(server: Server) -> None:
+async def test_a_protocol_upgrade_request_is_ignored(server: Server) -> None:
     request = b"GET /livez HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"
     status, received = await server.say(request + b"\x00" * 100)
     assert (status, received.count(b"HTTP/1.1 ")) == (200, 1)
@@ -311,7 +311,7 @@ async def test_oversized_requests_are_refused_with_a_readable_error(server: Serv
     assert server.service.calls == []
 
 
-async def test_a_refusal_reaches_a_client_that_is_still_sending(server: Server) -> None:
+async def test_a_client_receives_the_error_even_while_it_is_still_sending(server: Server) -> None:
     client = await server.connect()
     await client.send(post(b"", b"Content-Length: 2000000"))
     client.writer.transport.pause_reading()  # type: ignore[attr-defined]
@@ -397,7 +397,7 @@ async def test_the_body_timeout_starts_only_when_the_application_reads(tmp_path:
     async def late(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] == "lifespan":
             return await lifespan(receive, send)
-        await asyncio.sleep(1.5)  # simulates queuing for more than twice body_stall_s
+        await asyncio.sleep(1.5)  # simulates a wait in a queue that is much longer than body_stall_s
         size, more = 0, True
         while more:
             message = await receive()
@@ -415,7 +415,7 @@ async def test_the_body_timeout_starts_only_when_the_application_reads(tmp_path:
         client.writer.close()
 
 
-async def test_a_client_that_does_not_read_uses_bounded_memory_and_is_disconnected(tmp_path: Path) -> None:
+async def test_the_server_limits_buffering_for_a_client_that_does_not_read(tmp_path: Path) -> None:
     written = 0
     ended = asyncio.Event()
 
@@ -440,7 +440,7 @@ async def test_a_client_that_does_not_read_uses_bounded_memory_and_is_disconnect
         before = written
         await asyncio.sleep(0.2)
         assert written == before  # back-pressure blocks the application
-        assert written < 16 * 1024**2  # bounded by the kernel's buffers plus the server's buffers
+        assert written < 16 * 1024**2  # only the kernel and server buffers can fill up
         await asyncio.sleep(2.0)
         gone.set()
         async with asyncio.timeout(5):
@@ -451,7 +451,7 @@ async def test_a_client_that_does_not_read_uses_bounded_memory_and_is_disconnect
 # ---------------------------------------------------------------- crowds
 
 
-async def test_only_clients_above_the_connection_limit_get_a_quick_503(tmp_path: Path) -> None:
+async def test_clients_beyond_the_connection_limit_get_an_immediate_503(tmp_path: Path) -> None:
     limits = replace(QUICK, connections_max=20, header_timeout_s=5, crowded_patience_s=5, keep_alive_s=5)
     async with serving(tmp_path, limits) as server:
         served = [await server.connect() for _ in range(20)]
@@ -479,7 +479,7 @@ async def test_hundreds_of_slow_clients_do_not_block_a_normal_one(tmp_path: Path
         slow = [await server.connect() for _ in range(300)]
         for client in slow:
             client.writer.write(b"GET /livez HTTP/1.1\r\nX: ")
-        await asyncio.sleep(1.0)  # crowded_patience_s is 0.4 s
+        await asyncio.sleep(1.0)  # longer than crowded_patience_s (0.4 s)
         client = await server.connect()
         await client.send(b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n")
         assert (await client.answer())[0] == 200
@@ -612,7 +612,7 @@ async def test_sigterm_shuts_the_process_down_cleanly(tmp_path: Path) -> None:
         async with asyncio.timeout(120):
             assert int(await process.stdout.readline()) > 0
             process.send_signal(signal.SIGTERM)
-            assert (await process.stdout.read()).splitlines()[-1] == b"closed in order"  # log lines come before it
+            assert (await process.stdout.read()).splitlines()[-1] == b"closed in order"  # earlier lines are logs
             assert await process.wait() == 0
     finally:
         if process.returncode is None:
@@ -627,8 +627,8 @@ async def test_an_address_in_use_raises_an_os_error(tmp_path: Path) -> None:
             await serve(create_app(FakeService(), config), config)
 
 
-async def test_the_cut_event_stops_the_server_without_draining(tmp_path: Path) -> None:
-    """``serve`` also returns whether a signal arrived. After a signal, the caller must not restart the server."""
+async def test_the_server_can_be_stopped_immediately_without_draining(tmp_path: Path) -> None:
+    """``serve`` must return False here. True would mean that a signal arrived, and that the caller must not restart."""
 
     async def never(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] == "lifespan":
