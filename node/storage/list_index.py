@@ -23,7 +23,7 @@ FOLDER = ".list"
 FORMAT = 2
 """Increase this whenever the tables or the terms in ``catalog/index.py`` change. A file in another format is rebuilt."""
 OPEN_MAX = 2
-"""The file in use and its predecessor stay open."""
+"""Two index files stay open: the current file and the previous file."""
 CHECK_PAGE = 10_000
 
 _TABLES = f"""

@@ -26,7 +26,7 @@ _writing = threading.Lock()
 
 
 def load_nodes(data_dir: Path, private_key: Path | None = None) -> NodeList | None:
-    """Returns the newer of the two stored lists, or ``None`` if neither is readable. The next heartbeat rewrites the files."""
+    """Returns the newer of the two stored node lists, or ``None`` if both are unreadable. The next heartbeat rewrites both."""
     own, nodes = DiskFolder.of_data(data_dir).read()
     other, copy = DiskFolder.of_key(private_key).read() if private_key else (None, None)
     if copy is None or (own and other and foreign(own.founders, other.founders)):

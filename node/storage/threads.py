@@ -24,7 +24,7 @@ log = structlog.get_logger()
 
 
 class Job(asyncio.Future[T]):
-    """The result of work that cannot be cancelled. Cancelling a task that awaits it takes effect only after the work ends."""
+    """A future for work that cannot be cancelled. If the awaiting task is cancelled, it still waits for the work to end."""
 
     hurry: Callable[[], None] | None = None
     """Called when a cancellation is attempted, to make the work end sooner."""

@@ -15,7 +15,7 @@ from node.telemetry.hardware import hardware
 from node.telemetry.text import Reading, Text
 
 Source = Callable[[], Iterable[Reading]]
-"""Called on the event loop. It never waits."""
+"""A function that returns readings. It runs on the event loop and must not block."""
 
 KEEP_S = 1.0
 """How long a rendered response is reused for further scrapes."""

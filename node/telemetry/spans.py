@@ -42,7 +42,7 @@ def export(cluster: str, node: str, spans: Iterable[Json]) -> Json:
 
 
 def spans_of(record: TransactionRecord, link: Link | None = None) -> Iterator[Json]:
-    """Yields the spans of a finished transaction. The ``judge`` span has a negative offset, since it precedes submission."""
+    """Yields the spans of a finished transaction. The ``judge`` phase precedes submission, so its offset is negative."""
     assert record.outcome is not None
     at_ms = -record.phases_ms.get("judge", 0.0)
     about = {
@@ -67,7 +67,7 @@ def spans_of(record: TransactionRecord, link: Link | None = None) -> Iterator[Js
 
 
 def _voters(record: TransactionRecord, at_ms: float, prepare_ms: float) -> Iterator[Json]:
-    """Yields a span per voter. A peer's span runs from the coordinator's own vote until the reply or the end of the phase."""
+    """Yields a span per voter. A peer's span starts at the coordinator's vote. It ends with the reply or with the phase."""
     own_ms = next((vote.after_ms or 0.0 for vote in record.votes if vote.node == record.node), 0.0)
     for vote in record.votes:
         before_ms = 0.0 if vote.node == record.node else own_ms
@@ -87,7 +87,7 @@ def _voters(record: TransactionRecord, at_ms: float, prepare_ms: float) -> Itera
 
 
 def _span(record: TransactionRecord, name: str, parent: str, kind: int, at_ms: float, ms: float, about: Json) -> Json:
-    """``at_ms`` is relative to the submission. Names are unique within a trace, so the span id is derived from the name."""
+    """Builds a span that starts ``at_ms`` after submission. Its id is derived from its name, which is unique in the trace."""
     start_ns = record.submitted_at_ms * 1_000_000 + round(at_ms * 1e6)
     return {
         "traceId": trace_id(record.txn),

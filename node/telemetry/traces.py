@@ -20,7 +20,7 @@ from node.telemetry.spans import Json, Link, export, link_of, spans_of
 WAITING_MAX = 256
 BATCH_MAX = 10
 PAUSE_S = 1.0
-"""The pause before each request. It limits the rate to 10 transactions a second, and lets late votes and links arrive."""
+"""The pause before each request. It limits the rate to 10 traces a second, and gives late votes and links time to arrive."""
 TIMEOUT_S = 10.0
 SLOW_MS = 1000.0
 

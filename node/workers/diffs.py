@@ -27,7 +27,7 @@ class ChangedFile:
 
     @classmethod
     def parse(cls, output: bytes) -> list[Self]:
-        """Parses the output of ``-z --raw --numstat``. With ``-w`` a file may have no counts."""
+        """Parses the output of ``-z --raw --numstat``. With ``-w``, git may omit a file's line counts."""
         fields, files = iter(text_of(output).split("\0")[:-1]), dict[str, Self]()
         for head in fields:
             if head.startswith(":"):

@@ -92,7 +92,7 @@ class ObjectReader:
         self._answers = answers
 
     def contents(self, *names: str) -> list[bytes | None]:
-        """Returns ``None`` for each absent object. Names must fit in a pipe buffer and have no newline. Raises ``TooMuch``."""
+        """Reads objects; a missing one is ``None``. Names must fit in a pipe buffer and lack newlines. Raises ``TooMuch``."""
         with suppress(BrokenPipeError):
             os.write(self._requests, "".join(f"{name}\n" for name in names).encode())
         return [self._next() for _ in names]
@@ -258,7 +258,7 @@ def literal_pattern(text: str) -> str:
 
 
 def is_plain(path: str) -> bool:
-    """Whether the path is normalized. Trees contain only such paths. For other paths, git's error would look like damage."""
+    """Whether the path is normalized, as all paths in a tree are. Git rejects other paths with errors that look like damage."""
     return not {"", ".", ".."} & set(path.split("/"))
 
 

@@ -79,7 +79,6 @@ class Repositories:
             files.point_head(after.head)
 
     def write_objects(self, register: Register, packs: Sequence[PackRef], sources: Sources) -> None:
-        """Writes these packs again."""
         with self.writes.writing(register.name):
             folder = self._ensure(register)
             for pack in packs:
@@ -87,7 +86,7 @@ class Repositories:
             self._packs[register.name] = self._packs.get(register.name, 0) + len(packs)
 
     def clear(self, register: Register) -> None:
-        """Removes leftovers of a deleted repository with the same name, except for the packs listed in ``register``."""
+        """Removes what is left of a deleted repository that had the same name. Keeps the packs that ``register`` lists."""
         with self.writes.writing(register.name):
             if (name := self.locations.spelled(register.repository)) is None:
                 return
@@ -118,7 +117,7 @@ class Repositories:
                 self.newest_pack[name] = base
 
     def rewrite_torn(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
-        """Rewrites any of ``packs`` that are torn: a power cut may preserve a file's name but not its content (F4)."""
+        """Rewrites those ``packs`` whose files are incomplete. After a power cut, a file may exist without its content (F4)."""
         with self.writes.writing(name):
             if (folder := self.locations.find(name)) is None:
                 return
@@ -157,8 +156,8 @@ class Repositories:
         (self._shortened.discard if refs.resident is refs else self._shortened.add)(register.name)
 
     def rewrite(self, register: Register) -> None:
-        """Like ``materialise``, but also replaces entries of the wrong type, which disk damage can cause. Packs are left
-        alone, because syncing hundreds of them again would take longer than the rest of the repair."""
+        """Like ``materialise``, but also replaces paths that disk damage has turned into the wrong file type. It does not
+        rewrite packs, because syncing hundreds of packs would take longer than the rest of the repair."""
         if not register.exists:
             self.materialise(register)
             return
@@ -189,7 +188,7 @@ class Repositories:
                 add_pack(folder, pack, sources, self.writes.touched_of(name))
 
     def _ensure(self, register: Register) -> Path:
-        """Returns the repository's folder, after creating it if needed or adding any parts lost in a power cut."""
+        """Returns the repository's folder. Creates the folder if it is missing, and restores parts lost in a power cut."""
         name = register.name
         found = self.locations.find(name)
         touched = self.writes.touched_of(name)
@@ -234,7 +233,7 @@ class Repositories:
 
     @contextmanager
     def alone(self, name: str) -> Iterator[Path | None]:
-        """Blocks other writes to the repository through this class. Yields its folder, or ``None`` if it has no folder."""
+        """Takes the repository's write lock, and yields the repository's folder, or ``None`` if there is none."""
         with self.writes.lock(name):
             self.locations.spelling.setdefault(RepositoryName.parse(name).key, name)
             yield self.locations.find(name)

@@ -63,7 +63,7 @@ def _sealed(path: str) -> int:
 
 
 def _pack_signature(path: str) -> int:
-    """Returns the file's signature, or ``UNKNOWN`` if its last writer was another program."""
+    """Returns the file's signature, or ``UNKNOWN`` if another program was the last to write the file."""
     seen = signature(path)
     try:
         return seen if seen == GONE or os.lstat(path).st_mtime_ns % 10**9 == 0 else UNKNOWN
@@ -92,7 +92,7 @@ class StatCache:
         self._files = 0
 
     def suspicion(self, name: str, folder: Path) -> Suspicion:
-        """Returns the files that differ from the cache. The caller must block this program's writes, or repeat the call."""
+        """Returns the files that differ from the cache. The result is reliable only while the caller blocks all writers."""
         with self._lock:
             stat_entry = self._known.get(name)
             if stat_entry is None:
@@ -106,7 +106,7 @@ class StatCache:
         return Suspicion(not stat_entry.proved, touched, len(files))
 
     def trust(self, name: str, folder: Path, suspicion: Suspicion) -> None:
-        """Marks the suspect files as trusted, unless they changed after the check. The caller must block other writers."""
+        """Marks the suspect files as trusted if they are unchanged since their check. The caller must block other writers."""
         unchanged = (file for file, then in suspicion.files.items() if signature(f"{folder}/{file}") == then)
         now = {file: _sealed(f"{folder}/{file}") for file in unchanged}
         with self._lock:
@@ -124,7 +124,7 @@ class StatCache:
                 stat_entry.written = "" if stat_entry.written in now else stat_entry.written
 
     def writes(self, name: str, file: str) -> None:
-        """Suspends checks of a file while git writes it. Calling ``wrote`` resumes them."""
+        """Suspends the checks of a file while git writes it. The checks resume when ``wrote`` is called."""
         with self._lock:
             if (stat_entry := self._known.get(name)) is not None:
                 stat_entry.written = file
@@ -134,7 +134,7 @@ class StatCache:
             self._files -= len(self._known.pop(name, _StatEntry({})).files)
 
     def _note(self, stat_entry: _StatEntry, now: dict[str, int]) -> None:
-        """Stores signatures, then evicts the least recently checked repositories. Never evicts the most recent repository."""
+        """Stores signatures. If the cache is full, evicts the least recently checked repositories, but keeps at least one."""
         self._files -= len(stat_entry.files)
         for file, seen in now.items():
             if seen == GONE:

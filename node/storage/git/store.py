@@ -119,18 +119,18 @@ class DiskObjects:
         return await intake.receive(head, rest, urgent=urgent)
 
     async def missing(self, change: Change | Needs) -> tuple[PackRef, ...]:
-        """Returns the absent packs. The present packs are reserved for the change until it is applied or discarded."""
+        """Returns the packs that this node lacks. The other packs stay reserved until the change is applied or discarded."""
         large = [pack for pack in change.packs if self._stage.small.get(pack.sha256) is None]
-        # Hold the packs before looking for them: a pack that is found must not be condemned before this returns.
+        # Reserve the packs before looking for them, so that a pack cannot be marked for removal after it was found.
         self._stage.hold(change, change.packs)
         absent = await self._threads.run(self._absent, change, large) if large else ()
-        self._stage.release_absent(change, absent)  # skipped after an error, as an earlier vote may rely on the holds
+        self._stage.release_absent(change, absent)  # not run on errors: an earlier vote may need the reserved packs
         return absent
 
     def _absent(self, change: Change | Needs, packs: Sequence[PackRef]) -> tuple[PackRef, ...]:
         # The register's key is the repository's name in lower case; its folder may be spelled with capitals.
         name = self._repositories.locations.spelled(change.repository)
-        leaving = self._stage.leaving  # read before checking the disk, so that no concurrent removal is missed (K4)
+        leaving = self._stage.leaving  # read this before the disk check, or a concurrent removal could go unnoticed (K4)
         going = leaving.names if leaving and leaving.repository == name else frozenset()
         unstaged = (pack for pack in packs if not self._stage.has(pack))
         return tuple(
@@ -176,7 +176,7 @@ class DiskObjects:
         sources = Sources(small, self._stage.folder)
         await self._threads.finish(self._repositories.apply, changes, after, sources)
         self._stage.release(*changes)
-        self._stage.release_up_to(after.repository, after.position.version)  # also releases packs held by promises
+        self._stage.release_up_to(after.repository, after.position.version)  # includes packs reserved for a promise
         if changes[-1].kind is ChangeKind.DELETE:
             self._threads.submit(self._repositories.empty_trash)
 
@@ -227,9 +227,9 @@ class DiskObjects:
             self._make_folders()
 
     def _make_folders(self) -> None:
-        """Creates the folders that only this program uses. This is also called at runtime, because the node may restart in a
-        large data directory that is still being deleted. It never creates the data directory itself, since another program may
-        be about to restore it."""
+        """Creates this program's private folders. It also runs after startup, because the node may have started while another
+        program was still deleting the data directory. It never creates the data directory itself, since another program may
+        be about to restore that directory."""
         for folder in (QUARANTINE, STAGE, TRASH):
             (self._data_dir / folder).mkdir(exist_ok=True)
         make_home(self._data_dir / HOME)

@@ -49,7 +49,7 @@ class WriteTracker:
 
     @contextmanager
     def removing(self, name: str) -> Iterator[set[str]]:
-        """Blocks other writers (K4). The caller adds each removed path to the yielded set, so it is not reported as damage."""
+        """Blocks other writers (K4). The caller adds removed paths to the yielded set, so that they do not count as damage."""
         with self.writing(name):
             yield self.touched_of(name).written
 
@@ -77,7 +77,7 @@ class WriteTracker:
             except OSError:
                 with self.lock(name):
                     self.touched_of(name).paths |= touched.paths
-                    self.early.pop(name, None)  # after a repair, the failed sync may have included these packs
+                    self.early.pop(name, None)  # a repair may have added these packs to the sync that failed
                 raise
 
     def suspicion(self, name: str) -> Suspicion:

@@ -1,8 +1,8 @@
-"""Queues notes, which are writes that need no fsync of their own: synced versions, late certificates and transaction records.
+"""Queues "notes": synced versions, late certificates and transaction records. These writes need no fsync of their own.
 
-No promise depends on a note. After a crash, marks are recovered by replay and certificates are fetched from a peer; transaction
-records are only informational. So notes are written with the next transaction that is needed anyway. Until then this process
-reads them from here, so it always sees its own notes. A newer note replaces an older note with the same key.
+Losing a note breaks no promise. After a crash, replay recovers the synced versions, and peers supply the certificates.
+Transaction records are only informational. So notes simply join the next transaction. Until then this process reads them from
+the queue, so it always sees its own notes. A newer note replaces an older note with the same key.
 
 Contract: the event loop adds and reads notes. The writer calls ``drain``, then ``written`` or ``put_back``.
 """
@@ -18,8 +18,6 @@ from node.protocol.model.ids import RepoId, TxnId
 
 @dataclass(slots=True)
 class Notes:
-    """The notes of one transaction."""
-
     synced: dict[RepoId, int] = field(default_factory=dict)
     certificates: dict[tuple[RepoId, int], Certificate] = field(default_factory=dict)
     transactions: dict[TxnId, TransactionRecord] = field(default_factory=dict)
@@ -29,7 +27,7 @@ class Notes:
 
 
 class Deferred:
-    """The notes that are waiting to be written or are being written."""
+    """The queue of low-priority writes ("notes"). A note stays in the queue until it is durable."""
 
     def __init__(self, waiting_max: int) -> None:
         self._waiting_max = waiting_max
@@ -58,7 +56,7 @@ class Deferred:
             self._waiting.transactions[record.txn] = record
 
     def synced(self, repository: RepoId) -> int:
-        """Returns the highest synced version among the notes that are not written yet, or 0 if there is none."""
+        """Returns the highest synced version that is queued for the repository, or 0 if none is queued."""
         with self._lock:
             return max(self._writing.synced.get(repository, 0), self._waiting.synced.get(repository, 0))
 
@@ -73,7 +71,7 @@ class Deferred:
             return self._writing
 
     def written(self) -> None:
-        """Records that the drained notes are durable."""
+        """Forgets the notes that ``drain`` returned, because they are now durable."""
         with self._lock:
             self._writing = Notes()
 

@@ -47,12 +47,12 @@ Work = Callable[[sqlite3.Connection], T]
 WAITING_MAX = 10_000
 WAITING_BYTES_MAX = 256 * 1024**2
 LINGER_S = 0.25
-"""How long notes and deferred writes wait to join another transaction before they are committed on their own."""
+"""How long a low-priority write waits for a transaction to join. After this time it gets a transaction of its own."""
 RETRY_S = 1.0
-"""The delay that replaces ``LINGER_S`` after a transaction has failed."""
+"""After a failed transaction, low-priority writes wait this long instead of ``LINGER_S``."""
 ALONE_S_MAX = 900.0
 PROGRESS_OPS = 20_000
-"""A job queued by ``alone`` checks for interruption after this many SQLite VM instructions."""
+"""A standalone job checks whether it should stop each time SQLite has run this many VM instructions."""
 
 
 @dataclass(slots=True)
@@ -87,9 +87,9 @@ class GroupCommit:
         waiting_bytes_max: int = WAITING_BYTES_MAX,
         linger_s: float = LINGER_S,
     ) -> None:
-        """Callbacks: ``keep`` writes notes in a transaction. ``committed`` runs in the writer thread once a transaction is
-        durable, and can still fail it. ``closing`` does a final write, unless the journal has failed. ``moved`` returns why
-        written data is lost, or an empty string. ``copy_back`` is called after the callers are notified."""
+        """``keep`` writes the queued notes inside a transaction. ``committed`` runs in the writer thread once a transaction is
+        durable, and may still make it fail. ``closing`` does a final write, unless the journal has failed. ``moved`` returns a
+        reason if written data was lost, otherwise "". ``copy_back`` runs after the callers are notified."""
         self.commits = 0
         self.sync_seconds = Histogram()
         self.failure: str | None = None
@@ -124,7 +124,7 @@ class GroupCommit:
         return self._queue(_Write(work, 0 if later else size_bytes, asyncio.Future(), alone=False, later=later))
 
     def alone(self, work: Work[T]) -> "asyncio.Future[T]":
-        """Like ``submit``, but ``work`` runs outside a transaction and may begin one. Errors are fatal to the journal."""
+        """Like ``submit``, but ``work`` runs outside any transaction and may begin its own. Errors are fatal to the journal."""
         return self._queue(_Write(work, 0, asyncio.Future(), alone=True, later=False))
 
     def _queue(self, write: _Write) -> "asyncio.Future[Any]":
@@ -162,7 +162,7 @@ class GroupCommit:
             self.lose(reason)
 
     def write_last(self) -> None:
-        """Calls ``finish``, then does the closing write. After that, the ``failure`` attribute no longer changes."""
+        """Calls ``finish``, then runs the ``closing`` callback. Afterwards, the ``failure`` attribute no longer changes."""
         self.finish()
         try:
             if not self.failure and not self._closed:
@@ -192,7 +192,7 @@ class GroupCommit:
         self._transaction(self._gather())
 
     def _gather(self) -> Sequence[_Write]:
-        """Waits until a write is due or the linger time ends. Returns the queued writes, up to the next standalone job."""
+        """Waits until a write is due or the timeout expires. Returns the writes that are queued before any standalone job."""
         while True:
             try:
                 self._wake.get(not self._closing, self._patience_s)
@@ -332,7 +332,8 @@ class GroupCommit:
         self._notify([(write, None, problem) for write in writes])
 
     def _put_back(self, failed: Sequence[_Write]) -> Sequence[_Write]:
-        """Requeues deferred writes at the front (J2). Returns the other writes, plus standalone jobs that were due next."""
+        """Moves the failed deferred writes to the front of the queue (J2). Returns the jobs that must fail: the other writes,
+        and any standalone jobs that the requeued writes would have preceded directly."""
         staying, refused = [write for write in failed if write.later], [write for write in failed if not write.later]
         with self._lock:
             while staying and self._writes and self._writes[0].alone:
@@ -349,7 +350,7 @@ class GroupCommit:
             try:
                 loop.call_soon_threadsafe(_deliver, told)
             except RuntimeError:
-                if not loop.is_closed():  # no caller is waiting on a closed loop
+                if not loop.is_closed():  # a closed event loop has no callers to notify
                     raise
 
     def __repr__(self) -> str:

@@ -98,8 +98,8 @@ class SqliteJournal:
         self.files_removed = count_removals(connection)
         self._sequence = reads.sequence(connection)
         self._transactions_max = transactions_max
-        self._kept = transactions_max  # records written since the last trim; this initial value forces an early trim
-        self._grown = False  # the open transaction may have added to history; used by the writer thread only
+        self._kept = transactions_max  # counts records written since the last trim; starts high to force an early trim
+        self._grown = False  # whether the current transaction may have extended the history; writer thread only
         self._closed = False
         self._damages: dict[tuple[RepoId | None, DamagedPart, int], JournalDamaged] = {}
         self._deferred = Deferred(waiting_max)
@@ -225,8 +225,8 @@ class SqliteJournal:
 
     @property
     def lost(self) -> str:
-        """Why a write by this process may be missing from the journal's files, or an empty string. A closed journal can no
-        longer identify its files, so it is considered lost if its files were ever missing."""
+        """The reason why the journal's files may lack a write by this process, or "" if there is none. A closed journal cannot
+        check its files, so it counts as lost if they were ever missing."""
         if self._closed:
             return self.gone
         return self._moved()
@@ -275,7 +275,7 @@ class SqliteJournal:
         return await asyncio.to_thread(ReceivedList, self._file.parent)
 
     def _list_stored(self, received: ReceivedList, written: "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]") -> None:
-        """Runs before the replica learns that its snapshot is written, so no later change has been written yet."""
+        """Runs before the replica is told that the snapshot was written. So the rows still match the snapshot's list."""
         if not (written.cancelled() or written.exception()) and written.result()[0] is WriteVerdict.DONE:
             received.stored_as = self._list.now
 
@@ -317,8 +317,8 @@ class SqliteJournal:
 
     async def load(self, repository: RepoId, members: VoterSet) -> Loaded:
         if self._waits(repository):
-            await self.flush()  # otherwise the replica would load without its queued commit, and never apply it (J3)
-        # Read the notes before the query, so that a note that is written in between is not missed.
+            await self.flush()  # without a flush, the replica would miss its queued commit and never apply it (J3)
+        # Read the queued synced version before the query. In the reverse order, a concurrent flush could hide it.
         noted = self._deferred.synced(repository)
         if repository == REGISTER.key:
             loaded = await self._load_access(members)
@@ -420,8 +420,8 @@ class SqliteJournal:
         self._integrity.close()
         self._writer.write_last()
         if self.failed:
-            # The last connection to close, unless read-only, checkpoints and deletes whatever file is at the log's path. That
-            # file may be another journal's log. If it is this journal's log, the next start needs it because the stamp is set.
+            # Close a reader last. A writer that closes last checkpoints and deletes the file at the log's path. That file may
+            # be another journal's log. Even this journal's own log must stay, because the stamp is still set.
             self._writer.close()
             self._reads.close()
             self._list.close()
@@ -444,7 +444,7 @@ class SqliteJournal:
             self._kept = 0
 
     async def _query_history(self, question: Callable[[sqlite3.Connection], T], repository: RepoId | None = None) -> T:
-        """Runs a query once the queued commits of the repository (or of all repositories) have succeeded or failed (J3)."""
+        """Waits for queued commits to finish, then runs the query (J3). With ``repository``, only its commits matter."""
         if self._waits(repository):
             with suppress(StorageError):
                 await self.flush()
@@ -479,7 +479,7 @@ class SqliteJournal:
             self._sequence, self._grown, self.epochs.forgot = reads.sequence(db), False, False
 
     def _alone(self, work: Callable[[sqlite3.Connection], T]) -> "asyncio.Future[T]":
-        """Runs ``work`` outside a transaction, then rereads the sequence, because the work may drop the latest commits."""
+        """Runs ``work`` outside a transaction. Then rereads the last sequence number, because ``work`` may drop commits."""
 
         def then(db: sqlite3.Connection) -> T:
             value = work(db)

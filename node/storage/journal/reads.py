@@ -44,14 +44,14 @@ T = TypeVar("T")
 ReadRefs = Callable[[sqlite3.Connection, RegisterRow], RefTable]
 
 HISTORY_PAGE_BYTES = 2 * 1024**2
-"""A history page ends at the first certified change beyond this size, so that it fits in a message and is verifiable (R2)."""
+"""Once a history page exceeds this size, it ends at the next certified change. So it fits a message and is verifiable (R2)."""
 
 READERS = 2
 READS_MAX = 10_000
 
 
 class ReadPool:
-    """Reader threads with one connection each, and a bounded queue. They connect eagerly, as the file may be replaced later."""
+    """Reader threads with a bounded queue. Each opens its connection at the start, because the file may be replaced later."""
 
     def __init__(self, path: Path, *, readers: int = READERS, reads_max: int = READS_MAX) -> None:
         """Raises ``sqlite3.Error``."""
@@ -130,7 +130,7 @@ def in_doubt(db: sqlite3.Connection) -> list[RepoId]:
 
 
 def history(db: sqlite3.Connection, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
-    """Returns a page of history, stopping at the first gap. Raises ``HistorySkipped`` if the page would start in a gap."""
+    """Returns a page of history, up to the first missing version. Raises ``HistorySkipped`` if it starts at a skipped one."""
     entries: list[HistoryEntry] = []
     size, since = 0, min(max(since, 0), versions.HIGHEST)
     with closing(versions.rows(db, repository, since, since + limit)) as rows:
@@ -151,7 +151,7 @@ def history(db: sqlite3.Connection, repository: RepoId, since: int, limit: int) 
 
 
 def find(db: sqlite3.Connection, txn: TxnId, *, retries: bool = False) -> tuple[RepoId, HistoryEntry] | None:
-    if retries:  # "/" is the character after "."
+    if retries:  # "/" follows "." in ASCII, so this range is a prefix search
         retry = db.execute("SELECT txn FROM history_txns WHERE txn > ? AND txn < ?", (f"{txn}.", f"{txn}/")).fetchone()
         txn = retry[0] if retry else txn
     place = db.execute("SELECT repository, version FROM history_txns WHERE txn = ?", (txn,)).fetchone()
@@ -204,7 +204,7 @@ def summaries(db: sqlite3.Connection, since: int, limit: int) -> tuple[int, list
 
 
 def changed(db: sqlite3.Connection, since: int, limit: int, *, departures: bool = True) -> tuple[int, list[Held]]:
-    """Returns a sequence number and a page of changed repositories. If the page is empty, the number is the latest one."""
+    """Returns the page's last sequence number and its changed repositories. An empty page has the journal's latest number."""
     rows = db.execute(_READ_CHANGED, (since, 0 if departures else 1, limit)).fetchall()
     return rows[-1][0] if rows else sequence(db), [_held(*row[1:]) for row in rows]
 
@@ -265,7 +265,7 @@ def register_of(
     files: FileTable = NO_FILES,
     locks: Table[str, Lock] = NO_LOCKS,
 ) -> Register:
-    """Builds the register of a repository. It must have been created at least once, so that it has its own voters."""
+    """Builds a repository's register. The row must list voters, which is true once the repository has been created."""
     position = Position(row.version, Digest(row.digest))
     assert row.voters is not None
     extras = read_extras(row.voters)
@@ -289,7 +289,7 @@ def register_of(
 
 
 def _indexed(db: sqlite3.Connection, repository: RepoId, version: int) -> HistoryEntry:
-    """Reads the change for an index entry. A missing change is reported as damage, so it is not mistaken for uncommitted."""
+    """Reads the change that an index entry points to. If the change is missing, that is damage, not an uncommitted change."""
     if (row := versions.at(db, repository, version)) is None:
         raise JournalDamaged(repository, DamagedPart.HISTORY, "a committed change is missing", version)
     return _entry(row)

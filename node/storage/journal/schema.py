@@ -141,12 +141,12 @@ CREATE TABLE tree_leaves (
 
 
 def open_database(data_dir: Path, node: NodeId, cluster: str, untouched: bool = False) -> tuple[sqlite3.Connection, Identity]:
-    """Returns the writer's connection after all checks; creates the journal if there is none. The caller holds the lock. The
-    pages of an ``untouched`` file (``clean_shutdown.py``) are not checked.
+    """Checks the journal, or creates it if it is missing, and returns the writer's connection. The caller must hold the data
+    directory's lock. If ``untouched`` is true (``clean_shutdown.py``), the page check is skipped.
 
     Raises:
-        JournalRefused: it belongs to another node or cluster, has an unknown format, or is damaged.
-        StorageError: it cannot be opened or created (``DiskRefused``: the disk is full).
+        JournalRefused: the journal belongs to another node or cluster, has an unknown format, or is damaged.
+        StorageError: the journal cannot be opened or created (``DiskRefused``: the disk is full).
     """
     folder = data_dir / FOLDER_NAME
     try:
@@ -218,7 +218,7 @@ def connect(path: Path) -> sqlite3.Connection:
         connection.execute("PRAGMA synchronous = FULL")
         connection.execute("PRAGMA wal_autocheckpoint = 0")  # see wal_guard.py
         connection.execute(f"PRAGMA journal_size_limit = {file_check.LOG_BYTES_KEPT}")
-        connection.execute("PRAGMA secure_delete = ON")  # a small pack may hold objects that are swept later (K3)
+        connection.execute("PRAGMA secure_delete = ON")  # deleted packs may contain objects that must be erased (K3)
     except BaseException:
         file_check.abandon(connection, path)  # close it now: the file may be moved aside and replaced
         raise
@@ -313,5 +313,5 @@ def _flipped(connection: sqlite3.Connection) -> bool:
     try:
         *row, kept_sum = connection.execute("SELECT schema, node, cluster, journal, incarnation, sum FROM identity").fetchone()
     except (sqlite3.Error, TypeError):
-        return False  # the file's format lacks these columns
+        return False  # the file has a format without these columns
     return any(row_sum("identity", number, *row[1:]) == kept_sum for number in FORMATS)

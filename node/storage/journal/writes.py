@@ -1,11 +1,10 @@
-"""Applies a write to the rows inside the writer's transaction, so that record, value, history and packs change atomically.
+"""Applies a write inside the writer's transaction, so that acceptor record, value, history and packs change atomically.
 
 ``perform`` rereads and verifies the acceptor record (``rows.py``), runs the operation on it (``protocol.acceptor``), and
-stores the result with all related rows. This module neither begins nor ends a transaction (``group_commit.py`` does). Its
-only check is that the digest of an old version matches the history (V3), because the record alone cannot show that.
+stores the result with all related rows. Transactions begin and end in ``group_commit.py``. This module makes only one check:
+an old version's digest must match the history (V3). The acceptor record alone cannot show that.
 
-A small pack is kept as long as an accepted or committed change uses the pack, and that change is newer than the synced
-version.
+The journal keeps a small pack while an accepted or committed change that is newer than the synced version uses it.
 """
 
 import sqlite3
@@ -50,7 +49,7 @@ from node.storage.journal.tables.rows import (
 Answer = tuple[WriteVerdict, AcceptorRecord]
 
 Remembered = BoundedDict[str, Accepted]
-"""Caches accepted changes by their text in the journal, so that the next two writes need not parse them again."""
+"""A cache of parsed accepted changes, keyed by their stored text. It saves parsing a change again in the next two writes."""
 ACCEPTED_MAX, ACCEPTED_LENGTH_MAX = 128, 16 * 1024
 
 
@@ -89,7 +88,7 @@ class OpWrite:
         return verdict, after
 
     def _known(self, db: sqlite3.Connection, position: Position) -> WriteVerdict:
-        """Handles a repeated commit of a version. Reports a differing digest (V3), or stores a missing certificate."""
+        """Handles a commit of an existing version. Reports a digest mismatch (V3), otherwise stores any new certificate."""
         row = versions.at(db, self.op.repository, position.version)
         if row is not None and row.digest != position.digest:
             row.check_change()
@@ -105,7 +104,7 @@ class OpWrite:
         return values.store_change(db, row, change, sequence)
 
     def _skip(self, db: sqlite3.Connection, op: SnapshotOp, since: int, row: RegisterRow) -> RegisterRow:
-        """Like ``_commit``, but stores a snapshot, which skips the changes after version ``since`` (K9)."""
+        """Like ``_commit``, but stores a snapshot. The changes between version ``since`` and the snapshot are skipped (K9)."""
         sequence = add_history(db, op.change, self.certificate, self.at_ms)
         newer = {each.pack.sha256: each.version for each in op.register.packs.values() if each.version > since}
         _store_uses(db, op.repository, "committed", newer, self.packs)
@@ -148,7 +147,7 @@ def set_aside(db: sqlite3.Connection, repository: RepoId, aside: SetAside) -> No
 
 
 def store_certificate(db: sqlite3.Connection, certificate: Certificate) -> None:
-    """Stores the certificate if its change is in the history without one. Ignores a certificate with a different digest."""
+    """Adds the certificate to its history row, if the row has none yet. Does nothing if their digests differ."""
     position, text = certificate.position, to_text(certificate)
     old = versions.packed_at(db, certificate.repository, position.version)
     if old is not None and (old.digest, old.certificate) == (position.digest, None):
@@ -158,8 +157,8 @@ def store_certificate(db: sqlite3.Connection, certificate: Certificate) -> None:
 
 
 def keep_notes(db: sqlite3.Connection, notes: Notes) -> list[JournalDamaged]:
-    """Writes all deferred notes. A synced version never decreases or exceeds the committed version. A note for a damaged row is
-    skipped and the damage is returned; the other notes are still written."""
+    """Writes all queued notes. A synced version never decreases, and never exceeds the committed version. If a note's row is
+    damaged, only that note is skipped. Returns the damage that was found."""
     damaged: list[JournalDamaged] = []
     for repository, version in notes.synced.items():
         try:
@@ -233,7 +232,7 @@ def _store_packs(db: sqlite3.Connection, change: Change, role: str, packs: Seque
 def _store_uses(
     db: sqlite3.Connection, repository: RepoId, role: str, named: Mapping[Digest, int], packs: Sequence[InlinePack]
 ) -> None:
-    """Records which version needs each pack in ``named``. Also stores the contents of those packs that are in ``packs``."""
+    """``named`` maps each pack to the version that needs it. Stores this mapping, and any of these packs found in ``packs``."""
     for sha256, version in named.items():
         use = (sha256, repository, role, version)
         db.execute("INSERT OR IGNORE INTO pack_uses VALUES (?, ?, ?, ?, ?)", (*use, use_sum(*use)))

@@ -76,7 +76,7 @@ class S3Bucket:
             pass
 
     async def put(self, file: LargeFile, pieces: AsyncIterator[bytes]) -> None:
-        """Uploads a file without retrying, because the bytes are not kept. git-lfs sends them again after a failure."""
+        """Uploads a file. It cannot retry, because the stream is not buffered. After a failure, git-lfs resends the file."""
         if self.problem:
             await self.check()
         failures: list[Exception] = []
@@ -110,7 +110,7 @@ class S3Bucket:
                 yield piece
 
     async def has(self, file: LargeFile) -> bool:
-        """Without ``s3:ListBucket``, S3 answers 403 for a missing key. ``check`` detects bad credentials separately."""
+        """A 403 counts as a missing file, as S3 sends it if ``s3:ListBucket`` is denied. ``check`` detects bad credentials."""
         async with self._request("HEAD", self._key(file), expected=(200, 403, 404)) as answer:
             if answer.status == 403:
                 await self.check()
@@ -158,7 +158,7 @@ class S3Bucket:
         more: Mapping[str, str] | None = None,
         expected: tuple[int, ...] = (200,),
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """Sends a request with the size and hash of ``file``. Retries transient failures, unless ``body`` is a stream."""
+        """Sends a request whose headers give the size and hash of ``file``. Retries transient failures, except for streams."""
         send = partial(self._send, method, url, file, body, more)
         try:
             async with await (send() if isinstance(body, AsyncIterator) else _retried(send)) as answer:
@@ -183,7 +183,7 @@ class S3Bucket:
         sent = {**request.headers, "Accept-Encoding": "identity", **({"Content-Length": str(file.size_bytes)} if file else {})}
         if self._session is None:  # the session must be created inside the event loop that uses it
             timeout = aiohttp.ClientTimeout(connect=SILENCE_S, sock_connect=CONNECT_S, sock_read=SILENCE_S)
-            connector = aiohttp.TCPConnector(limit=0)  # unlimited: one connection per client, capped by ``connections_max``
+            connector = aiohttp.TCPConnector(limit=0)  # no limit is needed: ``connections_max`` caps the clients
             self._session = aiohttp.ClientSession(connector=connector, timeout=timeout, cookie_jar=aiohttp.DummyCookieJar())
         return await self._session.request(method, URL(url, encoded=True), data=body, headers=sent, allow_redirects=False)
 
@@ -193,7 +193,7 @@ async def _retried(send: Callable[[], Awaitable[aiohttp.ClientResponse]]) -> aio
         try:
             answer = await send()
         except aiohttp.ClientConnectionError as error:
-            if isinstance(error, TimeoutError):  # git-lfs would not wait for another attempt
+            if isinstance(error, TimeoutError):  # do not retry, as git-lfs would time out first
                 raise
         else:
             if answer.status not in _TRANSIENT:

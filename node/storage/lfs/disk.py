@@ -47,7 +47,7 @@ class DiskFiles:
         self._run, self._numbers = secrets.token_hex(4), count()
         self._kept: Counter[str] = Counter()
         self._spared: set[str] | None = None
-        """The files that the current removal must keep, because they have been used since it began to query the journal."""
+        """The files that have been used since the current cleanup began. The cleanup must not remove them."""
         self._unnamed_at: dict[str, dict[str, float]] = {}
         """When each file was first found unreferenced, by prefix and name."""
         self._dying: Collection[str] = ()
@@ -143,7 +143,7 @@ class DiskFiles:
     async def own(self, journal: str) -> None:
         def write() -> None:
             with suppress(FileNotFoundError):  # no file has arrived yet
-                (self._folder / "journal").write_text(journal)  # a torn write only makes the next start more cautious
+                (self._folder / "journal").write_text(journal)  # a partial write is safe: the id then does not match
 
         await self._threads.finish(write)
 

@@ -16,7 +16,7 @@ PIECE_BYTES = 256 * 1024
 
 
 class DiskIncomingFile:
-    """Implements ``ports.IncomingFile``. One task appends and finishes, and any task may read. Each read reopens the file."""
+    """Implements ``ports.IncomingFile``. Only one task may write, but any task may read. Each read reopens the file."""
 
     def __init__(self, file: LargeFile, part: Path, target: Path, threads: Threads, spare_bytes: Callable[[], int]) -> None:
         self.size_bytes = 0

@@ -15,7 +15,7 @@ from node.workers.html.job import PageJob, PageResult
 from node.workers.html.rendering import render
 
 RESERVE_S = 0.7
-"""The time reserved for rendering. When only this much is left, git is stopped, and untraced lines show no commit."""
+"""Git is stopped this long before the deadline, to leave time for rendering. Lines not yet blamed then show no commit."""
 
 _HEAD = re.compile(rf"({OID_PATTERN}) \d+ (\d+) (\d+)".encode())
 

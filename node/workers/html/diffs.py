@@ -46,7 +46,7 @@ class File(ChangedFile):
 
     @property
     def encoding(self) -> str:
-        """The encoding to display, or "" for UTF-8. Without it, the diff of a re-encoded file would seem to change nothing."""
+        """The encoding label, or "" for UTF-8. The label explains the diff of a re-encoded file, whose text looks unchanged."""
         return "" if set(self.charsets) <= {UTF_8} else " → ".join(dict.fromkeys(self.charsets))
 
     @property

@@ -32,7 +32,7 @@ class SqliteIntegrity:
     ) -> None:
         self.untouched = untouched
         self.verdict = ""
-        """The problem found by the last full check, if any. A problem prevents the file from being sealed at shutdown."""
+        """The problem found by the last full check, if any. If it is set, shutdown does not mark the file as clean."""
         self._path = path
         self._submit = submit
         self._alone = alone
@@ -76,7 +76,7 @@ class SqliteIntegrity:
         return piece.saved_bytes if piece and await self._submit(lambda db: compaction.store(db, piece)) else None
 
     async def erase_deleted(self) -> bool:
-        await self._submit(lambda _: None)  # flush the deferred notes first, since they delete packs
+        await self._submit(lambda _: None)  # flush the queued writes first, because they may delete packs
         return bool(await self._alone(self._erase))
 
     async def reindex(self) -> None:

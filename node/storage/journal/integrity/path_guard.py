@@ -40,8 +40,8 @@ class PathGuard:
         return ""
 
     def obstacle(self) -> str:
-        """Returns why the journal cannot be reopened here, or an empty string if it can. An unmounted disk prevents
-        reopening, even though its mount point still exists as a folder on another disk."""
+        """Returns the reason why the journal cannot be reopened, or "" if it can. An unmounted disk is such a reason, even
+        though its mount point still exists."""
         try:
             if not self._mount.is_mount() and self._data_dir.resolve().is_relative_to(self._mount):
                 return f"a disk: nothing is mounted at {self._mount}"

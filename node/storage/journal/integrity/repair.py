@@ -64,12 +64,13 @@ def repair_history(db: sqlite3.Connection, entry: HistoryEntry) -> None:
     versions.thaw(db, change.repository, position.version)
     is_old = db.execute(_IS_OLD, (change.repository, position.version)).fetchone()
     db.execute(_REPAIR_HISTORY, (versions.old_sequence(db) if is_old else None, change.repository, position.version, *values))
-    # A row whose version number is corrupt may occupy the slot of a later change.
+    # A row with a corrupt version number could block a future change that gets the same number.
     db.execute(_DROP_BEYOND, (change.repository, change.repository))
 
 
 def repair_value(db: sqlite3.Connection, value: Register) -> bool:
-    """Stores a value rebuilt from history, or returns false if history has grown. Resets a damaged row's synced version."""
+    """Stores a value that was rebuilt from history. Returns false if the repository has changed in the meantime. If the
+    register's row was damaged, its synced version is reset to 0."""
     repository = value.repository
     found, _ = read_record_row(db, repository)
     if found is None or (found[0].version, found[0].digest) != (value.position.version, value.position.digest):
@@ -86,7 +87,7 @@ def repair_value(db: sqlite3.Connection, value: Register) -> bool:
 
 
 def _believed(row: RegisterRow) -> SetAside | None:
-    """Returns why a damaged row was set aside. If the cause is unreadable, returns ``HISTORY``, so it stays set aside."""
+    """Reads the set-aside reason from a damaged row. An unreadable cause becomes ``HISTORY``, so the replica stays aside."""
     if row.aside == "":
         return None
     detail = row.aside_detail.encode("utf-8", "backslashreplace").decode() if isinstance(row.aside_detail, str) else ""
@@ -94,7 +95,7 @@ def _believed(row: RegisterRow) -> SetAside | None:
 
 
 def repair_index(db: sqlite3.Connection, repository: RepoId) -> None:
-    """Rebuilds the indexes of transactions and pack uses from the history, the value and the acceptor record.
+    """Rebuilds the transaction index and the ``pack_uses`` table. The sources are history, value and acceptor record.
 
     Raises:
         JournalDamaged: history has to be repaired first.
@@ -131,7 +132,7 @@ def _all_history(db: sqlite3.Connection, row: RegisterRow) -> Iterator[Change]:
 
 
 def waited_for(db: sqlite3.Connection, repository: RepoId) -> list[PackRef]:
-    """Returns the packs that are used by the repository's accepted change, or by committed changes that are not synced yet."""
+    """Returns the packs that the journal still needs: packs of the accepted change and of unsynced committed changes."""
     row, accepted = read_row(db, repository)
     if row is None:
         return []
@@ -151,7 +152,7 @@ def drop_pack(db: sqlite3.Connection, sha256: str) -> None:
 
 
 def drop_obsolete(db: sqlite3.Connection) -> None:
-    """Drops rows with an unknown key. The rows are recreated when their real repository is repaired."""
+    """Drops rows whose repository key is unknown. Repairing the repository that they came from recreates them."""
     for table in ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks"):
         db.execute(f"DELETE FROM {table} WHERE repository NOT IN (SELECT repository FROM registers)")
 

@@ -1,8 +1,8 @@
 """Runs queries on new connections, because the cached pages of other connections may hide damage on the disk.
 
-A thread keeps running when the task that awaits it is cancelled. So ``close`` interrupts every query and waits for it.
-Otherwise shutdown would wait for the check of the whole file, and the writer would not be the last connection to close. SQLite
-would then keep the log, and the next start would check everything (``clean_shutdown.py``).
+Cancelling a task does not stop its thread, so ``close`` interrupts every query and waits for it. Otherwise a full check would
+delay shutdown, and its connection would outlive the writer's connection. SQLite would then keep the log, and the next start
+would run a full check (``clean_shutdown.py``).
 """
 
 import asyncio
@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 
 class FreshReads:
-    """Runs each query with its own thread, connection and snapshot."""
+    """Runs each query in a new thread, on a new connection."""
 
     def __init__(self, path: Path) -> None:
         self._path = path

@@ -52,7 +52,7 @@ def committed(db: sqlite3.Connection, repository: RepoId) -> Position:
 
 
 def verify(db: sqlite3.Connection, repository: RepoId, since: int) -> tuple[list[JournalDamaged], int | None]:
-    """Checks one page. Returns the damage and the next page's ``since`` argument, or ``None`` at the end. Start with 0."""
+    """Checks one page, starting with ``since=0``. Returns the damage and the next ``since`` (``None`` after the last page)."""
     try:
         found, accepted = read_record_row(db, repository)
     except JournalDamaged as error:
@@ -89,7 +89,7 @@ def verify_database(db: sqlite3.Connection, rest_s: float) -> str:
 
 
 def _obsolete_packs(db: sqlite3.Connection) -> str:
-    """Reports a row with an unknown key. The key is corrupt, so some repository is missing that row."""
+    """Reports a row whose repository key is unknown. Such a key is corrupt, so the row is missing from its real repository."""
     for table in ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks"):
         query = f"SELECT repository FROM {table} WHERE repository NOT IN (SELECT repository FROM registers) LIMIT 1"
         if (row := db.execute(query).fetchone()) is not None:

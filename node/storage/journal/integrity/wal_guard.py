@@ -1,8 +1,8 @@
 """Detects that another program has overwritten the journal's open files. Also checkpoints the log into the database.
 
-SQLite would not notice: it reads from its caches and keeps appending, and the result is unreadable after a restart. So after
-each transaction this module reads two places, through SQLite's own descriptors (opening others could fail, and closing them
-would drop SQLite's locks):
+SQLite would not notice the overwrite. It would keep using its caches, and the files would be unreadable after a restart. So
+this module checks two things after each transaction. It reads through SQLite's own descriptors, because opening new descriptors
+could fail, and closing them would drop SQLite's locks.
 
     the log         the last frame of the previous transaction, found through SQLite's index. A frame's checksum covers all
                     earlier frames, so an older, emptied or truncated log cannot contain that frame
@@ -70,7 +70,7 @@ class WalGuard:
         self._due = max(CHECKPOINT_PAGES, self._end.frames + RETRY_PAGES)
 
     def overwritten(self) -> str:
-        """Returns why the files no longer contain the written data, or "" if they are intact. A failure is permanent."""
+        """Returns an error message if the files were overwritten or are unreadable, otherwise "". Such damage is permanent."""
         try:
             if not self._is_database_intact():
                 return f"{self._paths[0]} was overwritten while this node was running"
@@ -79,7 +79,7 @@ class WalGuard:
             return f"{self._paths[0]} cannot be read any more: {error.strerror}"
 
     def _is_database_intact(self) -> bool:
-        """Checks stamp and size. The file may be larger than its header says, if a VACUUM is only partly checkpointed."""
+        """Checks the file's stamp and size. During a VACUUM's checkpoint, the file may be larger than its header says."""
         header, size = os.pread(self._database, file_check.HEADER_BYTES, 0), os.fstat(self._database).st_size
         stamp = file_check.stamp_in(header)
         if (
@@ -129,7 +129,7 @@ class WalGuard:
         return self._end.salt != salt and os.fstat(self._log).st_size <= _ERASED_BYTES_MAX
 
     def _copy_back(self, connection: sqlite3.Connection, *, erase: bool) -> None:
-        self._due, self._salt = self._end.frames + RETRY_PAGES, self._end.salt  # when to retry if this checkpoint fails
+        self._due, self._salt = self._end.frames + RETRY_PAGES, self._end.salt  # schedule a retry in case of failure
         file_check.renew_stamp(connection, self._stamp)
         self._stamps = file_check.stamps(connection)
         if reason := self.overwritten():

@@ -78,14 +78,14 @@ def check_pair(connection: sqlite3.Connection, stamp: int) -> None:
     """Checks that the log belongs to the database file. ``stamp`` was read from the file before SQLite opened it.
 
     Raises:
-        JournalDamaged: the log is based on a different state of the file.
+        JournalDamaged: the log was written for a different version of the database file.
     """
     if stamp not in stamps(connection):
         raise _damaged("the database and its log do not belong together: one of the two files is an older copy")
 
 
 def mark_in_use(connection: sqlite3.Connection, over: int) -> None:
-    """Stamps the file as in use, and checkpoints any log left by a crash if space permits. The log file must be durable."""
+    """Marks the database as in use. Checkpoints a log left by a crash, if there is space. The log must already be durable."""
     renew_stamp(connection, over)
     try:
         copy_back(connection, erase=True)
@@ -100,8 +100,8 @@ def renew_stamp(connection: sqlite3.Connection, over: int) -> None:
 
 
 def copy_back(connection: sqlite3.Connection, *, erase: bool = False) -> None:
-    """Checkpoints the log, and begins the next log with the file's stamp. If another connection is reading the log, the log
-    keeps growing instead, and remains valid. With ``erase``, the old log is truncated rather than overwritten."""
+    """Checkpoints the log, and writes the database's stamp into the next log. If another connection is reading the log, the
+    log stays valid and keeps growing. With ``erase``, the old log is truncated rather than overwritten."""
     busy, pages, copied = connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone()
     if busy or pages != copied:
         return
@@ -110,7 +110,7 @@ def copy_back(connection: sqlite3.Connection, *, erase: bool = False) -> None:
     try:
         _stamp(connection, stamp, stamp)
     except sqlite3.Error as error:
-        if not is_full(error):  # on a full disk the log restarts without a stamp, and ``wal_guard.py`` retries later
+        if not is_full(error):  # on a full disk, the new log gets no stamp; ``wal_guard.py`` tries again later
             raise
     finally:
         connection.execute(f"PRAGMA journal_size_limit = {LOG_BYTES_KEPT}")
@@ -134,7 +134,7 @@ def _stamp(connection: sqlite3.Connection, over: int, stamp: int) -> None:
 
 
 def abandon(connection: sqlite3.Connection, database: Path) -> None:
-    """Closes the connection after an error at start. The stamp may be set already.
+    """Closes the connection after a startup error. The database may already be stamped as needing its log.
 
     SQLite removes the log when the last connection closes, and a full disk may have no room for a new log. The next start
     would then conclude that the log was lost. So a read-only connection, which removes nothing, closes last.
@@ -150,8 +150,8 @@ def abandon(connection: sqlite3.Connection, database: Path) -> None:
 
 
 def after_close(database: Path) -> None:
-    """Creates an empty log if a disk failure prevented clearing the stamp. SQLite removes its log only after a successful
-    checkpoint and fsync, so no data was lost. Without the empty log, the next start would treat the journal as damaged."""
+    """Creates an empty log if the database is still stamped as in use, which a disk failure can cause. Otherwise the next start
+    would treat the journal as damaged. No data was lost, because SQLite removes its log only after a checkpoint and fsync."""
     log = database.with_name(f"{database.name}-wal")
     with contextlib.suppress(OSError):
         if stamp_of(database) != CLOSED and not log.exists():
@@ -168,7 +168,7 @@ def _header(database: Path) -> bytes | None:
 
 
 def repositories_in(data_dir: Path) -> list[str]:
-    """Returns up to three repositories, including those that an earlier recovery has taken out of service."""
+    """Lists up to three repositories found on disk. Repositories that a recovery moved to ``.rescued`` count too."""
     found = [*sorted(data_dir.glob("[!.]*/*.git")), *sorted(data_dir.glob(".rescued/*.git-*"))]
     return [f"{path.parent.name}/{path.stem}" for path in found if path.is_dir()][:3]
 

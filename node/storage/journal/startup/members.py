@@ -1,6 +1,6 @@
 """Compares the ``members`` setting with the original voters of the journal's repositories.
 
-Only node ids are compared, so addresses and keys may change. Every release has stored the voters, so no new record is needed.
+Only node ids are compared, so addresses and keys may change. This works on old journals too, as every release stored voters.
 """
 
 import sqlite3
@@ -15,8 +15,8 @@ from node.storage.journal.tables.rows import read_record_row
 def check_members(db: sqlite3.Connection, members: VoterSet) -> None:
     """Raises ``MembersChanged`` if there are repositories and none of them has these voters.
 
-    One match is enough, because earlier releases accepted an edited list, and a journal may have repositories from both lists.
-    If a handover has taken place, the cluster's list of nodes has superseded ``members``.
+    One matching repository is enough. Earlier releases let operators edit ``members``, so the repositories may have different
+    voters. After a handover the check passes, because the cluster's node list then replaces ``members``.
     """
     stored = None
     for (repository,) in db.execute("SELECT repository FROM registers WHERE version > 0"):

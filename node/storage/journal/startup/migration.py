@@ -75,7 +75,7 @@ def migrate(db: sqlite3.Connection, database: Path, stamp: int, owner: tuple[str
         with db:
             damaged = _migrate_tables(db, schema)
             db.execute("UPDATE identity SET schema = ?, sum = ?", (NEW_FORMAT, row_sum("identity", NEW_FORMAT, *identity)))
-            db.execute(f"PRAGMA application_id = {stamp}")  # format 4 did not pair the log with its file
+            db.execute(f"PRAGMA application_id = {stamp}")  # format 4 did not record the database's stamp in the log
     except (OSError, sqlite3.Error) as error:
         if isinstance(error, sqlite3.Error) and not is_full(error):
             raise
@@ -135,7 +135,7 @@ def _migrate_tables(db: sqlite3.Connection, schema: Schema) -> list[str]:
     statements = {name: str(sql) for _, name, _, sql in reversed(schema) if sql}  # tables before indexes
     db.execute("CREATE TABLE old_registers AS SELECT * FROM registers")
     db.execute("DROP TABLE registers")
-    # The definition of history differs in a comment only. SQLite documents how to change it without copying the rows:
+    # Only an SQL comment has changed in the ``history`` table. SQLite documents how to edit a table without copying rows:
     # https://www.sqlite.org/lang_altertable.html#otheralter
     db.execute("PRAGMA writable_schema = ON")
     db.execute("UPDATE sqlite_schema SET sql = ? WHERE name = 'history'", (statements["history"],))
@@ -158,7 +158,7 @@ def _migrate_tables(db: sqlite3.Connection, schema: Schema) -> list[str]:
 
 
 def _migrate_register(db: sqlite3.Connection, repository: RepoId) -> bool:
-    """Records the register's packs, so that they are not deleted as obsolete (K4). Returns ``False`` if it finds damage."""
+    """Records the register's packs, so that they are not deleted as obsolete (K4). Returns false for a damaged register."""
     try:
         found, _ = read_record_row(db, repository)
         assert found is not None
@@ -176,7 +176,7 @@ def _migrate_register(db: sqlite3.Connection, repository: RepoId) -> bool:
 
 
 def _packs(db: sqlite3.Connection, row: RegisterRow) -> list[tuple[object, ...]]:
-    """Returns the packs of all changes since the last deletion, each with the last version that referenced it."""
+    """Returns each pack used since the repository was last deleted, together with the last version that used the pack."""
     packs: dict[str, tuple[object, ...]] = {}
     count = 0
     with closing(versions.plain(db, row.repository, row.floor, row.version)) as history:

@@ -48,7 +48,7 @@ def migrate_settings(config_path: Path) -> bool:
 
 
 def keep_open(config_path: Path) -> bool:
-    """Adds ``access = "open"`` unless ``access`` is set. Returns whether it changed the file.
+    """Adds ``access = "open"`` to the config file if the file has no ``access`` setting. Returns whether the file changed.
 
     Raises:
         JournalRefused: the operator has to edit the file.

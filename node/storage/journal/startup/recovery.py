@@ -1,9 +1,9 @@
-"""Recovers from an untrustworthy journal at startup, without an operator. Its files are preserved, and the node rejoins (R4).
+"""Recovers automatically from an untrustworthy journal at startup. The files are preserved, and the node rejoins (R4).
 
-    the file is not a journal, is incomplete,   it is moved to ``.journal/damaged-…``, and a new one is filled from peers
-    or could not be rebuilt
-    acceptor records are damaged                they are dropped with their rows; the other rows are not trusted either
-    this process knows of a lost write          the files are kept as they are
+- If the file is not a journal, is incomplete or could not be rebuilt, it is moved to ``.journal/damaged-…``. The node then
+  fills a new journal from its peers.
+- If acceptor records are damaged, they are dropped with their related rows. The remaining rows are not trusted either.
+- If this process knows that a write was lost, the files stay as they are.
 
 In all three cases the node is durably marked as rejoining, and answers nothing until it has relearned everything from a
 majority. A journal of another node, cluster or format is refused rather than treated as damaged. A journal is also refused if a
@@ -71,7 +71,7 @@ def moved_aside(folder: Path) -> list[Path]:
 
 
 def _earlier_use(db: sqlite3.Connection, data_dir: Path) -> str:
-    """Returns why a new, empty journal must not found a cluster (the data directory was used before), or an empty string."""
+    """Detects a new journal in a used data directory. Such a node must not found a cluster. Returns the evidence, or ""."""
     if epochs.read_member_record(db).state is not MemberState.NEW or db.execute("SELECT 1 FROM registers").fetchone():
         return ""
     if kept := moved_aside(data_dir / FOLDER_NAME):
@@ -187,7 +187,7 @@ def _move_aside(folder: Path) -> str:
 
 
 def _interrupted_move(folder: Path) -> Path | None:
-    """Finds a folder that has a database but no log, because a move was interrupted. The two files must stay together."""
+    """Finds the target folder of an interrupted move. It contains a database whose log has yet to be moved there."""
     for aside in moved_aside(folder)[-1:]:
         if stamp_of(aside / FILE_NAME) != CLOSED and not (aside / f"{FILE_NAME}-wal").exists():
             return aside

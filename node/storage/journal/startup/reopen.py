@@ -1,6 +1,6 @@
-"""Reopens the journal at the same path, in the same process, after its files have disappeared. It waits as long as it takes for
-a disk to be available. A journal found there is trusted only if it consists of the same files as before, as after a brief
-unmount. Otherwise the node relearns everything from its peers (R4).
+"""Reopens the journal after its files have disappeared, without restarting the process. It waits indefinitely for the disk to
+return. If the original files are back, as after a brief unmount, the node trusts them. Otherwise the node relearns everything
+from its peers (R4).
 """
 
 import asyncio
@@ -18,7 +18,7 @@ and prevents a busy loop if the node loses its journal repeatedly."""
 log = structlog.get_logger()
 
 Open = Callable[[str], SqliteJournal]
-"""Opens a journal, blocking the thread. Its argument is passed to ``SqliteJournal.open`` as ``lost``."""
+"""A blocking function that opens the journal. It passes its argument to the ``lost`` parameter of ``SqliteJournal.open``."""
 
 
 async def reopen_journal(old: SqliteJournal, open_: Open, say: Callable[[str], None]) -> SqliteJournal:

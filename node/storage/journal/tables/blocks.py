@@ -29,7 +29,7 @@ class Block(NamedTuple):
     def of(cls, rows: Sequence[HistoryRow]) -> "Block":
         """Compresses the rows. Takes a few milliseconds, mostly without holding the GIL."""
         kept = [(row.sequence, row.digest, row.change, row.certificate, row.committed_at_ms) for row in rows]
-        packer = zlib.compressobj(strategy=zlib.Z_FILTERED)  # short matches in hashes cost more bytes than they save
+        packer = zlib.compressobj(strategy=zlib.Z_FILTERED)  # skips short matches, which compress hashes badly
         packed = packer.compress(msgspec.msgpack.encode(kept)) + packer.flush()
         keys = rows[0].repository, rows[0].version, rows[-1].version
         return cls(*keys, row_sum("history_blocks", *keys, packed), packed)

@@ -35,7 +35,7 @@ def candidates(db: sqlite3.Connection, after: str, limit: int) -> list[RepoId]:
 
 
 def piece(db: sqlite3.Connection, repository: RepoId, before_ms: int) -> Piece | None:
-    """Builds the next block if one is due. Raises ``JournalDamaged`` for a damaged row, since a block would hide the damage."""
+    """Builds the next block if one is due. Raises ``JournalDamaged`` if a row is damaged, as compression would hide that."""
     if not (rows := _due(db, repository, before_ms)):
         return None
     for row in rows:
@@ -47,7 +47,7 @@ def piece(db: sqlite3.Connection, repository: RepoId, before_ms: int) -> Piece |
 
 
 def store(db: sqlite3.Connection, made: Piece) -> bool:
-    """Replaces the rows in the writer's transaction. Returns false if they have changed, e.g. through a late certificate."""
+    """Replaces rows with their block. Returns false if the rows have changed, for example because a certificate arrived."""
     block = made.block
     keys = block.repository, block.first_version, block.last_version
     same = db.execute(_SUMS, keys).fetchall() == [(row.sequence, row.sum, row.certificate_sum) for row in made.rows]
@@ -59,7 +59,7 @@ def store(db: sqlite3.Connection, made: Piece) -> bool:
 
 
 def _due(db: sqlite3.Connection, repository: RepoId, before_ms: int) -> list[HistoryRow]:
-    """Returns the oldest uncompressed rows, if they are old enough and either fill a block or end at a gap."""
+    """Returns the oldest uncompressed rows, once they are old enough. They must fill a block, unless a gap follows them."""
     (newest,) = db.execute("SELECT COALESCE(MAX(sequence), 0) FROM history").fetchone()
     due: list[HistoryRow] = []
     size_bytes, settled = 0, _settled(db, repository)
@@ -75,7 +75,7 @@ def _due(db: sqlite3.Connection, repository: RepoId, before_ms: int) -> list[His
 
 
 def _settled(db: sqlite3.Connection, repository: RepoId) -> int:
-    """Returns the highest compressible version: it must be synced, and not the newest. Returns 0 if history has a gap (K10)."""
+    """Returns the highest synced version before the newest one, as the limit for compression. A history gap gives 0 (K10)."""
     row, _ = read_row(db, repository)
     return 0 if row is None or row.skipped else min(row.synced, row.version - 1)
 

@@ -1,8 +1,8 @@
 """The tombstone that stays in the journal after this node deletes its copy of a repository (P7).
 
-One row stays in ``registers``, at version 0. It records a voter set without this node, and a position at which that set was in
-force. Its promise is the first ballot of that set (P11), so the node refuses ballots of all earlier sets, even if it copies the
-repository again. The row takes the next sequence number, so the numbers of the deleted history are never reused.
+One row stays in ``registers``, at version 0. It records a voter set that excludes this node, and a position at which that set
+applied. The row promises that set's first ballot (P11). So the node refuses the ballots of earlier voter sets, even if it
+copies the repository again. The row takes the next sequence number, so the deleted history's numbers are never reused.
 """
 
 import sqlite3
@@ -19,7 +19,7 @@ SEQUENCE = """(
 """The query for the highest sequence number of any change or departure."""
 
 PARSED_MAX = 1000
-"""With more changes than this, scanning ``history_txns`` (not indexed by repository) is cheaper than parsing the changes."""
+"""Up to this many changes, transaction ids are found by parsing the changes. Above it, scanning ``history_txns`` is cheaper."""
 
 _TABLES = ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks", "history_keys", "pack_uses")
 

@@ -65,7 +65,7 @@ CREATE TABLE seen (node TEXT PRIMARY KEY, life TEXT NOT NULL, sum INTEGER NOT NU
 """
 
 DAMAGED = "its record of node incarnations is not what was written"
-"""The reason for rejoining if these tables are damaged. The node then also relearns which incarnations it had granted."""
+"""The reason shown when damage to these tables forces the node to rejoin. Rejoining restores the granted incarnations too."""
 
 
 def create(db: sqlite3.Connection) -> None:
@@ -102,11 +102,11 @@ def mark_lost(db: sqlite3.Connection, reason: str, at_ms: int) -> None:
 
 
 TORN = "its file is damaged and was not made whole: "
-"""The prefix of the reason for rejoining while the file is being rebuilt."""
+"""While the database is being rebuilt, this text is prepended to the node's reason for rejoining."""
 
 
 def mark_torn(db: sqlite3.Connection) -> None:
-    """Marks the file as torn, so that it is not trusted even if readable. Call it in a transaction, while the node rejoins."""
+    """Marks the database as untrusted, even if it is readable. Call it in a transaction, and only while the node rejoins."""
     mark = (TORN, MemberState.REJOINING.value, TORN)
     db.execute("UPDATE life SET reason = ? || reason WHERE state = ? AND substr(reason, 1, length(?)) != ?", (*mark, TORN))
     _seal(db)
@@ -147,8 +147,8 @@ class SqliteEpochs:
         whole = [(node, epoch) for node, epoch, kept in rows if row_sum("seen", node, epoch) == kept]
         self.seen: Mapping[NodeId, JournalEpoch] = {NodeId(node): epoch_from_text(epoch) for node, epoch in whole}
         self.unrestored = left
-        self._written = False  # the open transaction counted a write; used by the writer thread only
-        self.forgot = False  # the open transaction dropped history; used by the writer thread only
+        self._written = False  # whether the current transaction raised the write count; writer thread only
+        self.forgot = False  # whether the current transaction deleted history; writer thread only
 
     def begin(self, submit: Submit, run: Run, dropping: Callable[[sqlite3.Connection, RepoId], None]) -> None:
         """Sets the functions that run writes and reads on the journal's own threads. The ``dropping`` callback runs before a
@@ -189,7 +189,7 @@ class SqliteEpochs:
         return Enrolment(incarnation > FIRST and known == (incarnation, epoch), known[0])
 
     def _enrol(self, db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -> tuple[int, str]:
-        """Stores a grant and counts it as a write, so that peers notice if the grant is lost in a journal rollback."""
+        """Stores a granted incarnation. This raises the write count, so peers notice if a journal rollback loses the grant."""
         changes = db.total_changes
         known = _enrol(db, node, incarnation, epoch)
         if db.total_changes != changes:
@@ -229,7 +229,7 @@ class SqliteEpochs:
         await asyncio.shield(removing)  # the rows are removed even if the caller is cancelled
 
     def count(self, db: sqlite3.Connection) -> None:
-        """Called in the transaction that writes an acceptor record."""
+        """Increments the write count. Call it in the same transaction that writes an acceptor record."""
         db.execute("UPDATE life SET writes = writes + 1")
         self._written = True
 
@@ -305,7 +305,7 @@ def _held(row: RegisterRow, accepted: str | None, members: VoterSet) -> HeldReco
 
 
 def _enrol(db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -> tuple[int, str]:
-    """Stores the incarnation if it is the highest so far. Returns the highest one, and the epoch that claimed it first."""
+    """Stores the node's incarnation if it is the highest so far. Returns the highest incarnation and its first epoch."""
     known: tuple[int, str] | None = db.execute("SELECT incarnation, life FROM enrolled WHERE node = ?", (node,)).fetchone()
     if incarnation <= (known[0] if known else FIRST):
         return known or (FIRST, "")

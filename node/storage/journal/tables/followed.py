@@ -31,7 +31,7 @@ class SqliteFollowed:
 
 
 def _lacking(db: sqlite3.Connection, summaries: Sequence[Summary]) -> list[Summary]:
-    """Does not verify checksums. The scrub finds damaged rows, and ``anti_entropy.py`` finds any changes missed as a result."""
+    """Skips checksum verification. The scrub finds damaged rows, and ``anti_entropy.py`` finds any changes that they hid."""
     query = f"SELECT repository, version, digest FROM registers WHERE repository IN ({', '.join('?' * len(summaries))})"
     own = {key: (version, digest) for key, version, digest in db.execute(query, [each.repository for each in summaries])}
 

@@ -15,7 +15,7 @@ def prefixes(db: sqlite3.Connection) -> set[str]:
 
 
 def count_removals(db: sqlite3.Connection) -> Counter[str]:
-    """Implements ``Journal.files_removed``. Triggers on the writer's connection catch every kind of removal."""
+    """Implements ``Journal.files_removed``. It uses SQL triggers, so every deleted or replaced row is counted."""
     removed = Counter[str]()
     db.create_function("file_removed", 1, lambda prefix: removed.update([prefix]))
     count = "SELECT file_removed(substr({}.name, 1, 2))"

@@ -48,7 +48,7 @@ class ReceivedList(Moment):
         weakref.finalize(self, self._list.close).atexit = False
         self.totals = Totals()
         self.stored_as: Moment | None = None
-        """The journal's ``Moment`` with the same rows, once the list has been stored there."""
+        """After the list is stored in the journal, this is the ``Moment`` that contains the same rows."""
 
     @staticmethod
     def of(op: Op) -> "ReceivedList | None":

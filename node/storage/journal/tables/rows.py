@@ -58,7 +58,7 @@ class RegisterRow(NamedTuple):
     skipped_stop: int = 0
     synced: int = 0
     aside: str = ""
-    """The reason why the replica is set aside, stored by name."""
+    """The name of the ``Cause`` for which the replica is set aside, or an empty string."""
     aside_detail: str = ""
 
     @property
@@ -158,7 +158,7 @@ def history_sum(repository: str, version: int, digest: str, change: str, committ
 
 
 def certificate_sum(repository: str, version: int, certificate: str | None) -> int:
-    """Returns the certificate's checksum. It is separate, as a certificate may arrive late and can be downloaded again."""
+    """Certificates have their own checksum, because they may arrive after their change and can be downloaded again."""
     return row_sum("certificate", repository, version, certificate)
 
 
@@ -178,7 +178,7 @@ def read_row(db: sqlite3.Connection, repository: RepoId) -> tuple[RegisterRow | 
     """Returns the repository's row and the text of its accepted change, both verified.
 
     Raises:
-        JournalDamaged: the damaged part is RECORD, or VALUE if the acceptor record is intact.
+        JournalDamaged: the acceptor record is damaged (RECORD), or only the register's value is damaged (VALUE).
     """
     row, text = read_record_row(db, repository)
     if row is None:
@@ -218,7 +218,6 @@ def record_of(row: RegisterRow | None, accepted: str | None, parsed: Accepted | 
 
 
 def write_row(db: sqlite3.Connection, row: RegisterRow) -> None:
-    """Stores the whole row with both sums."""
     db.execute(_WRITE, (*row, row.record_sum, row.value_sum))
 
 
@@ -232,4 +231,4 @@ _WRITE = f"""
     ON CONFLICT (repository) DO UPDATE SET
     {", ".join(f"{column} = excluded.{column}" for column in (*RegisterRow._fields[1:], "sum", "value_sum"))}"""
 _TRACES = "SELECT 1 FROM accepted WHERE repository = ? UNION ALL SELECT 1 FROM history WHERE repository = ? LIMIT 1"
-"""A query that detects a register with a damaged key: its own row is missing, but it still has rows in other tables."""
+"""Finds a repository's rows in other tables. If they exist but the ``registers`` row is missing, that row's key is damaged."""

@@ -36,7 +36,7 @@ def fill(db: sqlite3.Connection, repository: RepoId, entries: Sequence[HistoryEn
     if row is None or last.version + 1 != row.skipped.stop or first not in row.skipped:
         return
     if db.execute(_BASE, (repository, row.skipped.stop)).fetchone() != (last.digest,):
-        return  # the history has been dropped and learned again in the meantime
+        return  # the history was deleted and downloaded again in the meantime
     for entry in reversed(entries):
         if db.execute(_HAS, (repository, entry.change.position.version)).fetchone() is None:
             add_history(db, entry.change, entry.certificate, entry.committed_at_ms, old_sequence(db))

@@ -2,9 +2,9 @@
 
 The list's tags are ordinary rows of ``refs``. This module adds two things, so that ``StoredRefs`` can read them on demand:
 
-- The rows change, but a register's value must not. So the writer saves a row's old content in the current ``Moment`` before it
-  overwrites the row. A reader fetches the row first, and then prefers what its own moment or a later one has saved. A moment
-  refers only to later moments, so it is freed with the last value that needs it.
+- The rows change, but a register's value must not. So before the writer overwrites a row, it saves the old content in the
+  current ``Moment``. A reader fetches the row, then replaces it with any old content saved in the reader's moment or a later
+  one. A moment refers only to later moments, so it is freed with the last value that needs it.
 - A register's digest covers all refs (K6), and loading must not read them all. So the table ``list_totals`` holds the totals
   of the list's rows, and is updated in the same transaction as they are. Totals that do not add up to the register's checksum
   are computed again from the rows.
@@ -82,13 +82,13 @@ class Moment:
         for moment in self._onward():
             if name in moment.overwritten:
                 return (row := moment.overwritten[name]) and self._list.verified(row)
-        if row is None:  # a corrupt name can mislead the search, which then ends next to it
+        if row is None:  # a corrupt name may have misled the search; if so, that name is in a neighbouring row
             for neighbour in self._list.query(_NEIGHBOURS, name):
                 self._list.verified(neighbour)
         return row and self._list.verified(row)
 
     def page(self, folder: str, after: str) -> tuple[dict[RefName, Ref], str | None]:
-        end = f"{folder[:-1]}0"  # the digit follows the slash in ASCII
+        end = f"{folder[:-1]}0"  # the upper bound: "0" follows "/" in ASCII
         fetched = self._list.query(f"{_ROWS} > ? AND name < ? ORDER BY name LIMIT ?", after, end, PAGE)
         last = fetched[-1][0] if len(fetched) == PAGE else None
         rows: dict[RefName, Row | None] = {row[0]: row for row in fetched}
@@ -134,7 +134,7 @@ class StoredList:
         except UnicodeEncodeError:
             return []  # no stored ref has such a name
         except sqlite3.Error as error:
-            problem = storage_error(error)  # whatever the cause, a set-aside replica needs a repair to serve again
+            problem = storage_error(error)  # report every error as damage: only a repair returns the replica to service
             self._on_damage(problem if isinstance(problem, JournalDamaged) else _damage(str(problem)))
             raise ListUnreadable(str(problem)) from error
 
@@ -151,8 +151,8 @@ class StoredList:
     def refs(
         self, db: sqlite3.Connection, row: RegisterRow, moment: Moment, computed: Callable[[Totals], None]
     ) -> StoredRefs | None:
-        """Loads the refs without the list, or returns ``None`` if the list belongs in memory. ``moment`` must not be newer than
-        the snapshot that ``db`` sees. ``computed`` receives totals that should be stored. Raises ``JournalDamaged``."""
+        """Loads all refs except the repository list. Returns ``None`` if the list should be in memory. ``moment`` must not be
+        newer than the snapshot of ``db``. Recomputed totals are passed to ``computed``. Raises ``JournalDamaged``."""
         if not _is_on_disk(db):
             return None
         below, above = (db.execute(f"{_ROWS} {side} ?", (REGISTER.key, name)).fetchall() for side, name in _OUTSIDE)
@@ -177,9 +177,9 @@ class StoredList:
         if not isinstance(op, CommitOp | SnapshotOp):
             yield
         elif isinstance(op, SnapshotOp):
-            if _is_on_disk(db):  # otherwise no register reads the rows, and a new node would save the whole list
+            if _is_on_disk(db):  # nothing reads the rows of an in-memory list; this spares a new node from saving them all
                 self._save_differences(db, op.register.refs)
-            yield  # the totals no longer add up, so the next load computes them
+            yield  # the stored totals are now outdated, so the next load recomputes them
         elif op.change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
             self.dropping(db, op.repository)
             yield
@@ -191,7 +191,7 @@ class StoredList:
             _update_totals(db, before.values(), [_one(db, name) for name in before])
 
     def dropping(self, db: sqlite3.Connection, repository: RepoId) -> None:
-        """Saves the list's rows before the repository is dropped. They stay in memory while an older register uses them."""
+        """Copies the list's rows into memory before they are deleted, because older registers may still read them."""
         if repository == REGISTER.key and _is_on_disk(db):
             self._save((row[0], row) for row in _all(db))
 
@@ -206,7 +206,7 @@ class StoredList:
         self._save((name, None) for name in refs if name.startswith(ENTRY_PREFIX) and _one(db, name) is None)
 
     def _save(self, rows: Iterable[tuple[RefName, Row | None]]) -> None:
-        """Saves only the first (durable) content of each row, even if a transaction is rolled back and repeated."""
+        """Saves each row's old content only once. So a retried transaction cannot replace the saved, durable content."""
         for name, row in rows:
             self.now.overwritten.setdefault(name, row)
 
@@ -217,7 +217,7 @@ def write_totals(db: sqlite3.Connection, totals: Totals) -> None:
 
 
 def distrust_totals(db: sqlite3.Connection) -> None:
-    """Forces the next load to recompute the totals. Their row remains, because it also records that the list is on disk."""
+    """Forces the next load to recompute the totals. It keeps the totals row, which also marks the list as stored on disk."""
     if _has_table(db):
         db.execute("UPDATE list_totals SET sum = 0")
 

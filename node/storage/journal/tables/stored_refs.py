@@ -1,8 +1,8 @@
-"""The refs of ``gitquorum/access``, with the list of repositories left in the journal (N7).
+"""The refs of ``gitquorum/access``. The list of repositories stays in the journal and is read on demand (N7).
 
 To the protocol, ``StoredRefs`` is a ``RefTable`` like any other: it never changes, and it has the same sum as a table with the
 same refs in memory. It has three layers: the refs outside the list, the list's rows at one moment (``stored_list.py``), and the
-few tags that differ from those rows. Each changed copy moves on to the newest moment, so the last layer stays small.
+few tags that differ from those rows. A modified copy is rebased onto the newest moment, so the last layer stays small.
 """
 
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
@@ -18,7 +18,7 @@ from node.protocol.model.table import MODULUS, Table, entry_hash
 
 REMEMBERED_MAX = 20_000
 PAUSED_MAX = 32
-"""The maximum number of peers that can read one version's snapshot concurrently, with a single pass over the rows each."""
+"""The maximum number of suspended iterators. Each lets one peer download a snapshot in a single pass over the rows."""
 
 
 class Rows(Protocol):
@@ -30,7 +30,7 @@ class Rows(Protocol):
     def get(self, name: RefName) -> Ref | None: ...
 
     def page(self, folder: str, after: str) -> tuple[dict[RefName, Ref], str | None]:
-        """Returns the next tags in ``folder``, and the value of ``after`` for the next page, or ``None`` at the end."""
+        """Returns a page of tags in ``folder``, and the cursor for the next page. The cursor is ``None`` on the last page."""
 
     def changed_since(self) -> set[RefName]:
         """Returns the tags that may have been written after this moment."""
@@ -78,12 +78,12 @@ class StoredRefs(RefTable):
                 count, total = count + 1, total + entry_hash(name, new)
         resident = self._resident.changed({name: ref for name, ref in changes.items() if name not in listed})
         rows, differing = self._rows, self._differing | listed
-        with suppress(ListUnreadable):  # the older moment gives the same answers
+        with suppress(ListUnreadable):  # rebasing is optional, as the old rows yield the same refs
             rows, differing = _rebased(rows, differing)
         return type(self)(resident, rows, differing, count, total % MODULUS)
 
     def keys_changed_since(self, earlier: RefTable) -> set[RefName]:
-        """Reads only the tags that may have changed. If the earlier table is in memory, reads all tags."""
+        """Compares only the tags that may have changed. If ``earlier`` is an in-memory table, it compares all tags."""
         if not isinstance(earlier, StoredRefs):
             return super().keys_changed_since(earlier)  # type: ignore[arg-type]
         names = {*self._differing, *earlier._differing, *self._rows.changed_since(), *earlier._rows.changed_since()}
@@ -120,7 +120,7 @@ class StoredRefs(RefTable):
 
     @property
     def _large(self) -> object:  # type: ignore[override]
-        """Returns a value that no other table shares, which forces ``Table.keys_changed_since`` to compare all refs."""
+        """Returns an object that is unique to this table. This forces ``Table.keys_changed_since`` to compare all refs."""
         return self._rows
 
     def _flattened(self) -> dict[RefName, Ref]:
@@ -143,7 +143,7 @@ class _Values(ValuesView[Ref]):
 
 
 class _Folders(Table[RefName, int]):
-    """Counts the refs in a folder on demand. The protocol looks up only the names of new refs, so the folder is empty."""
+    """Counts a folder's refs on demand. The folder is normally empty, as the protocol looks up only the names of new refs."""
 
     __slots__ = ("_differing", "_resident", "_rows")
 
@@ -169,7 +169,7 @@ def _below(rows: Rows, differing: Mapping[RefName, Ref | None], folder: str) -> 
 
 
 def _rebased(rows: Rows, differing: dict[RefName, Ref | None]) -> tuple[Rows, dict[RefName, Ref | None]]:
-    """Returns the newest ``Moment``, and the tag overrides needed on top of it to produce the same refs."""
+    """Rebases the tags onto the newest ``Moment``. Returns that moment and the tags that differ from it."""
     if (newest := rows.newest) is rows:
         return rows, differing
     values = {name: rows.get(name) for name in rows.changed_since() - differing.keys()} | differing

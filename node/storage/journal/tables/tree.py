@@ -81,7 +81,7 @@ def _grow(db: sqlite3.Connection, limit: int, *, anew: bool, per_peer: bool) -> 
 
 
 def leaves(held: Held, me: NodeId, peers: Iterable[str]) -> dict[str, Position | None]:
-    """Maps each peer to the repository's leaf in that peer's tree. The leaf is ``None`` if a handover removed it."""
+    """Returns the repository's leaf in each peer's hash tree. ``None`` means that the leaf must be removed after a handover."""
     if held.voters is None:
         return {}
     shared = held.voters.others(me) if me in held.voters.nodes else ()

@@ -30,7 +30,7 @@ class Unrestored(Set[RepoId]):
         return self.rows
 
     def __contains__(self, repository: object) -> bool:
-        """Also verifies the two neighboring rows. If a damaged key misdirects the search, the search ends next to that key."""
+        """Also verifies the two neighboring rows. If a damaged key has misled the search, that key is in one of these rows."""
         try:
             return bool(self.rows) and repository in self._verified(_NEAREST, repository)
         except StorageError:

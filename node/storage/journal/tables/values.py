@@ -112,7 +112,7 @@ def unsynced_uses(db: sqlite3.Connection, repository: RepoId, synced: int) -> li
 
 
 def store_change(db: sqlite3.Connection, row: RegisterRow, change: Change, sequence: int) -> RegisterRow:
-    """Applies ``change`` to the rows, mirroring ``Register.applied`` (tested). ``row`` must already have the new position."""
+    """Applies ``change`` to the rows. Tests check that this matches ``Register.applied``. ``row`` needs the new position."""
     repository = row.repository
     if change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
         for table in (_REFS, _PACKS, _FILES, _LOCKS):
@@ -122,7 +122,7 @@ def store_change(db: sqlite3.Connection, row: RegisterRow, change: Change, seque
             return row._replace(present=0, floor=row.version, marked=0)
         created = change.requests[0].head or DEFAULT_HEAD
         return row._replace(present=1, name=change.name, head=created, voters=_voters_after(row, change))
-    if change.kind in ADMINISTRATIVE:  # a handover may precede the creation
+    if change.kind in ADMINISTRATIVE:  # a handover may happen before the repository is created
         return row._replace(sequence=sequence, head=row.head or DEFAULT_HEAD, voters=_voters_after(row, change))
     if change.kind is ChangeKind.MARK:
         return row._replace(sequence=sequence, marked=row.version)

@@ -55,7 +55,7 @@ def all_packed(db: sqlite3.Connection) -> Iterator[HistoryRow]:
 
 
 def thaw(db: sqlite3.Connection, repository: str, version: int) -> None:
-    """Expands this version's block into plain rows. The block is deleted if it is damaged or its version range is empty."""
+    """Replaces the block that contains this version with plain rows. Damaged blocks and empty blocks are simply deleted."""
     for found in db.execute(_THAW, (repository, version)).fetchall():
         for row in Block._make(found).rows():
             taken = db.execute("SELECT 1 FROM history WHERE sequence = ?", (row.sequence,)).fetchone()
