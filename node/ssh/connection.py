@@ -96,7 +96,7 @@ async def serve(options: Options, client: socket.socket, line: socket.socket) ->
 
 
 class _Connection(asyncssh.SSHServerConnection):
-    """Adds back-pressure, because asyncssh fills the client's window (2 GB for PuTTY) even if the socket is full."""
+    """Adds back-pressure. asyncssh alone keeps writing to a full socket, up to the client's window size (2 GB for PuTTY)."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, options: Options, has_room: asyncio.Event) -> None:
         super().__init__(loop, options)
@@ -142,7 +142,7 @@ class Server(asyncssh.SSHServer):
         return True
 
     async def validate_public_key(self, username: str, key: asyncssh.SSHKey) -> bool:
-        """asyncssh also calls this for keys offered without a signature, so ``verify`` is wrapped to record the signer (S1)."""
+        """Wraps ``key.verify`` to record which key really signed, since asyncssh also calls this without a signature (S1)."""
         fingerprint, verify = fingerprint_of(key.public_data), key.verify
 
         def noting(data: bytes, sig: bytes) -> bool:

@@ -15,7 +15,7 @@ from node.common.tasks import Tasks
 from node.ssh import ipc
 
 ENVIRONMENT = {"HOME": "/nonexistent"}
-"""The process inherits no variables from the node. asyncssh needs a home directory, and a container's user may have none."""
+"""The fork server's entire environment. ``HOME`` is set because asyncssh needs it, and a container's user may have no home."""
 IDLE_S = 600.0
 STARTED_S = 10.0
 """A process that has run this long counts as successfully started."""

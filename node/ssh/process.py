@@ -1,7 +1,7 @@
 """The fork server: it loads asyncssh once and forks a child for each connection, as sshd does.
 
-Its stdin is a socket. The first packet carries the host keys. Each later packet carries a client's socket and a node socket.
-A client can slow down, exhaust or crash only its own child.
+Its stdin is a socket. The first packet carries the host keys. Each later packet carries one socket to a client and one to the
+node. An abusive client can slow down, exhaust or crash only the child that serves it.
 """
 
 import asyncio

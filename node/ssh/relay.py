@@ -11,7 +11,7 @@ from node.ssh.ipc import TEXT_MAX, Command, Exit
 
 READ_BYTES = 256 * 1024
 ALL_BYTES = 2**30
-"""Large enough to drain the buffer in one read. asyncssh reopens the client's whole window even after a partial read."""
+"""A read of this size drains the buffer. That matters because asyncssh lets the client send a full window after any read."""
 
 NODE_GONE = Exit(1, "ERROR: this node has ended the command, or has stopped: a push may or may not have been committed")
 
@@ -54,7 +54,7 @@ async def _up(process: Process, data: socket.socket) -> None:
 
 async def _down(process: Process, data: socket.socket, exits: socket.socket, has_room: asyncio.Event) -> None:
     loop = asyncio.get_running_loop()
-    with suppress(ConnectionResetError):  # the node closed with input unread, but its output has arrived in full
+    with suppress(ConnectionResetError):  # no output is lost: a reset only means that the node left some input unread
         while piece := await loop.sock_recv(data, READ_BYTES):
             process.stdout.write(piece)
             await process.stdout.drain()

@@ -16,17 +16,17 @@ from node.service.write.revalidation import Revalidation
 OPTION = b"missing-files"
 """``git push -o missing-files`` allows a push whose large files are missing, and suppresses the warning."""
 MOVE_BYTES = 8 * 1024**2
-"""For a pack of at least this size, searching for pointers takes much less time than receiving the pack."""
+"""A pack of at least this size counts as a migration. Searching it for LFS pointers is much faster than receiving it."""
 
 
 class Adopter(Protocol):
-    """Adds large files from related repositories to a repository. ``service/lfs/files.py`` implements it."""
+    """Lets a repository reuse the large files of related repositories. ``service/lfs/files.py`` implements this protocol."""
 
     async def adopt(self, register: Register, names: Collection[Digest], *, by: Credential) -> Register: ...
 
 
 def looks_like_a_move(register: Register, updates: Sequence[RefUpdate], quarantine: Quarantine) -> bool:
-    """Whether the push looks like a migration. Only then is it worth running git just to warn about missing files."""
+    """Whether the push looks like a migration. Other pushes do not justify running git just to warn about missing files."""
     return not register.refs or len(updates) > 2 or sum(pack.size_bytes for pack in quarantine.packs) >= MOVE_BYTES
 
 
@@ -39,9 +39,9 @@ async def lacking_files(
     *,
     with_git: bool,
 ) -> set[Digest]:
-    """Returns the large files that are still missing after ``adopt`` has added the files of related repositories. Pointers that
-    are already in the repository are ignored, because git adds delta bases to a pack. If ``with_git`` is false, the pack is
-    searched only if it can be read in memory."""
+    """Returns the large files that the push needs and the repository lacks. ``adopt`` first adds files from related
+    repositories. Only new pointers count, because git also copies existing objects into a pack as delta bases. If ``with_git``
+    is false, the pack is searched only if it can be read in memory."""
     if not (pointers := await quarantine.pointers(with_git=with_git)):
         return set()
     register = (await registry.get(name.key)).register

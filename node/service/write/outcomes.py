@@ -1,10 +1,10 @@
-"""Lets clients look up a transaction's record, or resolve an ``unknown`` outcome through the URL that was returned with it.
+"""Lets clients look up a transaction's record, or resolve an ``unknown`` outcome by requesting the outcome's URL.
 
 Looking up a hidden transaction must take the same steps as looking up a missing one, so rights are checked within the lookup.
 
-The answer at that URL contains only the outcome and the version. It may therefore be given even if the record is hidden, as it
-is for a change of access rights or for a repository that has since been deleted. The answer is never stored, because it is only
-as reliable as the base that the client supplies. ``replica/transactions/settling.py`` determines the outcome.
+The response from that URL contains only the outcome and the version, so a client may receive it even if the record is hidden.
+For example, the records of access changes and of deleted repositories are hidden. The response is never stored, because it
+depends on a base that the client supplies, which may be wrong. ``replica/transactions/settling.py`` determines the outcome.
 """
 
 from functools import partial
@@ -46,17 +46,17 @@ class Outcomes:
         self._settling = Settling(env, journal, cluster)
 
     async def transaction(self, txn: TxnId, *, by: Credential, earlier: bool = False) -> TransactionRecord | None:
-        """Returns a record from this node or any peer, preferring settled records. Only the sender and the repository's current
-        readers may see it. Records from before the repository's last deletion are hidden unless ``earlier`` is true. Looking up
-        a hidden record takes the same steps as looking up a missing one."""
+        """Finds the transaction's record on this node or a peer, and prefers a settled record. Only the sender and the
+        repository's current readers may see a record. Unless ``earlier`` is true, a record is also hidden if it predates the
+        repository's last deletion. A lookup takes the same steps whether the record is hidden or missing."""
         self._registry.check()
         record = await self._records.find(txn, partial(self._shown, by, earlier=earlier))
-        if record is not None:  # only a voter can tell from its history whether the record predates a deletion
+        if record is not None:  # only a voter has the history that shows whether the record predates a deletion
             await require_local(record.repository)
         return record
 
     async def _shown(self, by: Credential, record: TransactionRecord, *, earlier: bool = False) -> bool:
-        """Whether the client may see the record, as a reader of the repository or as the sender. Queries no peer."""
+        """Whether the client may see the record. The sender and the repository's readers may. This check is local."""
         if not self._access.open:
             decision = self._access.judge(by, Right.READ, record.repository)
             if decision.answer is not Ruling.ALLOWED and decision.who.name != record.actor:
@@ -66,9 +66,9 @@ class Outcomes:
         return await self._records.follows(record, (await self._registry.get(record.repository)).register.deleted_at_version)
 
     async def at(self, txn: TxnId, base: Base, *, by: Credential) -> TransactionRecord | None:
-        """Resolves an ``unknown`` outcome at this base. Returns the outcome and position even if no node has a record. Without
-        a majority, the outcome may stay unknown. Returns ``None`` if the client may not read the repository, or if the ID
-        belongs to another repository. If that other repository is hidden from the client, the ID is treated as unused.
+        """Resolves an ``unknown`` outcome, given the transaction's base. This works even if no node has a record, but may need
+        a majority. Returns ``None`` if the client may not read the repository, or if the transaction belongs to another
+        repository. A transaction in another repository is treated as nonexistent if the client may not see it.
 
         Raises:
             AccessRefused: this node cannot determine the client's rights.
@@ -78,7 +78,7 @@ class Outcomes:
         async def counts(record: TransactionRecord) -> bool:
             return record.repository == base.repository or await self._shown(by, record)
 
-        on = SELF if base.repository == REGISTER.key else base.repository  # any account may edit its own tokens in ``REGISTER``
+        on = SELF if base.repository == REGISTER.key else base.repository  # every account may write its tokens to ``REGISTER``
         decision = await self._access.decide(by, Right.READ, on)
         if decision.answer is Ruling.UNKNOWN:
             raise AccessRefused(decision)
@@ -94,12 +94,12 @@ class Outcomes:
         return _bare(txn, base, known.outcome, position=known.position) if known.repository == base.repository else None
 
     async def _may_write(self, by: Credential, on: Name) -> bool:
-        """Whether the client has WRITE or ADMIN. An archived repository accepts no pushes, but its admin may delete it."""
+        """Whether the client has the WRITE or ADMIN right. An admin may delete an archived repository, but not push to it."""
         rulings = [(await self._access.decide(by, right, on)).answer for right in (Right.WRITE, Right.ADMIN)]
         return Ruling.ALLOWED in rulings
 
     async def _checked(self, txn: TxnId, base: Base, fate: Fate, counts: Shown) -> TransactionRecord | None:
-        """Builds the answer. Never reports an abort for a visible transaction that is in history, even if ``base`` is wrong."""
+        """Builds the answer. A wrong ``base`` can make a committed transaction look aborted, so this checks the history."""
         if fate.kind is OutcomeKind.UNKNOWN:
             return _bare(txn, base, fate.kind, reason=fate.reason)
         found = await self._journal.find(txn) if fate.kind is OutcomeKind.ABORTED else None

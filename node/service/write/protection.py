@@ -35,11 +35,11 @@ Refusals = dict[RefName, str]
 
 
 class ProtectionVerdict(NamedTuple):
-    """The refused refs of a push, and the state that was used to decide."""
+    """The result of the protection check: the refused refs, and the state that the check relied on."""
 
     refusals: Refusals
     grounds: object
-    """The access records used for the verdict. They must still be unchanged when the push reaches the front of the queue."""
+    """The access records that the check relied on. They must be unchanged when the push reaches the front of the queue."""
     head: RefName | None
     """The default branch according to this node. The node may be behind, so the coordinator checks it again."""
 
@@ -57,7 +57,7 @@ class Protector:
             waiting=config.writes_waiting_max,
             wait_s=JUDGED_S,
         )
-        """Separate from the pack limiter, so that a slow program does not block access edits, which also use packs."""
+        """The hook has its own limiter. Otherwise a slow hook would block access changes, which also need the pack limiter."""
         self._registry = registry
         self._access = access
 
@@ -77,7 +77,8 @@ class Protector:
         quarantine: Quarantine,
         revalidation: Revalidation,
     ) -> ProtectionVerdict:
-        """Checks a push. Reloads the rules before refusing, in case they just changed. Passes the hook's output to ``say``."""
+        """Applies the protection rules, then runs the hook and passes its output to ``say``. If the rules refuse a ref, they
+        are reloaded and applied again, because they may just have changed."""
         judged = (
             ProtectionVerdict({}, None, None)
             if self._open

@@ -60,10 +60,10 @@ from node.service.write.writes import Writes
 MARKS_MAX = 3
 """The maximum number of times that a push is submitted. It is resubmitted if a new sweep starts while it is queued."""
 BUFFERED_BYTES_MAX = 64 * 1024
-"""A pack of up to this size (as sent) is buffered whole before git reads it, without taking a slot. A larger pack is streamed
-to git. In both cases, the size of the pack that git writes determines whether it is sent to peers inline (O1)."""
+"""A pack of up to this size is buffered in full before git reads it, and the upload occupies no push slot. A larger pack is
+streamed to git. This limit does not decide whether a pack is sent to peers inline: the size of git's output does (O1)."""
 ACCESS_VERSION_LEVEL = 3
-"""At this cluster level and above, a push to an outpost records ``Request.access_version``."""
+"""The lowest cluster level at which ``Request.access_version`` is set when a client pushes to an outpost."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +82,7 @@ class PushRequest:
     access_version: int | Unset = UNSET
     """See ``Request.access_version``."""
     by: Credential | None = None
-    """The client, whose rights determine which related repositories may supply large files. ``None`` for internal pushes."""
+    """The client's credential, or ``None`` for an internal push. Large files are reused only from repositories it may read."""
     say: Callable[[str], None] = lambda text: None
     source_bytes: int = 0
     """See ``ObjectStore.receive``."""
@@ -97,7 +97,7 @@ class _Push:
     revalidation: Revalidation
     txn: TxnId
     updates: Sequence[RefUpdate]
-    """The commands that no step has refused."""
+    """The ref updates that have passed all checks so far."""
     refusals: Refusals
     watch: Stopwatch
     object_format: ObjectFormat
@@ -106,11 +106,11 @@ class _Push:
     head: RefName | None = None
     """The default branch at the time when the protection rules were applied."""
     deleted_at_version: int = 0
-    """The version of the repository's last deletion, as of the pack's validation. A later deletion voids that validation."""
+    """The value of ``Register.deleted_at_version`` when the pack was validated. A later deletion voids the validation."""
     marked: int = 0
-    """The repository's last garbage collection mark, as of the pack's validation (K3)."""
+    """The value of ``Register.marked`` when the pack was validated (K3)."""
     dropped: int = 0
-    """The repository's last removal of large files, as of the pack's validation (L5)."""
+    """The value of ``Register.dropped`` when the pack was validated (L5)."""
     has_files: bool = False
     """Whether the repository has ever stored a large file. If so, LFS pointers must be checked (L4)."""
     unswept: bool = False
@@ -193,7 +193,7 @@ class Pushes:
         return await self.run(replace(request, by=by, say=say), pusher, txn)
 
     async def _restore_metadata(self, request: PushRequest, by: Credential, txn: TxnId | None) -> Outcome:
-        """Lets ``gitquorum restore`` create the refs of statuses and releases. It cannot move or delete them."""
+        """Lets ``gitquorum restore`` create the refs that store statuses and releases. Moving or deleting a ref is refused."""
         admit, active = partial(self._access.require, by, Right.ADMIN), self._storage.journal.levels.current.active
         actor, reason = (await admit()).name, ""
         if active < METADATA_LEVEL:
@@ -245,8 +245,8 @@ class Pushes:
         return replica
 
     async def _refuses_format(self, push: _Push) -> str:
-        """Returns why the repository cannot accept a push in this object format, or an empty string. If the repository has an
-        outpost, clients cannot choose the format, because the home and the outpost could end up with different formats."""
+        """Returns the reason for refusing the push's object format, or an empty string. Clients cannot choose the format of a
+        repository that has an outpost, because the home and the outpost could end up with different formats."""
         name, level = push.request.name, self._storage.journal.levels.current.active
         register = (await self._registry.get(name.key)).register
         if push.object_format is register.object_format:
@@ -257,7 +257,7 @@ class Pushes:
         return too_low("a SHA-256 repository", FORMAT_LEVEL, level) if level < FORMAT_LEVEL else ""
 
     async def _receive(self, push: _Push) -> Quarantine:
-        """Receives the pack. A buffered pack is retained so that git can recheck it. For a streamed pack, catches up first."""
+        """Receives the pack. A buffered pack can be validated again. A streamed pack cannot, so the node catches up first."""
         pack, clock = push.request.pack, self._env.clock
         start, whole = await _beginning(pack)
         push.watch.since = clock.now()
@@ -304,12 +304,12 @@ class Pushes:
             push.unswept = True
 
     async def _examine(self, push: _Push, quarantine: Quarantine) -> None:
-        """Refuses updates with a bad target or a protected ref."""
+        """Refuses each update whose new value is invalid, or which violates the protection rules."""
         fitting, faults = await quarantine.examine(push.updates)
         if faults and await push.revalidation.recover_from("; ".join(faults.values())):
             fitting, faults = await quarantine.examine(push.updates)
         refusals = {ref: f"{reason}{push.revalidation.lag_note}" for ref, reason in faults.items()}
-        if fitting or (push.request.stores and not push.request.by):  # an outpost's piece moves no ref, but needs large files
+        if fitting or (push.request.stores and not push.request.by):  # an outpost's partial transfer needs large files too
             barred, _, push.head = await push.pusher.protect(fitting, quarantine, push.revalidation)
             refusals |= barred
         push.updates = [update for update in fitting if update.ref not in refusals]
@@ -349,7 +349,7 @@ class Pushes:
         return replace(outcome, rejections=(*push.refusals.items(), *outcome.rejections)) if push.refusals else outcome
 
     async def _lacking_files(self, push: _Push, quarantine: Quarantine) -> set[Digest]:
-        """Returns the push's large files that are neither in the repository nor in a readable related repository (L4)."""
+        """Returns the large files that the push needs, but that neither this repository nor a related one can supply (L4)."""
         name, by = push.request.name, push.request.by
         if OPTION in push.request.options or not (push.has_files or by):
             return set()
@@ -364,7 +364,7 @@ class Pushes:
             return set()  # skipping the warning is harmless: ``lfs/missing.py`` still reports the files
 
     async def _complete(self, push: _Push, quarantine: Quarantine) -> None:
-        """Adds the push's unreachable dependencies to its pack, because a sweep keeps only reachable objects (K3)."""
+        """Extends the pack with the unreachable objects that the push needs, because a sweep would remove them (K3)."""
         replica = await self._registry.get(push.request.name.key)
         register = replica.register
         await replica.write_out_objects()
@@ -378,7 +378,8 @@ class Pushes:
     async def _submit(self, push: _Push, quarantine: Quarantine) -> Outcome:
         name, atomic, watch = push.request.name, push.request.atomic, push.watch
         key = push.request.key
-        # Voters compare the mark only for a request with packs or updates, and older nodes would not find this root.
+        # This key makes the object a garbage collection root. It needs a pack, because voters check the sweep mark only for
+        # requests with packs or updates. It needs cluster level 2, because older nodes would not find the root.
         if push.request.stores and quarantine.packs and self._storage.journal.levels.current.active >= 2:
             key = STORED_PREFIX + push.request.stores
         request = Request(

@@ -48,7 +48,7 @@ class ClientPusher:
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
     ) -> ProtectionVerdict:
         assert self._who is not None, "admit comes first"
-        if any(update.ref.startswith(INCOMPLETE_PREFIXES) for update in updates):  # such refs block all fetches
+        if any(update.ref.startswith(INCOMPLETE_PREFIXES) for update in updates):  # admins only: these refs block every fetch
             await self._access.require(self._by, Right.ADMIN, self._name.key)
         self._judged = await self._protector.judge(self._name, self._who, self._say, updates, quarantine, revalidation)
         return self._judged

@@ -28,7 +28,7 @@ from node.service.access.authorizer import Access
 
 COUNT_AGE_S_MAX = 1.0
 REST_TIMES = 10
-"""The result of a slow count is cached for the count's duration times this factor."""
+"""If measuring the usage is slow, the result is cached for this many times as long as the measurement took."""
 PAGE = 500
 
 
@@ -49,7 +49,7 @@ class _Tally:
     reserved_bytes: int = 0
     """The bytes of writes that are in progress."""
     written_bytes: int = 0
-    """The total size of the writes, committed or not, that have finished since the last count began."""
+    """The total size of the writes that have finished since the usage was last measured. Failed writes are included."""
     counting: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     @property
@@ -92,13 +92,13 @@ class QuotaService:
         return QuotaUsage(await self.count(name, exact=True), quota_of(self._access.snapshot.records.get(name)))
 
     async def reserve_transfer(self, repository: RepoId, owner: str) -> AbstractContextManager[None]:
-        """Like ``reserve``, for a repository that is being transferred to this owner."""
+        """Reserves space in the new owner's quota for a repository transfer. See ``reserve``."""
         moves = self.limits(owner) and not self._cluster.catalog.name_of(repository).lower().startswith(f"{owner}/")
         return await self.reserve(owner, await self._sum([repository], exact=True) if moves else 0)
 
     async def count(self, name: str, *, exact: bool = False) -> int:
-        """Returns the bytes used by the named owner or repository. If all voters of a repository are unreachable and ``exact``
-        is false, that repository counts as empty, so that it does not block writes to other repositories."""
+        """Returns the bytes used by the named owner or repository. Unless ``exact`` is true, a repository counts as empty if
+        none of its voters is reachable. Otherwise that repository would block writes to other repositories."""
         self._storage.fence.check()
         catalog, prefix = self._cluster.catalog, f"{name}/"
         if not catalog.complete:
@@ -114,7 +114,7 @@ class QuotaService:
         return total
 
     async def _sum(self, ids: list[RepoId], *, exact: bool) -> int:
-        """Sums the repositories' sizes. If a repository has outposts, its largest reported size is used."""
+        """Sums the repositories' sizes. If a repository and its outposts report different sizes, the largest size counts."""
         catalog = self._cluster.catalog
         outposts = [outpost.id for each in map(catalog.get, ids) if each for outpost in each.outposts]
         found = await self._cluster.locator.find_all([*ids, *outposts], sizes=True)
@@ -127,7 +127,7 @@ class QuotaService:
         return sum(sizes.values())
 
     async def _count_here(self, name: str) -> int:
-        """Count from this node's journal. Until the list of repositories is complete, every node stores every repository."""
+        """Measures usage from the local journal. Every node stores every repository until the repository list is complete."""
         journal, total, after = self._storage.journal, 0, f"{name}/"
         if "/" in name:
             return sum((await journal.sizes([RepoId(name)])).values())

@@ -24,7 +24,7 @@ log = structlog.get_logger(__name__)
 
 
 class Revalidation:
-    """Brings this node up to date for one push, within ``CATCH_UP_S`` in total."""
+    """Lets this node catch up so that it can recheck one push. The total wait is limited to ``CATCH_UP_S``."""
 
     def __init__(self, reads: Reads, read_repair: ReadRepair, name: RepositoryName, register: Register) -> None:
         """``register`` is this node's state of the repository at the start of the push."""
@@ -46,11 +46,11 @@ class Revalidation:
         return "" if self._on_disk else " (this node has not written the latest pushes to its disk yet; try again)"
 
     async def write_objects(self, replica: ReplicaHost) -> None:
-        """Writes committed objects to disk before git reads them. ``lag_note`` reports any failure."""
+        """Writes committed objects to disk before git reads them. If the write fails, ``lag_note`` mentions the failure."""
         self._on_disk = await replica.write_out_objects()
 
     async def recover_from(self, refusal: str) -> bool:
-        """Tries to repair or catch up after git reported ``refusal``. Returns whether this node obtained any missing data.
+        """Reacts to git's ``refusal`` by repairing damage or catching up. Returns whether this node obtained missing data.
 
         Raises:
             ReadUnavailable: this node's copy is damaged, and not repaired yet.
@@ -76,5 +76,5 @@ class Revalidation:
             self._uncompared = ""
         except (ReadUnavailable, Busy, TimeoutError) as error:
             self._uncompared = str(error) or f"not within {CATCH_UP_S:g} s"
-            with suppress(ReadUnavailable):  # this node may have caught up partly before the timeout
+            with suppress(ReadUnavailable):  # this node may have applied some changes before the failure
                 self._position = (await self._reads.read(self._name, Consistency.LOCAL)).position

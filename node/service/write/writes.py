@@ -1,5 +1,4 @@
-"""Creates, changes and deletes repositories for a client, and submits every change to the coordinator, which decides its
-outcome."""
+"""Creates, changes and deletes repositories for clients. Each change goes to the coordinator, which decides the outcome."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -110,8 +109,8 @@ class Writes:
         return await self._alone(ChangeKind.UPDATE, name, (await admit()).name, admit, head=head)
 
     async def mark(self, name: RepositoryName, *, by: Credential, now: bool) -> Outcome:
-        """Submits the mark that starts a garbage collection on the nodes (K3). If ``now`` is true, only objects that
-        are reachable from the current refs are kept. Also raises ``ReadRefused``."""
+        """Submits the marker change that starts garbage collection on the nodes (K3). If ``now`` is true, the collection keeps
+        only the objects that are reachable from the current refs. May raise ``ReadRefused``."""
         admit = partial(self._access.require, by, Right.ADMIN, name.key)
         actor = (await admit()).name
         register = await self._reads.read(name, Consistency.LINEARIZABLE)
@@ -187,7 +186,7 @@ class Writes:
         return outcome
 
     async def done_before(self, kind: ChangeKind, name: RepositoryName, key: str) -> Outcome | None:
-        """Returns the original outcome for a repeated ``Idempotency-Key``, whichever node decided it."""
+        """If the ``Idempotency-Key`` was used before, returns the original outcome, even if another node decided it."""
         entry = await self._storage.journal.find_key(name.key, key)
         if entry is None:
             return None
@@ -239,8 +238,8 @@ class Writes:
         watch: Stopwatch | None = None,
         listed: int | None = None,
     ) -> Outcome:
-        """Waits for a slot, then calls ``admit``, since the client may have lost access while waiting. ``watch`` times the
-        phases of a push; its ``queue`` phase must be running. A ``NodeError`` means that nothing was submitted."""
+        """Submits a change once a write slot is free. Calls ``admit`` after the wait, since the client may have lost access.
+        ``watch`` times a push, and must be in its ``queue`` phase. A ``NodeError`` means that nothing was submitted."""
         config, catalog = self._env.config, self._cluster.catalog
         watch = watch or Stopwatch("queue", self._env.clock.now())
         await self._read_repair.wait_in_service(name.key)
@@ -259,7 +258,7 @@ class Writes:
                 for stale in (False, True):  # retry once if the request was authorized against an outdated list (N5)
                     if stale:
                         await catalog.refresh()
-                        if not ((routed := current()) and routed.via):  # a forwarding node may report the original id
+                        if not ((routed := current()) and routed.via):  # a forwarded request must keep its transaction ID
                             request = replace(request, txn=self._env.entropy.txn_id())
                     if admit is not always:
                         listed = await catalog.confirm(name, register.labeled) if catalog.enabled else catalog.version
@@ -268,10 +267,10 @@ class Writes:
                     deadline_at = self._env.clock.now() + config.timing.of(request).prepare_s
                     # Limit the wait: the request occupies a slot that others need, and its authorization grows stale.
                     patient_until = deadline_at + config.prepare_timeout_s
-                    replica = await self._registry.get(name.key)  # look it up again: it may have closed during the wait
+                    replica = await self._registry.get(name.key)  # the earlier replica may have closed during the wait
                     details = atomic, created, inline_bytes, patient_until, after, judged_head
                     submitted = Submitted(kind, request, deadline_at, *details, listed=listed)
-                    # A resubmission may reuse the ID, so a late answer to the first attempt could be mistaken for its answer.
+                    # Never hand off a retry. It may reuse the ID, so a late reply to the first attempt could be misattributed.
                     if not stale and may_hand_off(self._storage, name.key, submitted):
                         submitted = replace(submitted, may_hand_off=True)
                     outcome = await replica.submit(submitted, watch)

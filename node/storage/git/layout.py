@@ -24,7 +24,7 @@ _SETTINGS = b"""\
 \tallowAnySHA1InWant = false
 \tallowReachableSHA1InWant = true
 """
-"""The last two settings must stay in this order: disabling ``allowAnySHA1InWant`` also disables the other setting."""
+"""``allowReachableSHA1InWant`` must come after ``allowAnySHA1InWant = false``, which would otherwise disable it."""
 
 
 def config_of(object_format: ObjectFormat) -> bytes:
@@ -32,7 +32,7 @@ def config_of(object_format: ObjectFormat) -> bytes:
 
 
 def is_complete(folder: Path, object_format: ObjectFormat) -> bool:
-    """Whether the config and pack folder exist. The config's size also reveals if a first push changed the object format."""
+    """Whether the pack folder exists and the config file has the expected size. The size depends on the object format."""
     try:
         return os.stat(f"{folder}/config").st_size == len(config_of(object_format)) and os.path.isdir(f"{folder}/objects/pack")
     except FileNotFoundError:

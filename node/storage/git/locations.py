@@ -68,7 +68,7 @@ class Locations:
         return found
 
     def namesakes(self, key: RepoId) -> list[str]:
-        """Returns the on-disk names that equal ``key``, ignoring case. Scans all owners, and this owner's repositories."""
+        """Returns the on-disk names that equal ``key``, ignoring case. Scans the data directory and matching owner folders."""
         owner, _, repo = str(key).partition("/")
         return [
             f"{folder}/{repository.removesuffix('.git')}"

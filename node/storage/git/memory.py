@@ -25,7 +25,7 @@ CONTAINER_LIMITS = (Path("/sys/fs/cgroup/memory.max"), Path("/sys/fs/cgroup/memo
 
 
 class Watched(Protocol):
-    """The leader of a process group: ``process.Spawned``."""
+    """The leader of a process group. ``process.Spawned`` implements this protocol."""
 
     @property
     def group(self) -> int | None:
@@ -35,7 +35,7 @@ class Watched(Protocol):
 
 
 class MemoryWatch:
-    """Kills the largest processes when total memory exceeds the limit. Thread-safe. Its thread exits when none are running."""
+    """Kills the largest processes when total memory exceeds the limit. Thread-safe. Polls only while processes are running."""
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max

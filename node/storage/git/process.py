@@ -123,7 +123,7 @@ class Git:
         }
 
     def empty_git_dir(self, object_format: ObjectFormat) -> str:
-        """Returns a git directory without refs, for a process that needs only objects."""
+        """Returns the path of an empty git directory. It suits a process that needs objects but no refs."""
         return f"{self.home}/{object_format.value}"
 
     def environment(self, settings: Mapping[str, str], extra: Mapping[str, str]) -> dict[str, str]:
@@ -134,8 +134,8 @@ class Git:
             # This program writes no commit graph, and git would trust the parents listed in an incorrect graph.
             "core.commitGraph": "false",
             "pack.useBitmaps": "false",  # only processes that serve clients read bitmaps (K5)
-            # Larger files are streamed, and git does not search them for deltas. Such a file is loaded into memory (with its
-            # delta source) only if the client sent it as a delta.
+            # git streams files above this size, and does not try to deltify them. It loads such a file into memory only if the
+            # client sent the file as a delta.
             "core.bigFileThreshold": "16m",
             "pack.windowMemory": "64m",
             **settings,
@@ -238,7 +238,7 @@ class Spawned:
         return self.process.pid if self.process.returncode is None else None
 
     def reads_in(self, folder: Path) -> None:
-        """Records which folder the process reads, for ``Git.reading``. Needed only if it differs from the working directory."""
+        """Tells ``Git.reading`` which folder the process reads. The default is the process's working directory."""
         self._running[self._errors] = folder
 
     def kill(self) -> None:

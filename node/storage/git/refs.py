@@ -60,7 +60,7 @@ def storable(ref: RefName) -> bool:
 
 
 def in_files(refs: RefTable, name: RefName) -> bool:
-    """Whether to write this ref to git's files. False for the repository list's tags if they stay in the journal (N7)."""
+    """Whether this ref is written to git's files. The tags of a long repository list are kept only in the journal (N7)."""
     return refs.resident is refs or not name.startswith(ENTRY_PREFIX)
 
 
@@ -101,7 +101,7 @@ class RefFiles:
         (self._folder / "refs" / "heads").mkdir(parents=True, exist_ok=True)
 
     def point_head(self, ref: RefName, *, anew: bool = False) -> None:
-        """Writes HEAD as a symbolic ref. A HEAD that is already correct is only synced, unless ``anew`` is true."""
+        """Points HEAD at ``ref``, and marks it for syncing. Skips the write if HEAD is correct, unless ``anew`` is true."""
         path, text = f"{self._folder}/HEAD", f"ref: {ref}\n".encode()
         if anew or not _says(path, text):
             self._write(path, text)

@@ -63,7 +63,7 @@ def drop_index(folder: Path) -> bool:
 
 
 def beside_index(packs: Path) -> list[Path]:
-    """Returns the bitmaps in a pack folder, along with the companion files written by git versions before 2.36."""
+    """Returns the multi-pack index's companion files: bitmaps, and the extra files that git wrote before version 2.36."""
     return list(packs.glob(f"{PART_INDEX}-*"))
 
 

@@ -1,14 +1,14 @@
 """Removes packs from a repository while git processes are reading it, in three steps (K4).
 
-    left out   the multi-pack index no longer lists the pack. A process with an older index would look only in this pack
-    hidden     its ``.idx`` is renamed. git fails to open the pack and uses another pack. Peers can still fetch the hidden pack
-    deleted    its files are removed. This step must wait, because git opens the index first and the pack only on demand
+    left out   the multi-pack index drops the pack. Otherwise git would look for the pack's objects in no other pack
+    hidden     the ``.idx`` is renamed, so git uses another pack instead. Peers can still fetch the hidden pack
+    deleted    the files are removed. This step must wait, because git opens an index first and its pack only on demand
 
 Each step waits for all git processes that started before the previous step. The files are the only state.
 
-A change that finds an obsolete pack in the repository does not stage that pack. So packs are chosen for removal atomically on
-the event loop. If a change looked for the pack before that choice, the pack is pinned and kept. A change that looks later sees
-the pack as absent and stages it. The pack is then spared, or written again once the removal has released the lock.
+A change does not stage a pack that the repository already has, even an obsolete pack. To avoid a race, packs are chosen for
+removal atomically, on the event loop. If a change looked for a pack earlier, the pack is pinned and kept. If a change looks
+later, it sees the pack as absent and stages it. The removal then skips the pack, or the change rewrites the pack afterwards.
 """
 
 import asyncio
@@ -54,7 +54,7 @@ class DiskObsoletePacks:
 
     @asynccontextmanager
     async def kept(self, name: str) -> AsyncIterator[None]:
-        """Blocks the removal of packs. ``git fsck`` needs this: it reports damage if a pack disappears after being listed."""
+        """Blocks the removal of packs, because ``git fsck`` reports damage if a pack disappears while it runs."""
         async with self._locks.setdefault(name, asyncio.Lock()):
             yield
 
@@ -98,7 +98,7 @@ class DiskObsoletePacks:
                 if pack in hide:
                     gone.add(f"{base}.idx")
                     _hide(base)
-                elif not os.path.lexists(f"{base}.idx"):  # if the index exists, a push has restored the pack: start over
+                elif not os.path.lexists(f"{base}.idx"):  # keep the pack if a push has restored its index
                     count, freed = count + 1, freed + _delete(base, gone)
         fsync(folder / "objects" / "pack")
         return count, freed
@@ -140,11 +140,11 @@ def _hide(base: str) -> None:
         os.unlink(base + HIDDEN)  # rename(2) does nothing if both names are links to the same file
     with suppress(FileNotFoundError):
         os.rename(f"{base}.idx", base + HIDDEN)
-        _touch(base + HIDDEN)  # store the time in the mtime, since removing a staged link changes the ctime
+        _touch(base + HIDDEN)  # the mtime records when the pack was hidden; the ctime also changes when a link is removed
 
 
 def _touch(path: str) -> None:
-    """Updates the mtime. Only the owner may do so, so another user's file (e.g. after ``sudo git gc``) is copied first."""
+    """Updates the file's mtime. If another user owns the file (e.g. after ``sudo git gc``), replaces it with a fresh copy."""
     try:
         os.utime(path)
     except PermissionError:

@@ -19,7 +19,7 @@ HIDDEN = ".replaced"
 
 
 class Sources:
-    """The sources of packs for ``apply``: memory for small packs, and the stage for large packs."""
+    """Where ``apply`` finds packs. Small packs are in memory, and large packs are in the stage folder."""
 
     def __init__(self, small: Mapping[Digest, InlinePack], stage: Path) -> None:
         self.small = small

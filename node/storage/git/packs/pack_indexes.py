@@ -34,7 +34,7 @@ class PackIndexes:
             return (rewrite_index if anew else write_index)(git, folder, self.left_out.get(name, frozenset()))
 
     def adopt_index(self, name: str, files: Sequence[Path], packs: Sequence[PackRef]) -> None:
-        """Moves a bitmap and then its index into the repository. Does nothing if an indexed pack has been removed (K5)."""
+        """Moves a bitmap into the repository, followed by its index. Does nothing if any of ``packs`` has been removed (K5)."""
         folder = self._locations.need(name)
         target = folder / "objects" / "pack"
         with self._index_of(name, folder), self._writes.lock(name):
@@ -44,8 +44,10 @@ class PackIndexes:
                     older.unlink()
 
     def leave_out(self, name: str, packs: frozenset[str]) -> None:
-        """Durably removes the index if it lists any of these packs, and omits them from later indexes (K4). Rebuilding waits
-        for ``NEW_PACKS`` more packs, because startup would not remove a stale git lock file from a fully synced repository."""
+        """Excludes these packs from future indexes, and durably removes the current index if it lists any of them (K4).
+
+        The index is rebuilt only after ``NEW_PACKS`` more packs. An immediate rebuild could leave a git lock file behind in a
+        crash, and startup does not clean a repository that is fully synced."""
         folder = self._locations.need(name)
         with self._index_of(name, folder):
             self.left_out[name] = packs

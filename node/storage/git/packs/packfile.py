@@ -33,7 +33,7 @@ from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 EXPANSION_MAX = 16
 """The maximum ratio of a delta's target size to its source size."""
 EXPANSION_FREE_BYTES = 32 * 1024**2
-"""Targets up to this size are exempt from ``EXPANSION_MAX``."""
+"""A delta is exempt from ``EXPANSION_MAX`` if the object that it produces is no larger than this."""
 TAG_BYTES_MAX = 1024**2
 COMMITS_MAX = 64
 """``scan`` returns the parents of at most this many commits."""
@@ -48,7 +48,7 @@ _LONG = struct.Struct(">Q")
 _INDEX_MAGIC = b"\xfftOc\x00\x00\x00\x02"
 _CHUNK_BYTES = 1024**2
 _DELTA_HEADER_BYTES_MAX = 20
-"""Enough for two 64-bit sizes. Decoding a longer number would take quadratic time."""
+"""The header limit fits two 64-bit sizes. Without a limit, decoding a very long number would take quadratic time."""
 _ENTRY_BYTES_MAX = 12 + max(each.oid_bytes for each in ObjectFormat)
 """The maximum size of an entry's header, which contains its type, its size and the position of its delta source."""
 _PIECE_BYTES = 4096
@@ -73,8 +73,6 @@ class MalformedPack(Exception):
 
 @dataclass(frozen=True, slots=True)
 class PackEntry:
-    """The header of one entry."""
-
     kind: EntryKind
     size: int
     """The inflated size. For a delta, this is the size of the delta rather than of its target."""
@@ -138,8 +136,8 @@ def delta_sizes(head: bytes) -> tuple[int, int]:
 
 
 def scan(pack: bytes, object_format: ObjectFormat, inflated_bytes_max: int) -> Parents | None:
-    """Walks a small, complete pack. Returns the parents of its undeltified commits, which are valid only once git has accepted
-    the pack. Returns ``None`` if the pack cannot be read to its end; git will report the reason.
+    """Walks a small, complete pack, and returns the parents of each commit that is not a delta. Trust the result only after
+    git has accepted the pack. Returns ``None`` if the pack cannot be read to its end; git will report the reason.
 
     Raises:
         PackRefused: the pack is well-formed so far, but too large when inflated.
@@ -186,7 +184,7 @@ def _bound(total: int, most: int) -> None:
 
 
 def _inflate(pack: bytes, entry: PackEntry) -> tuple[bytes, int]:
-    """Returns the entry's first inflated bytes and the next entry's offset. Keeps only one chunk in memory."""
+    """Inflates the entry one chunk at a time. Returns the first chunk and the offset of the next entry."""
     stream = zlib.decompressobj()
     rest, head, size = pack[entry.data_at :], b"", 0
     while not stream.eof:
@@ -235,7 +233,7 @@ def verify_files(ref: PackRef, pack: Path, index: Path) -> None:
 
 @dataclass(frozen=True, slots=True)
 class _Sums:
-    """The checksums used to verify a pack or an index. Each of these files ends with the checksum of its preceding bytes."""
+    """The values needed to verify a pack or index file. Both file types end with a trailer: a checksum of all earlier bytes."""
 
     size: int
     sha256: str
@@ -243,7 +241,7 @@ class _Sums:
     body: bytes
     """The checksum of everything before the trailer."""
     tail: bytes
-    """The file's trailer, preceded by one more checksum's worth of bytes. In an index, those bytes are the pack's trailer."""
+    """The end of the file, with the length of two checksums. In an index, these are the pack's checksum and the index's own."""
 
 
 def _sums(pieces: Iterable[bytes], object_format: ObjectFormat) -> _Sums:
@@ -348,7 +346,7 @@ class Pack:
         return None
 
     def tag_target(self, oid: Oid) -> Oid:
-        """The target of a tag object in this pack. Also raises ``MalformedPack`` for an absurdly large tag."""
+        """Returns the object that this tag points to. Raises ``MalformedPack`` if the tag is damaged or far too large."""
         line = self._text(self.offset(oid)).partition(b"\n")[0]
         if not line.startswith(b"object ") or len(line) != len(b"object ") + self._format.oid_digits:
             raise MalformedPack("no tag")

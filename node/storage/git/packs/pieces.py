@@ -18,7 +18,7 @@ from node.storage.git.packs.scratch_repository import ScratchRepository
 from node.storage.git.receive.index_pack import name_alternate
 
 SAMPLES_MAX = 1024
-"""The maximum number of commits to consider as the end of a piece. They are spread evenly over the unsent history."""
+"""The maximum number of commits sampled as places to split a transfer. They are spread evenly over the unsent history."""
 
 
 def unreachable_in(scratch: ScratchRepository, base: str, roots: Collection[Oid]) -> int:
@@ -50,7 +50,7 @@ def _names(base: str, first: int, object_format: ObjectFormat) -> Iterator[tuple
 def next_piece(
     scratch: ScratchRepository, source: Path, target: Path, tips: Collection[Oid], known: Collection[Oid], bytes_max: int
 ) -> NextPiece:
-    """Implements ``Repacker.next_piece``. Assumes that if a repository has a commit, it has all objects reachable from it."""
+    """Implements ``Repacker.next_piece``. Assumes that a repository never has a commit without the objects that it reaches."""
     scratch.borrow(source)
     alternates, held = scratch.folder / "info" / "alternates", set[Oid]()
     of_source = alternates.read_bytes()

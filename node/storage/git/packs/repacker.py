@@ -191,7 +191,7 @@ class DiskRepacker:
         return made
 
     async def _check(self, staged: PackRef, flaw: Callable[[ScratchRepository, str], str]) -> None:
-        """Checks that this node's git builds the same index, then runs the ``flaw`` check on the pack's base path."""
+        """Verifies that the local git builds an identical index for the pack. Then calls ``flaw`` to look for other defects."""
         inline = self._stage.small.get(staged.sha256)
 
         def check(scratch: ScratchRepository) -> None:
@@ -216,7 +216,7 @@ class DiskRepacker:
 
 
 def _bases(repository: Path, packs: Sequence[PackRef]) -> list[str]:
-    """Returns the packs' paths without suffixes. Raises ``PackRefused`` if an index has the wrong checksum."""
+    """Returns each pack's path without the file suffix. Raises ``PackRefused`` if an index has the wrong checksum."""
     bases = [pack_base(repository, each) for each in packs]
     for each, base in zip(packs, bases, strict=True):
         with open(f"{base}.idx", "rb") as file:
@@ -226,14 +226,14 @@ def _bases(repository: Path, packs: Sequence[PackRef]) -> list[str]:
 
 
 def _surplus(scratch: ScratchRepository, swept: str, roots: Collection[Oid]) -> str:
-    """Reports unreachable objects, since they may have dangling links. git sees only this pack, so a missing object fails."""
+    """Reports unreachable objects in the pack, since they may have dangling links. git fails if the pack lacks an object."""
     reached = int(scratch.git(["rev-list", "--objects", "--count", "--stdin"], roots)) if roots else 0
     with Pack(swept, scratch.object_format) as pack:
         return "" if len(pack) == reached else f"has {len(pack)} objects, but refs reach {reached}"
 
 
 def _difference(scratch: ScratchRepository, joined: str, replaced: Sequence[str]) -> str:
-    """Reports a missing or extra object. An extra object may have dangling links, and a later push could build on it."""
+    """Reports an object that the repack lost or added. An added object may have dangling links, yet a push could rely on it."""
     layout = f"{scratch.object_format.oid_bytes}s"
     with Pack(joined, scratch.object_format) as new:
         step = max(1, 256 * NAMES_AT_ONCE // max(len(new), 1))

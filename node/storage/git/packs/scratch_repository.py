@@ -92,7 +92,7 @@ class ScratchRepository:
         return self._run(arguments, talk)
 
     def _stored_bytes(self) -> int:
-        """Returns the pack size used to scale git's CPU limit. Low-priority maintenance gets extra time; pushes do not."""
+        """Returns the total pack size, which extends git's CPU limit. Returns 0 unless the job has low priority."""
         if not self._nice:
             return 0
         return pack_bytes_in(self._repository / "objects" if self._repository else self.folder)
@@ -107,7 +107,7 @@ class ScratchRepository:
         )
         spawned.reads_in(self._repository or self.folder)
         if self._nice:
-            spawned.began_at = None  # do not record the run time, which is meaningless at low priority
+            spawned.began_at = None  # the run time of a low-priority process is meaningless, so do not record it
         try:
             git.memory.add(spawned)
             if self._interrupted:

@@ -46,16 +46,16 @@ MEMORY_BYTES_MAX = 64 * 1024**2
 HASHED_HERE_BYTES_MAX = 64 * 1024
 """The maximum size hashed on the event loop (G3). Hashing this many bytes takes about as long as a handoff to a thread."""
 PENDING_S = 120.0
-"""A small pack may be evicted if no change claims it within this time. By then it is in the journal, or is not needed."""
+"""A pending small pack may be evicted after this time. By then, either the journal has the pack or no change needs it."""
 
 CONDEMNED_S = 60.0
 REAP_S = 1.0
 """Packs that become due for removal within this interval are removed together."""
 UNCLAIMED_S = 2 * 3600.0
-"""How long an unclaimed pack is kept after the last request for it. This is twice the time limit for a peer's pack download
-(``node.replica.transfer.distribute``)."""
+"""How long a pack that no change holds is kept after it was last requested. A peer may take half this time to download a pack
+(see ``node.replica.transfer.distribute``)."""
 UNPROPOSED_S = 600.0
-"""The shorter retention for partial downloads and packs with no waiting client. Both must expire soon after a sweep (K3)."""
+"""How long to keep partial downloads, and packs that no client awaits. They must expire soon after a sweep (K3)."""
 WRITE_BYTES = 1024**2
 """Downloads are written in pieces of this size, each with one call to a thread."""
 
@@ -66,8 +66,6 @@ log = structlog.get_logger()
 
 @dataclass(slots=True)
 class Held:
-    """A small pack in memory."""
-
     inline: InlinePack
     since: float
     released: bool = False
@@ -84,7 +82,7 @@ class Leaving:
     repository: str
     names: frozenset[str]
     spared: set[str]
-    """Packs that a change has requested since the removal began."""
+    """The packs to keep after all, because a change requested them after the removal began."""
 
 
 class SmallPacks:
@@ -126,7 +124,7 @@ class SmallPacks:
             self._drop(sha256)
 
     def make_ample_room(self, size: int) -> bool:
-        """Evicts unneeded packs, and returns whether a pack of ``size`` bytes leaves half of the memory free for tiny packs."""
+        """Evicts unneeded packs. Returns whether half of the memory would remain free for tiny packs after adding ``size``."""
         return self._make_room(size + self._bytes_max // 2)
 
     def _make_room(self, size: int) -> bool:
@@ -157,7 +155,7 @@ class DiskStage:
         self._downloads: dict[Digest, tuple[asyncio.Task[None], list[None]]] = {}
         self._holders: dict[Digest, set[str]] = {}
         self._held: dict[tuple[Digest, str], tuple[RepoId, int, str]] = {}
-        """Maps (pack, holder) to the holder's repository, the holder's version, and the pack's name."""
+        """Maps (pack checksum, change digest) to (repository, version of the change, pack name)."""
         self.leaving: Leaving | None = None
         self._condemned: dict[Digest, float] = {}
         """The time at which each pack will be removed, unless it is needed again before then."""
@@ -179,28 +177,28 @@ class DiskStage:
                 self.leaving.spared.add(pack.name)
 
     def held_names(self, repository: RepoId, on_disk: int) -> set[str]:
-        """Returns the packs held by changes that are not on disk yet (K4). Older holds may be stale, and are ignored."""
+        """Returns the packs held by changes newer than version ``on_disk`` (K4). The holds of older changes may be stale."""
         return {name for key, version, name in self._held.values() if key == repository and version > on_disk}
 
     def release_absent(self, change: Change | Needs, packs: Iterable[PackRef]) -> None:
-        """Releases the change's hold on these absent packs. An interrupted download may have left a partial file."""
+        """Releases the change's hold on packs that never arrived, and schedules the removal of any partial download."""
         for pack in packs:
             self._remove_holder(pack.sha256, change.position.digest)
             self.keep(pack.sha256, UNPROPOSED_S)
 
     def keep(self, sha256: Digest, wait_s: float | None = None) -> None:
-        """Schedules a received or requested pack for later removal, unless a change holds it."""
+        """Keeps the pack for a limited time by scheduling its removal. Does nothing if a change holds the pack."""
         if not self._holders.get(sha256):
             self._condemned[sha256] = time.monotonic() + (wait_s or UNCLAIMED_S)
             self._schedule()
 
     def postpone_removal(self, sha256: Digest) -> None:
-        """Postpones the removal of a pack while a peer downloads it. If the pack is unclaimed, its push is still running."""
+        """Postpones a pack's removal while a peer downloads it, because the push that sent the pack may still be running."""
         if (at := self._condemned.get(sha256)) is not None:
             self.keep(sha256, None if at - time.monotonic() > UNPROPOSED_S else UNPROPOSED_S)
 
     def keep_always(self, sha256s: Iterable[str]) -> None:
-        """Keeps these packs until the next start, because the journal references them and their holders are unknown."""
+        """Keeps these packs until the next start. The journal references them, but it is unknown which changes need them."""
         for sha256 in sha256s:
             self._holders.setdefault(Digest(sha256), set()).add("journal")
 
@@ -230,7 +228,7 @@ class DiskStage:
         return not holders
 
     def _due(self) -> list[Digest]:
-        """Returns the packs that are due for removal. From now on they count as absent."""
+        """Returns the packs that are due for removal, and marks them as absent."""
         now = time.monotonic()
         due = [sha256 for sha256, at in self._condemned.items() if at < now and sha256 not in self._downloads]
         for sha256 in due:
@@ -240,7 +238,7 @@ class DiskStage:
         return due
 
     def _schedule(self) -> None:
-        """Sets the timer that removes condemned packs. It fires early enough even for packs that are condemned later."""
+        """Sets the timer that removes expired packs. The delay is capped, so that packs scheduled later are removed on time."""
         if self._condemned and self._reaper is None:
             delay_s = max(min(min(self._condemned.values()) - time.monotonic(), CONDEMNED_S), REAP_S)
             self._reaper = asyncio.get_running_loop().call_later(delay_s, self._reap)
@@ -259,7 +257,7 @@ class DiskStage:
     def _unlink(self, sha256s: Iterable[str]) -> None:
         for sha256 in sha256s:
             for suffix in (".idx", ".pack", ".pack.part", ".idx.part"):
-                if os.path.lexists(path := f"{self.folder}/{sha256}{suffix}"):  # most packs are small, and have no files
+                if os.path.lexists(path := f"{self.folder}/{sha256}{suffix}"):  # most packs are small, and exist only in memory
                     Path(path).unlink(missing_ok=True)
 
     # ------------------------------------------------------------ small packs
@@ -280,7 +278,7 @@ class DiskStage:
                 await self.download(pack, partial(_read_inline, inline))
 
     def _verify_and_find(self, packs: list[tuple[PackRef, InlinePack]], own: bool) -> set[Digest]:
-        """Verifies packs from other nodes, and returns the packs that are staged in files. Runs in a thread."""
+        """Verifies the packs unless ``own`` is true. Returns the checksums of the packs already on disk. Runs in a thread."""
         if not own:
             _verify_all(packs)
         return {pack.sha256 for pack, _ in packs if self.has(pack)}
@@ -325,7 +323,7 @@ class DiskStage:
             fsync(self.folder)
 
     async def link(self, base: str, pack: PackRef) -> bool:
-        """Hard-links the files at ``base`` into the stage. Returns false if they are damaged or already have 65,000 links."""
+        """Hard-links a pack's files into the stage. Returns false on failure, e.g. if a file is damaged or has 65,000 links."""
         if pack.sha256 in self._dying or pack.sha256 in self._downloads:
             return False
         if self._condemned.get(pack.sha256, 0) < time.monotonic() + UNPROPOSED_S:
@@ -430,8 +428,8 @@ class DiskStage:
 
     @contextlib.contextmanager
     def _or_nothing(self, pack: PackRef) -> Iterator[None]:
-        """Deletes files that could not be made durable, so that they are received or downloaded again. After a failed fsync,
-        the next fsync succeeds even if the data was lost, so a resumed download would wrongly be trusted."""
+        """Deletes the pack's files after an ``OSError``, so that the pack is transferred again. Resuming would be unsafe:
+        after a failed fsync, the next fsync succeeds even if the data was lost."""
         try:
             yield
         except OSError:

@@ -11,9 +11,9 @@ from node.storage.git.process import Git
 
 
 def read_blobs(git: Git, folder: Path, oids: Collection[Oid], newest: str = "") -> Mapping[Oid, bytes]:
-    """Returns the blobs that exist and match their IDs. Runs in a worker thread, and keeps all of them in memory.
+    """Reads the blobs into memory, skipping any that are missing or do not match their IDs. Runs in a worker thread.
 
-    Avoids starting git if all blobs are in the newest pack. Speed matters, because revocations take effect only once read."""
+    Avoids starting git if all blobs are in the newest pack. Speed matters, because a slow read delays access revocations."""
     if newest:
         with suppress(MalformedPack, OSError), Pack(newest, ObjectFormat.of(newest.rpartition("pack-")[2])) as pack:
             found = {oid: pack.content(oid) for oid in oids}

@@ -76,7 +76,7 @@ class DiskReader:
         return await self._threads.run(self._repositories.locations.size_bytes, name)
 
     def _open(self, name: str, pack: PackRef, index: bool, offset: int) -> IO[bytes] | None:
-        folder = self._repositories.locations.find(name) if name else None  # unnamed until the creation is applied here
+        folder = self._repositories.locations.find(name) if name else None  # no name until this node creates the repository
         suffix, size = (".idx", pack.index_size_bytes) if index else (".pack", pack.size_bytes)
         paths = [f"{self._stage.base(pack)}{suffix}"]
         if folder is not None:

@@ -26,7 +26,7 @@ HELD_S, HELD_QUIET_S = 1.0, 10.0
 """How long the first output is buffered. ``HELD_QUIET_S`` applies if the client has disabled git's progress messages."""
 
 NICE = 10
-"""Fetches run at lower priority than votes, pushes and repairs. Otherwise 16 fetches would cut the node's CPU share to 1/17."""
+"""Fetches run at a lower priority than the node. At equal priority, 16 fetches would leave the node 1/17 of the CPU."""
 
 PROTOCOL_LENGTH_MAX = 256
 _PROTOCOL = re.compile(r"version=[012](?::[a-z0-9-]+(?:=[A-Za-z0-9._/-]+)?)*")
@@ -36,20 +36,20 @@ _REASON = re.compile(rb"([0-9a-f]{4})(?:ERR |\x03)")
 
 DIED = 128
 _OURS = re.compile(r"error: (?!object \w+ is a )|fatal: (Out of memory|mmap failed|git upload-pack: unable to fork)")
-"""Matches the start of git errors that are not the client's fault. git never starts a message with text from the request."""
+"""Matches git errors that the client did not cause. A client cannot fake one: no git message starts with request text."""
 
 SETTINGS = {
     "pack.threads": "2",
     "pack.useBitmaps": "true",
-    "pack.allowPackReuse": "false",  # otherwise git may copy a thin pack's delta without its base, if the base is unreachable
+    "pack.allowPackReuse": "false",  # with reuse, git may send a delta but omit its base if the base is unreachable
     "uploadpack.allowSidebandAll": "true",
     "uploadpackfilter.sparse:oid.allow": "false",
 }
 """Sparse filters are disabled: any reader could use such a filter to make pack-objects fail, which would look like damage."""
 
 SNAPSHOT_SETTINGS = {"pack.window": "0"}
-"""Settings for ``clone --depth 1`` of one branch. On Flask, Starlette and git, searching for new deltas among the files of one
-commit took two fifths of the CPU time, and saved 0 to 4% of the bytes."""
+"""Disables the delta search for ``clone --depth 1`` of one branch. In the Flask, Starlette and git repositories, that search
+took two fifths of the CPU time, and made the pack only 0 to 4% smaller."""
 _WANT = re.compile(f"want ({OID_PATTERN})".encode())
 _DEPTH_1 = re.compile(rb"000cdeepen 1|000ddeepen 1\n")
 

@@ -10,7 +10,7 @@ from node.storage.git.receive.index_pack import objects_of
 
 
 def leads_to(parents: Parents, old: Oid, new: Oid) -> bool:
-    """Whether the pushed commits prove that the update is a fast-forward, as they usually do. If not, call ``descends``."""
+    """Whether the pushed commits alone prove a fast-forward. They usually do; otherwise the caller must use ``descends``."""
     seen, left = {new}, [new]
     while left:
         found = set(parents.get(left.pop(), ())) - seen

@@ -1,7 +1,7 @@
-"""Makes a push independent of the objects that a sweep removes (K3).
+"""Ensures that a push does not depend on objects that a sweep will remove (K3).
 
-``index-pack`` only checks that the repository has the objects that a pack links to. During a sweep that is not enough: only
-objects reachable from refs are certain to be kept. So git repacks the push to include all other objects that it needs.
+``index-pack`` only checks that the objects referenced by a pack exist in the repository. That is not enough during a sweep,
+which may remove any unreachable object. So git repacks the push, and adds the unreachable objects that the push needs.
 """
 
 import os

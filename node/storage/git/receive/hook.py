@@ -38,7 +38,7 @@ async def run_pre_receive(
         objects = objects_of(repository, quarantine)
         git_dir = str(repository)
         if updates and ObjectFormat.in_config((repository / "config").read_bytes()) is not updates[0].object_format:
-            git_dir = git.empty_git_dir(updates[0].object_format)  # this first push is about to choose the object format
+            git_dir = git.empty_git_dir(updates[0].object_format)  # the repository's first push will change its object format
         where = {"GIT_DIR": git_dir, "GIT_QUARANTINE_PATH": objects["GIT_OBJECT_DIRECTORY"], **objects}
         whole = git.environment({}, {**where, **environment})
         return git.spawn(["-c", _SHELL, str(program)], whole, repository, binary="/bin/sh")

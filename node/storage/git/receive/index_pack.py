@@ -51,7 +51,7 @@ POLL_MS = 100
 """How often a thread that waits for git checks for a timeout or an interruption."""
 
 WHOLE_FILES = "if a large file was changed, send it whole: git -c core.bigFileThreshold=16m push"
-"""The hint shown when git runs out of memory. Resolving a delta needs twice the file's size; a whole file needs very little."""
+"""The hint shown when git runs out of memory. git needs twice a file's size to resolve a delta, but streams a whole file."""
 
 _STAND_IN = "base"
 """The placeholder repository that a prestarted process uses as its alternate. ``point`` links the real packs into it."""
@@ -84,7 +84,7 @@ class Indexed:
     """The object directory that holds the pack."""
     ref: PackRef
     inline: InlinePack | None
-    """The pack's content, if the pack is within the inline limit of the highest cluster level."""
+    """The pack's content, or ``None`` if the pack is too large to send inline at any cluster level."""
     parents: Parents = field(default_factory=dict)
     """The parents of the commits that were parsed during validation."""
 
@@ -94,11 +94,11 @@ class OutOfMemory(PackRefused):
 
 
 class IndexPack:
-    """One process and its output folder. It validates exactly one pack, for one repository (G1)."""
+    """One ``git index-pack`` process and its output folder. The process validates exactly one pack for one repository (G1)."""
 
     def __init__(self, git: Git, folder: str, object_format: ObjectFormat, threads: int = 1, source_bytes: int = 0) -> None:
-        """Each git thread holds a file, its delta base and the delta in memory. For the ``source_bytes`` argument, see
-        ``ObjectStore.receive``."""
+        """More ``threads`` need more memory: each thread holds a delta, its base and the resulting file.
+        ``ObjectStore.receive`` explains ``source_bytes``."""
         self.folder = folder
         self.object_format = object_format
         self._threads = threads
@@ -193,7 +193,7 @@ class IndexPack:
             raise DiskRefused("git's output has disappeared from this node's disk") from error
 
     def received(self, size_bytes: int) -> IO[bytes] | None:
-        """Opens git's temporary pack after a failure, if it is large enough. The handle stays valid after ``discard``."""
+        """Opens the temporary pack of a failed run, if it has at least ``size_bytes``. The handle outlives ``discard``."""
         found = next(Path(self.folder, "pack").glob("tmp_pack_*"), None)
         return None if found is None or found.stat().st_size < size_bytes else found.open("rb", buffering=0)
 
@@ -229,7 +229,7 @@ def written(folder: str, name: str) -> Indexed:
 
 
 def _unwritten(pipe: int, data: bytes) -> bytes:
-    """Does one write and returns the unwritten bytes, or none if git has stopped reading (``verdict`` then reports why)."""
+    """Writes once and returns the remaining bytes. Returns ``b""`` if git has stopped reading; ``verdict`` reports why."""
     try:
         return data[os.write(pipe, data) :]
     except BrokenPipeError:

@@ -1,8 +1,8 @@
-"""Validates a small pack in a single thread job, using a prestarted ``git index-pack``.
+"""Validates a small pack with a prestarted ``git index-pack``, using a single call to a worker thread.
 
-git opens packs only when it needs an object, which is never before it has read its input's header. So a process can be started
-in advance, and get the repository's packs when a push arrives (G1). This saves about two thirds of the time. The list of
-alternates stays fixed, because git 2.56 reads it at startup. Only a few processes are kept, and none on an idle node.
+git opens no pack until it has read the header of its input. So a process can start in advance, and receive the repository's
+packs when a push arrives (G1). This saves about two thirds of the time. The list of alternates must not change, because
+git 2.56 reads it at startup. A node keeps only a few prestarted processes, and an idle node keeps none.
 """
 
 import asyncio
@@ -43,7 +43,7 @@ class PackValidator:
         self._closed = False
 
     async def validate(self, pack: bytes, repository: Path, object_format: ObjectFormat, txn: TxnId) -> Indexed:
-        """Validates the pack. The caller removes the result's folder. On failure, cleans up; see ``verdict`` for the errors."""
+        """Validates the pack. Raises the errors of ``verdict``. On success, the caller must remove the result's folder."""
         indexed = None
         waiting = next((each for each in reversed(self._warm) if each.object_format is object_format), None)
         if waiting is not None:  # use the newest process, so that surplus processes expire
@@ -78,7 +78,7 @@ class PackValidator:
         return indexed
 
     def _job(self, process: IndexPack, pack: bytes, repository: Path) -> Indexed | None:
-        """Runs in a thread. Returns ``None`` if a prestarted process gave no reliable result, so the caller must retry (G2)."""
+        """Validates the pack in a thread. Returns ``None`` if a prestarted process was unreliable; the caller retries (G2)."""
         parents = scan(pack, process.object_format, self._git.limits.inflated_bytes_max)
         waited = process.started
         if waited and not process.ready:
@@ -94,7 +94,9 @@ class PackValidator:
                 return None
             raise
         if waited:
-            name_alternate(process.folder, repository)  # otherwise later processes would open each pack through two paths
+            name_alternate(
+                process.folder, repository
+            )  # drop the placeholder, or later git processes would open each pack twice
         if parents is None:
             raise PackRefused("pack cannot be read")
         return replace(indexed, parents=parents)

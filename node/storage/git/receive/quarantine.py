@@ -46,7 +46,7 @@ TURN_WAIT_S = 15.0
 
 PACE_BYTES_PER_S = 32 * 1024
 PACE_GRACE_S = 5.0
-"""The grace period before a large upload must reach the minimum rate. The rate applies only while other pushes are waiting."""
+"""After this grace period, a large upload must reach ``PACE_BYTES_PER_S`` whenever other pushes are waiting."""
 
 INDEX_THREADS = min(os.cpu_count() or 1, 4)
 """The number of threads that resolve the deltas of a large pack."""
@@ -79,7 +79,7 @@ class IntakeTurns:
 
     @property
     def crowded(self) -> bool:
-        """Whether a large pack is waiting for its turn."""
+        """Whether a large pack is waiting for a slot."""
         return self._waiting[False] > 0
 
     @asynccontextmanager
@@ -123,7 +123,7 @@ class Intake:
         self.object_format = object_format
         self.write_out = write_out
         self.small = False
-        """Whether the pack was received in one piece. Only such a pack can use a prestarted process."""
+        """Whether the pack was buffered instead of streamed. Only a buffered pack can use a prestarted process."""
         self._fed_bytes = 0
         """The size of a large pack, once all of it has been fed to git."""
         self._txn = txn
@@ -158,14 +158,14 @@ class Intake:
             raise
 
     async def _streamed(self, head: bytes, rest: AsyncIterator[bytes]) -> Indexed:
-        """Indexes a large pack. If git runs out of memory with several threads, retries with a single thread to save memory."""
+        """Indexes a large pack. If git runs out of memory while using several threads, retries with a single thread."""
         threads, folder = self.shared.threads, f"{self.shared.quarantine}/{self._txn}"
         index_pack = IndexPack(self.shared.git, folder, self.object_format, INDEX_THREADS, self._source_bytes)
         try:
             try:
                 return await self._index(index_pack, head, rest)
             except (OutOfMemory, ShortOfMemory):
-                # git writes the checksum last, after the bases of a thin pack
+                # exclude the trailing checksum: git writes it only after appending the bases of a thin pack
                 size_bytes = self._fed_bytes - self.object_format.oid_bytes
                 again = INDEX_THREADS > 1 and size_bytes > 0
                 if not (again and (received := await threads.finish(index_pack.received, size_bytes))):

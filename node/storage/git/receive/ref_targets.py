@@ -26,7 +26,7 @@ class ObjectLookup:
         self._packs: list[Pack] = []
 
     def kind(self, oid: Oid) -> EntryKind | None:
-        """Returns the object's type, or ``None`` if it is missing or its pack is damaged. The caller distinguishes the two."""
+        """Returns the object's type. ``None`` means a missing object or a damaged pack, and the caller must find out which."""
         try:
             found = self._find(oid)
             return found.kind(oid) if found else None

@@ -33,7 +33,7 @@ def rescue(repositories: Repositories, register: Register, label: str) -> str:
 
 
 def keep_aside(repositories: Repositories, name: str) -> str:
-    """Takes a repository out of service. Leaves its refs unchanged, since the correct refs are unknown. Returns the path."""
+    """Moves a repository into ``.rescued`` and returns the new path. Leaves the refs alone, as the true refs are unknown."""
     with repositories.writes.writing(name):
         found = repositories.locations.need(name)
         target = repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{time.time_ns() // 1_000_000}"
@@ -44,7 +44,8 @@ def keep_aside(repositories: Repositories, name: str) -> str:
 
 
 def keep_copy(repositories: Repositories, name: str, listed: Collection[str], label: str) -> str:
-    """If the repository has unlisted packs, hard-links it into ``.rescued``, once per label. Returns the new path, or ""."""
+    """Saves a hard-linked copy of the repository in ``.rescued``, and returns the copy's path. Returns an empty string instead
+    if all packs are in ``listed``, or if a copy with this label exists."""
     with repositories.writes.lock(name):
         found = repositories.locations.need(name)
         target = repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{label}"
@@ -66,7 +67,7 @@ def _link(source: str, target: str) -> None:
 
 
 def _put_aside(folder: Path, target: Path) -> None:
-    """Syncs the folder, then moves it. The latest changes may not be synced yet, and the journal will not replay them."""
+    """Syncs the folder, then moves it. The sync is needed because the journal will not replay changes into a moved folder."""
     for here, _, files in os.walk(folder, topdown=False):
         for name in files:
             if not (path := Path(here, name)).is_symlink():

@@ -112,9 +112,9 @@ def _refs(folder: Path, register: Register) -> Iterator[Finding]:
     wrong += [ref for ref, value in packed.items() if ref not in loose and refs.get(ref) != value]
     wrong += [ref for ref in packed if ref not in refs and ref in loose]
     wrong += [ref for ref in refs if ref not in loose and ref not in packed]
-    if named := sorted({ref for ref in wrong if in_files(register.refs, ref)}):  # the next write removes the other refs
+    if named := sorted({ref for ref in wrong if in_files(register.refs, ref)}):  # the next write removes journal-only refs
         more = f" and {len(named) - SHOWN_MAX} more" if len(named) > SHOWN_MAX else ""
-        shown = ", ".join(named[:SHOWN_MAX]).encode("utf-8", "backslashreplace").decode()  # damaged names may not be valid text
+        shown = ", ".join(named[:SHOWN_MAX]).encode("utf-8", "backslashreplace").decode()  # a damaged name may not be UTF-8
         yield Finding("refs", f"the journal disagrees about {shown}{more}")
 
 
@@ -156,7 +156,7 @@ def _loose(folder: Path) -> Iterator[tuple[RefName, Oid | None]]:
 
 
 def _raise_environmental(error: OSError) -> None:
-    """Re-raises permission and resource errors. A wrong mode on the folder itself is ignored, since a repair can reset it."""
+    """Re-raises permission and resource errors. Ignores an error caused by a folder's wrong mode, which a repair can fix."""
     if is_environmental(error) and usable(Path(error.filename)):
         raise error
 
