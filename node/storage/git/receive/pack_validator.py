@@ -94,9 +94,7 @@ class PackValidator:
                 return None
             raise
         if waited:
-            name_alternate(
-                process.folder, repository
-            )  # drop the placeholder, or later git processes would open each pack twice
+            name_alternate(process.folder, repository)  # drop the placeholder, or later processes would open each pack twice
         if parents is None:
             raise PackRefused("pack cannot be read")
         return replace(indexed, parents=parents)
