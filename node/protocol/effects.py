@@ -37,7 +37,7 @@ class WriteLater:
 
 @dataclass(frozen=True, slots=True)
 class Decide:
-    """Sign the decision and this node's vote, once a quorum voted yes (C4). ``events.Decided`` follows the other effects."""
+    """Sign the decision once a quorum has voted yes (C4). ``events.Decided`` is delivered after the remaining effects."""
 
     change: Change
     ballot: Ballot
@@ -57,8 +57,8 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """Reply to a peer's request. The runtime signs a yes vote. To a promise, it attaches the accepted change's small packs,
-    and the ``staged`` flag, which says whether this node stores that change's objects."""
+    """Reply to a peer's request. If the reply is a yes vote, the runtime signs it. If it is a promise, the runtime attaches
+    the accepted change's small packs, and sets ``staged`` if this node stores that change's objects."""
 
     request: int
     message: TransportReply
@@ -76,7 +76,7 @@ class StageObjects:
 
 @dataclass(frozen=True, slots=True)
 class CheckHistory:
-    """Compare a commit of an already known version with history, and store its certificate. A mismatch raises an alarm (V3)."""
+    """Check that a repeated commit matches the history, and store its certificate. A mismatch raises an alarm (V3)."""
 
     certificate: Certificate
 
@@ -88,14 +88,14 @@ class CatchUp:
     version: int
     holders: tuple[NodeId, ...]
     known_committed: Position | None = None
-    """A position reported as committed in a verified message. Like a base (V2), it proves that all earlier changes are
-    committed, even if the last change's certificate was lost when its coordinator failed (``catch_up.steps``)."""
+    """A position that a verified message reported as committed. It proves that all changes up to it are committed (V2). This
+    proof is needed if a coordinator failed and the last change's certificate was lost (``catch_up.steps``)."""
 
 
 @dataclass(frozen=True, slots=True)
 class CheckReadiness:
-    """Ask all ``voters``, including this node, to catch up to ``base``. Feed ``events.Ready`` for each voter that has caught up
-    (P3). The repository's other requests wait meanwhile, for at most ``within_s``."""
+    """Ask all ``voters``, including this node, to catch up to ``base`` (P3). The runtime delivers ``events.Ready`` for each
+    voter that has caught up. Meanwhile, other requests for the repository wait for at most ``within_s`` seconds."""
 
     voters: VoterSet
     base: Position
@@ -111,7 +111,7 @@ class Discard:
 
 @dataclass(frozen=True, slots=True)
 class Aborted:
-    """Update a change's transaction records: the change is definitely aborted, although some voter had accepted it."""
+    """Record in the transaction records that a previously accepted change is now definitely aborted."""
 
     change: Change
     reason: str
@@ -119,7 +119,7 @@ class Aborted:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """Answer the client waiting for the request ``submitted``. After ``unknown``, the final outcome may follow later."""
+    """Send a request's outcome to the waiting client. An ``unknown`` outcome may later be followed by the final one."""
 
     submitted: TxnId
     outcome: Outcome
@@ -137,8 +137,8 @@ class HandOff:
 
 @dataclass(frozen=True, slots=True)
 class RoundsEnded:
-    """The result of ``events.EndRounds``. Requests handed off before this node claimed round ``in_round`` can no longer commit
-    at any version after ``version`` (C12)."""
+    """The result of ``events.EndRounds``: this node has claimed round ``in_round``. A request that was handed off before that
+    claim has either committed by ``version`` or will never commit (C12)."""
 
     in_round: int
     version: int
@@ -146,12 +146,12 @@ class RoundsEnded:
 
 @dataclass(frozen=True, slots=True)
 class Settle:
-    """Resolve an overdue doubt: query a majority and catch up. If the doubt remains, the coordinator settles it (R1)."""
+    """Resolve a change that has been undecided for too long: query a majority, catch up, and claim a round if needed (R1)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Wake:
-    """Feed ``events.Tick`` at ``at`` (monotonic seconds), or earlier. This replaces the machine's previous ``Wake``."""
+    """Deliver ``events.Tick`` no later than ``at`` (monotonic seconds). This replaces the machine's previous ``Wake``."""
 
     at: float
 
@@ -221,4 +221,4 @@ Effect = (
     | Broke
     | Note
 )
-"""``Decided`` is passed only from the voter to ``replica.py``."""
+"""Any effect of a state machine. ``Decided`` is internal: only the voter returns it, and ``replica.py`` consumes it."""

@@ -85,14 +85,14 @@ class Submitted:
     inline_bytes: int = 0
     """The number of bytes that the request's small packs add to a prepare message."""
     patient_until: float = 0.0
-    """The latest time to which the deadline may be extended while other changes of the repository are being decided."""
+    """The limit for extending the deadline. The deadline is extended while other changes are being decided."""
     after: int | None = None
-    """The expected version of the last deletion; the request is rejected if the actual version differs. Without this check, a
-    creation would inherit the deleted repository's settings, and a push would link to that repository's objects."""
+    """The expected version of the repository's last deletion. A mismatch rejects the request. This check prevents a creation
+    from inheriting a deleted repository's settings, and prevents a push from referring to a deleted repository's objects."""
     judged_head: RefName | None = None
     """The default branch at the time of the branch protection check. Updates to a newer default branch are refused."""
     listed: int | None = None
-    """The version of the repository list when the request was checked. The request is rejected if a label is newer (N5)."""
+    """The version of the repository list used to check the request. A newer name or state change rejects the request (N5)."""
     tries: int = 1
     """The number of the request's next attempt. It exceeds 1 if another node has already proposed the request (C6)."""
     may_hand_off: bool = False
@@ -103,7 +103,7 @@ class Submitted:
 
 @dataclass(frozen=True, slots=True)
 class Returned:
-    """The owner's reply to the hand-off of attempt ``txn``. ``outcome`` is ``None`` if its coordinator reported no outcome."""
+    """The reply from the node that attempt ``txn`` was handed to. ``outcome`` is ``None`` if that node reported none."""
 
     txn: TxnId
     outcome: Outcome | None
@@ -119,16 +119,16 @@ class Ready:
 
 @dataclass(frozen=True, slots=True)
 class SettleNow:
-    """A majority was queried and no node knows the outcome, so the coordinator must settle the doubt (R1)."""
+    """Tells the coordinator to settle an undecided change, because a majority was queried and knows no outcome (R1)."""
 
     version: int | None = None
-    """The base version of the undecided change found by a read (R5), or ``None`` if the change in doubt is this node's own."""
+    """If a read found the undecided change (R5), its base version. ``None`` if this node accepted the change itself."""
 
 
 @dataclass(frozen=True, slots=True)
 class EndRounds:
-    """Asks the coordinator to end all existing rounds, even its own, because a client is looking up a handed-off request (C12).
-    The event is ignored if this node is not a voter, or is still handling a previous ``EndRounds``."""
+    """Asks the coordinator to claim a new round, even if it owns the current one. A client needs this to learn the outcome of
+    a handed-off request (C12). The event is ignored if this node is not a voter, or is still handling another ``EndRounds``."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,9 +3,10 @@
 A new program uses only the cluster's current level, so old and new programs can run side by side. An operator raises the level
 by preparing one node. Heartbeats carry each node's ``Levels``, and ``advance`` takes every node through three stages:
 
-    prepared   once any member is prepared   its journal has the new format, which older programs refuse to open
-    sending    once all are prepared         its envelopes have the new version, which older programs refuse to read
-    active     once all are sending          it refuses older envelopes (U5), and offers the new features to clients
+    stage      begins when              effect on the node
+    prepared   any member is prepared   its journal has the new format, which older programs refuse to open
+    sending    all are prepared         its envelopes have the new version, which older programs refuse to read
+    active     all are sending          it refuses older envelopes (U5), and offers the new features to clients
 
 No node coordinates the upgrade, so a crash only delays it. Each stage waits until every member has reached the previous stage
 (U4), so nodes understand each other throughout. A node whose disk was lost or rolled back copies the stages of its peers.
@@ -19,7 +20,7 @@ from dataclasses import dataclass, replace
 
 LOWEST = 1
 HIGHEST = 3
-"""Adding a level requires a new journal format (``storage/journal/levels.py``). The level determines the envelope version."""
+"""The highest cluster level. Each level needs its own journal format (``storage/journal/levels.py``) and envelope version."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +42,7 @@ class Levels:
         return self.active <= level <= self.prepared
 
     def received(self, level: int) -> "Levels":
-        """Return the levels after accepting an envelope of ``level``, whose content this node may now pass on to its peers."""
+        """Raise ``sending`` to the level of a received envelope, because this node may forward the envelope's content."""
         return replace(self, sending=level) if level > self.sending else self
 
     def restarted(self) -> "Levels":
@@ -49,7 +50,7 @@ class Levels:
         return replace(self, sending=self.prepared)
 
     def merged(self, other: "Levels") -> "Levels":
-        """Return the higher of the two levels in each stage, capped at the level that this node's program supports."""
+        """Combine two ``Levels`` by taking the maximum for each stage. No stage exceeds this node's ``supported`` level."""
         stages = ((self.prepared, other.prepared), (self.sending, other.sending), (self.active, other.active))
         return Levels(self.supported, *(min(max(pair), self.supported) for pair in stages))
 

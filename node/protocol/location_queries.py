@@ -49,7 +49,7 @@ class Locations:
 
 @dataclass(frozen=True, slots=True)
 class Latest:
-    """Asks for the receiver's most recently changed repositories whose journal sequence number is below ``before``."""
+    """Asks for the most recently changed repositories. If set, ``before`` is an upper bound on the journal sequence number."""
 
     before: int | None
     limit: int

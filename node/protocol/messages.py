@@ -32,8 +32,8 @@ from node.protocol.recovery.incarnations import Incarnations
 from node.protocol.unset import UNSET, Unset
 
 INLINE_PACK_BYTES_MAX, INLINE_LEVEL = 512 * 1024, 3
-"""From this cluster level on, a pack of up to this size, including its index, is small: it travels in the prepare and is stored
-in the journal (O1). Voters download a larger pack. Only the node that receives a push applies the limit."""
+"""The size limit for a small pack with its index, and the first cluster level that uses it. A small pack is sent in the prepare
+and stored in the journal (O1). Voters download larger packs. Only the node that receives a push applies the limit."""
 
 TINY_PACK_BYTES_MAX = 64 * 1024
 """The size limit for small packs before cluster level 3. At every level, packs this tiny are handled in bulk: they are included
@@ -115,7 +115,7 @@ class Promise:
     packs: tuple[InlinePack, ...] = ()
     """The accepted change's small packs."""
     seen: Seen | Unset = UNSET
-    """The newest known epoch of every voter, including the sender. They are used to detect a rolled-back disk (R4)."""
+    """The newest known epoch of every voter, including the sender. These epochs reveal a rolled-back disk (R4)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,7 +160,7 @@ class Prepare:
 
 @dataclass(frozen=True, slots=True)
 class Abort:
-    """Asks a voter to accept "no change" on this base. It works like a prepare without a change (V4)."""
+    """Asks a voter to accept "no change" as the value that follows ``base``. Otherwise it works like a prepare (V4)."""
 
     repository: RepoId
     voters: Digest
@@ -183,7 +183,7 @@ class Vote:
     quorum: int
     kind: VoteKind
     position: Position
-    """The position after the accepted change, or the base for an abort."""
+    """The position after the accepted change. In a vote on an abort, this is the base position."""
     committed: Position
     incarnation: int
     none: bool = False
@@ -193,7 +193,7 @@ class Vote:
     held_ms: float | None = None
     """How long the voter took to answer. This field and ``disk_ms`` are only for display; older releases omit both."""
     disk_ms: float | None = None
-    """How much of that time the voter spent waiting for its journal."""
+    """The part of ``held_ms`` that the voter spent waiting for its journal."""
 
     @property
     def statement(self) -> Statement:
@@ -225,13 +225,13 @@ class Stage:
     replaces: tuple[str, ...] = ()
     """For a repack, the packs that the single new pack replaces. The receiver also verifies the repack (K2)."""
     version: int = 0
-    """A version of the repository at which the replaced packs are still listed."""
+    """A repository version that still contains the packs in ``replaces``."""
     marked: int = 0
     """For a sweep, the version of the mark that started it. The new pack contains only the objects to be retained (K3)."""
     parent: str = ""
-    """For a fork, the parent repository. The receiver links to any packs already in its own copy of the parent."""
+    """For a fork, the parent repository. If the receiver stores the parent, it reuses the parent's packs by linking them."""
     part: Literal["piece", "rest"] | Unset = UNSET
-    """For a sweep in pieces (level 3): whether the pack has some of the retained objects, or all the remaining ones (K3)."""
+    """Set if a sweep is split into several packs (level 3). The last pack is ``rest``, and the others are ``piece`` (K3)."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -254,7 +254,7 @@ class StageFile:
 
 @dataclass(frozen=True, slots=True)
 class Lost:
-    """Data missing on the sender and unavailable from any node. The receiver's copy counts as complete without this data."""
+    """Describes data that the sender could not obtain from any node. The receiver's copy counts as complete without it."""
 
     versions: tuple[int, int] = (0, 0)
     """A range of skipped history."""
@@ -364,7 +364,7 @@ class Summary:
 
 @dataclass(frozen=True, slots=True)
 class SummaryPage:
-    """The reply to ``Summaries``, oldest first. Repeat the request from ``sequence`` until ``sequence`` stops growing."""
+    """The reply to ``Summaries``, oldest first. Request further pages from ``sequence`` until that number stops growing."""
 
     journal: str
     sequence: int
@@ -373,8 +373,8 @@ class SummaryPage:
 
 @dataclass(frozen=True, slots=True)
 class Ping:
-    """A heartbeat, which asks whether the receiver is alive and whether its history has grown. To detect rollbacks, it also
-    carries the sender's journal epoch and the receiver's last known epoch (R4)."""
+    """A heartbeat. It asks whether the receiver is alive and has new history. It also carries two journal epochs, which
+    reveal disk rollbacks: the sender's own epoch, and the last epoch that the sender saw from the receiver (R4)."""
 
     life: JournalEpoch | None = None
     seen: JournalEpoch | None = None
@@ -389,9 +389,9 @@ class Ping:
     nodes: bytes = b""
     """The node list itself, unless the receiver is known to have it."""
     unreached: tuple[NodeId, ...] | Unset = UNSET
-    """Peers unreachable from the starting sender. Before replying, the receiver asks them for the sender's epoch (R4)."""
+    """Peers that the sender cannot reach during startup. The receiver asks them for the sender's epoch, then replies (R4)."""
     about: NodeId | Unset = UNSET
-    """The starting node on whose behalf the sender is asking."""
+    """Set if the sender is asking on behalf of another node that is starting up."""
     since: int | Unset = UNSET
     """Same as ``Summaries.since``. The reply may include the first page of summaries."""
     lost: tuple[NodeId, ...] | Unset = UNSET
@@ -416,7 +416,7 @@ class Pong:
     root: str = ""
     """The root of the hash tree over all committed positions (R3). It may be empty."""
     granted: int = 1
-    """As in ``Ping``."""
+    """Same as ``Ping.granted``."""
     at_ms: int = 0
     """The time on the answering node's clock, in milliseconds since 1970."""
     version: str = ""
@@ -434,20 +434,20 @@ class Pong:
     """The sender's ``members`` setting. Earlier releases do not send it."""
     nodes_version: int = 0
     nodes: bytes = b""
-    """As in ``Ping``."""
+    """Same as ``Ping.nodes``."""
     unheard: tuple[NodeId, ...] = ()
     """The peers that do not answer the sender's heartbeats."""
     progress: Progress | None = None
     """The progress of the sender's repository moves, once the cluster has a node list."""
     others: Seen | Unset = UNSET
-    """The newest known epochs of the nodes in ``unheard`` and ``Ping.about``. They are relayed to detect rollbacks (R4)."""
+    """The newest known epochs of the nodes in ``unheard`` and ``Ping.about``. Relaying them helps to detect rollbacks (R4)."""
     outposts: tuple[OutpostReport, ...] | Unset = UNSET
     changes: SummaryPage | Unset = UNSET
-    """The summaries after ``Ping.since``, if there are any and they could be read immediately."""
+    """The summaries of changes after ``Ping.since``. Omitted if there are none, or if reading them would delay the reply."""
     voucher: bytes | Unset = UNSET
-    """Proof that the asking node is a member. The asking node saves it in case the answering node forgets that fact (I6)."""
+    """Proof of the asking node's membership. The asking node saves it in case the answering node forgets this member (I6)."""
     access: tuple[int, float] | Unset = UNSET
-    """The latest version of ``gitquorum/access`` confirmed by a majority read, and the seconds since that read began."""
+    """The latest version of ``gitquorum/access`` that a majority has confirmed, and the confirmation's age in seconds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -486,7 +486,7 @@ class AcceptorRecords:
 
 @dataclass(frozen=True, slots=True)
 class HeldRecord:
-    """One repository's acceptor record on the answering node. The record may contain only a promise (version 0)."""
+    """The answering node's acceptor record for one repository. At version 0, the record may contain nothing but a promise."""
 
     repository: RepoId
     voters: VoterSet
@@ -494,7 +494,7 @@ class HeldRecord:
     accepted: Accepted | None
     committed: Position
     set_aside: bool = False
-    """If set, the replica's history may be damaged, and is not served. Its promise and accepted value still count."""
+    """If set, the replica does not serve its history, which may be damaged. Its promise and accepted value still count."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -525,7 +525,7 @@ class Query:
 
     repository: RepoId
     committed: Position | Unset = UNSET
-    """As in ``Claim``."""
+    """Same as ``Claim.committed``."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -547,9 +547,9 @@ class Status:
     set_aside: str = ""
     """Why this replica neither votes nor serves reads. If set, the reply is for display only, and does not count (R3)."""
     in_force: VoterSet | Unset = UNSET
-    """The current voter set (``voters`` is its digest), sent after a handover. It tells a lagging node whom to query (P1)."""
+    """The current voter set, so that a lagging node knows whom to query (P1). Sent only after a handover."""
     old_version: int | Unset = UNSET
-    """The version found on the voter's rolled-back disk. Set only until the voter has restored this repository (P6)."""
+    """The version that the voter found on its rolled-back disk. It is unset once the repository is restored (P6)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -571,7 +571,7 @@ class History:
 
 @dataclass(frozen=True, slots=True)
 class HistoryEntry:
-    """A committed change. It has no certificate if this voter inferred the commit from a base (V2)."""
+    """A committed change. The certificate is missing if this voter inferred the commit from a later request's base (V2)."""
 
     change: Change
     certificate: Certificate | None
@@ -725,14 +725,14 @@ class DownloadFile:
 
 @dataclass(frozen=True, slots=True)
 class Uploads:
-    """Asks the receiver which large files in the bucket its journal lists under this two-digit name prefix."""
+    """Asks which files in the bucket the receiver's journal refers to. ``prefix`` is the first two digits of their names."""
 
     prefix: str
 
 
 @dataclass(frozen=True, slots=True)
 class UploadPage:
-    """The reply to ``Uploads``, with each file's ``LargeFile.upload``."""
+    """The reply to ``Uploads``. ``named`` contains the upload IDs of the files."""
 
     named: tuple[str, ...]
     nodes_version: int | Unset = UNSET
@@ -751,7 +751,7 @@ class HookMarks:
 
 @dataclass(frozen=True, slots=True)
 class HookMark:
-    """One webhook's delivery progress for one repository. Neither version ever decreases."""
+    """One webhook's delivery progress for one repository. ``taken`` and ``seen`` never decrease."""
 
     hook: str
     repository: RepoId

@@ -1,8 +1,8 @@
 """Chooses the packs to repack into one (K1). Safety does not depend on the choice, because a quorum verifies the result (K2).
 
-A pack is chosen if it is tiny, or less than twice the combined size of all smaller packs. Each byte is thus rewritten
-only a few times. Repacking shrinks pushed packs to a tenth of their size, so choosing by size alone would rewrite a whole
-history too early. A pack is therefore also skipped if it has ``OBJECTS_FACTOR`` times as many objects as all smaller packs.
+A pack is chosen if it is tiny, or less than twice as large as all smaller packs together. Each byte is thus rewritten only a
+few times. Size alone would trigger a rewrite of the whole history too early, because pushed packs are ten times as large as
+repacked ones. A pack is therefore skipped if it has ``OBJECTS_FACTOR`` times as many objects as all smaller packs together.
 """
 
 from collections.abc import Iterable
@@ -15,13 +15,13 @@ from node.protocol.model.object_format import ObjectFormat
 FACTOR = 2
 OBJECTS_FACTOR = 4
 CROWDED_PACKS = REPLACED_MAX // 2
-"""The pack count that forces a repack, whatever the sizes. Marks, forks and snapshots are limited to twice this count."""
+"""This many packs force a repack, whatever their sizes. Garbage collection, forks and snapshots allow only twice as many."""
 PIECE_BYTES = 512 * 1024**2
 """The approximate size of each piece when a large sweep or outpost backlog is split. An interruption loses at most one."""
 
 _INDEX_HEAD_BYTES = 1032
 _ENTRY_BYTES = 8
-"""An index has a CRC and an offset beside each object ID, and ends with two checksums."""
+"""The size of an index entry's CRC and offset. An index also stores each object ID, and ends with two checksums."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,7 +24,7 @@ class Phase(Enum):
     CATCHING_UP = "catching up"
     """This node's history ends before the request's base, so the request waits for catch-up (V2, V3)."""
     INFERRING = "inferring"
-    """The request's base proves that this node's accepted change was committed, so that change takes effect next (V2)."""
+    """The request builds on this node's accepted change, so that change must be committed. It takes effect next (V2)."""
     STAGING = "staging"
     """The change's objects are being downloaded and checked (V2)."""
     ACCEPTING = "accepting"

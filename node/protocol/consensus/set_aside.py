@@ -9,7 +9,7 @@ from enum import IntEnum
 
 
 class Cause(IntEnum):
-    """Why a replica is set aside. The journal stores the last three causes, by name."""
+    """Why a replica is set aside. The journal stores ``DAMAGED``, ``INTERNAL_ERROR`` and ``HISTORY`` by name."""
 
     CLOSED = 1
     """The in-memory replica is closed. The next request loads a new one."""

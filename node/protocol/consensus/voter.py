@@ -1,13 +1,12 @@
 """The voter: how this node answers claims, prepares, aborts and commits for one repository (V1–V6, C7, R1, P1).
 
-Each request is a session with its own phase; ``session.py`` has the transition table. The journal's transaction decides what
-becomes durable (``acceptor.py``): this machine asks for a conditional write and acts on the result. So if a claim overtakes a
-prepare that waits for objects, the prepare cannot undo the promise.
+Each request is a session with its own phase; ``session.py`` has the transition table. The voter asks the journal for a
+conditional write and acts on the result, so the journal's transaction decides what becomes durable (``acceptor.py``). For
+example, a claim may be promised while an older prepare is waiting for objects. That prepare then cannot undo the promise.
 
 The voter has no access to clocks, disks, sockets or keys. ``node/replica/host.py`` performs its effects, in order.
 
-Every promise and vote carries this node's incarnation (R4). A rejoining node has no ``Voter`` at all until its mark is cleared
-(``rejoin.py``).
+Every promise and vote carries this node's incarnation (R4). A node has no ``Voter`` while it is rejoining (``rejoin.py``).
 """
 
 from node.protocol.consensus.acceptor import AcceptOp, AcceptorRecord, CommitOp, PromiseOp, SnapshotOp, WriteVerdict
@@ -81,17 +80,16 @@ class Voter:
         self._spread = spread
         self._sessions: dict[int, VoterSession] = {}
         self._staged: dict[Digest, tuple[Change, Ballot]] = {}
-        """Staged changes that are neither committed nor abandoned, each with the highest ballot at which it was prepared.
-        An abort abandons only changes at lower ballots (V4), because a pending write may still accept a higher ballot."""
+        """The staged changes that may still be committed, each with the highest ballot at which it was prepared. An abort
+        discards only changes with a lower ballot (V4), because a pending write may still accept a change with a higher one."""
         self._suspected: frozenset[NodeId] = frozenset()
         self._held: dict[tuple[int, NodeId], float] = {}
-        """The release time of each round's delayed claim. It is set on first arrival, and also applies to duplicates (C7)."""
+        """When each delayed claim is released, by round and node. A duplicate claim does not extend the delay (C7)."""
         self._accepted_at = now
         self._settle_at = self._next_settle(now)
         self._out: list[Effect] = []
 
     def handle(self, event: Event, now: float) -> list[Effect]:
-        """Handle one event and return the effects, in order."""
         self._out = []
         match event:
             case Requested():
@@ -116,7 +114,7 @@ class Voter:
         return out
 
     def status(self, applied: int, set_aside: str = "") -> Status:
-        """Return the reply to a read's query (R5). The reply does not count if this node has left its voter set (P7)."""
+        """Return the reply to a read's query (R5). The reply does not count if this node is no longer a voter (P7)."""
         record, voters = self.record, self.register.voters
         if self.abstains is Abstention.SUPERSEDED:
             set_aside = set_aside or self.abstains.value
@@ -203,8 +201,8 @@ class Voter:
             self._out.append(Write(PromiseOp(claim.repository, claim.ballot)))
 
     def _hold_until(self, claim: Ballot) -> float:
-        """Return the time until which a claim is delayed so that the change in doubt can be decided (C7). A claim is delayed
-        only once. Return 0, meaning no delay, if the change's owner is suspected or is the claimant."""
+        """Return the time until which the claim must wait, so that an undecided change can finish first (C7). A claim waits
+        only once. Return 0 (no delay) if the node that proposed the change also sent the claim, or is suspected to be down."""
         accepted = self.record.accepted
         if accepted is None or self.record.in_doubt is None:
             return 0.0
@@ -231,7 +229,7 @@ class Voter:
         return self.record.in_doubt is None or dead or now >= session.held_until
 
     def _check_prepare(self, session: VoterSession, message: Prepare | Abort) -> None:
-        """Validate a prepare or abort before writing it to the journal. The write repeats the checks (V2, V4)."""
+        """Validate a prepare or an abort. The journal repeats these checks when it writes the acceptance (V2, V4)."""
         record, ballot = self.record, message.ballot
         change = message.change if isinstance(message, Prepare) else None
         base = change.base if change else message.base if isinstance(message, Abort) else record.committed
@@ -254,7 +252,7 @@ class Voter:
             session.move(VoterTrigger.STAGE)
             self._out.append(StageObjects(change, (*message.holders, session.sender), message.packs))
         elif change is not None and change.value and change.value != self.register.value_after(change):
-            # The change is also a checkpoint, so a different digest means that the replicas have diverged (K6).
+            # The change carries a digest of the resulting value. A mismatch means that the replicas have diverged (K6).
             self._out.append(Alarm(f"{session.sender} and this node have different refs or packs at version {base.version}"))
             self._vote(session, VoteKind.NO, "its refs or packs differ")
         else:
@@ -304,7 +302,7 @@ class Voter:
             self._lag(session, commit.position)
 
     def _lag(self, session: VoterSession, committed: Position) -> None:
-        """Catch up to ``committed``, unless this voter is already in the middle of accepting the change that leads to it."""
+        """Catch up to ``committed``, unless this voter is already accepting the change that produces that position."""
         session.move(VoterTrigger.LAG)
         for other in self._in_phase(Phase.ACCEPTING):
             if isinstance(other.message, Prepare) and other.message.change.position == committed:
@@ -410,7 +408,7 @@ class Voter:
     # ------------------------------------------------------------ helpers
 
     def _drop_stages(self, base: Position, below: Ballot | None = None) -> None:
-        """Discard the other staged changes on this base. This is safe after an abort (V4), or after a commit on the base."""
+        """Discard the staged changes that can no longer commit after an abort (V4) or a commit on ``base``."""
         for digest, (change, ballot) in list(self._staged.items()):
             if change.base.version <= base.version and (below is None or ballot < below):
                 del self._staged[digest]
@@ -438,7 +436,7 @@ class Voter:
         del self._sessions[session.request]
 
     def _promise(self, session: VoterSession, ballot: Ballot, record: AcceptorRecord) -> None:
-        """Send the promise. It refers to the claim's voter set, even if a handover was committed during the write (P1)."""
+        """Send the promise. It names the same voter set as the claim, even if a handover was committed in the meantime (P1)."""
         self._answer(
             session,
             Promise(

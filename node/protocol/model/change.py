@@ -57,7 +57,7 @@ class ChangeKind(Enum):
     HANDOVER = "handover"
     """Replaces the voters that decide the following changes (P1)."""
     LABEL = "label"
-    """Records that the repository's name or state has changed in the list of repositories (N5)."""
+    """Records that the repository list now has a new name or state for this repository (N5)."""
 
 
 ADMINISTRATIVE = frozenset({ChangeKind.HANDOVER, ChangeKind.LABEL})
@@ -125,7 +125,7 @@ class PackRef:
 
 @dataclass(frozen=True, slots=True)
 class Label:
-    """The list version in which this repository's name or state changed (N5). ``text`` is not stored in the register."""
+    """Records which version of the repository list changed a repository's name or state (N5). The register omits ``text``."""
 
     version: int
     text: str = ""
@@ -158,7 +158,7 @@ class Request:
     marked: int = 0
     """The value of ``Register.marked`` when the request's objects were checked (K3)."""
     keeps_from: int = 0
-    """For a mark, the oldest version to preserve. The sweep keeps all objects reachable at this or any later version."""
+    """For a ``MARK`` change, the oldest version to preserve. The sweep keeps all objects reachable from this version on."""
     dropped: int = 0
     """The value of ``Register.dropped`` when the request's LFS pointers were checked (L5)."""
     lfs: LfsUpdate | None = None
@@ -167,7 +167,7 @@ class Request:
     handover: Handover | Unset = UNSET
     label: Label | Unset = UNSET
     access_version: int | Unset = UNSET
-    """The version of the access records to use when looking up ``actor``. Set for outpost pushes, from level 3 on (H6)."""
+    """The version of the access records that authorized ``actor``. Set for pushes to an outpost, from level 3 on (H6)."""
     object_format: ObjectFormat | Unset = UNSET
     """The object format chosen by the repository's creator. Set only in a creation request, from level 3 on."""
 

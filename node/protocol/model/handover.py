@@ -33,7 +33,7 @@ class Handover:
 
 @dataclass(slots=True)
 class Readiness:
-    """Tracks which new voters have caught up to the base of the next queued handover (P3)."""
+    """Tracks which of the new voters have caught up, and are thus ready for the next handover (P3)."""
 
     txn: TxnId
     base: Position
@@ -58,8 +58,8 @@ class Abstention(Enum):
 
 
 def abstention(me: NodeId, voters: VoterSet, departed: int) -> Abstention | None:
-    """Return why this node must abstain, or ``None``. If the node dropped or lost its record, ``departed`` is the number of a
-    voter set without this node. The node must not vote in earlier sets, because it has forgotten its promises (P7)."""
+    """Return why this node must abstain, or ``None``. A node that dropped or lost its record has forgotten its promises, so
+    it must not vote in any voter set numbered below ``departed`` (P7). Set number ``departed`` does not include this node."""
     if me not in voters.nodes:
         return Abstention.NO_VOTER
     return Abstention.SUPERSEDED if voters.number < departed else None

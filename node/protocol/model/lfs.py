@@ -25,7 +25,7 @@ class LargeFile:
     sha256: Digest
     size_bytes: int
     upload: str = ""
-    """The ID of the upload, if it stored the file in the bucket. Voters need no local copy of a file in the bucket."""
+    """The upload's ID if the file is stored in the bucket. Voters need no local copy of such a file."""
 
     def __post_init__(self) -> None:
         check_digest(self.sha256)
@@ -110,7 +110,7 @@ class LfsUpdate:
             raise ValueError("too many files in one request")
 
     def files_after(self, version: int) -> dict[Digest, ListedFile | None]:
-        """Return the entries that change at ``version``. ``None`` marks a deletion."""
+        """Return the changes that this update makes to the file table. ``None`` marks a deleted file."""
         return {**{file.sha256: ListedFile(file, version) for file in self.adds}, **dict.fromkeys(self.drops)}
 
     def locks_after(self) -> dict[str, Lock | None]:

@@ -30,12 +30,12 @@ def count_without_metadata(refs: RefTable) -> int:
 
 
 def shown_updates(updates: Iterable[RefUpdate]) -> tuple[RefUpdate, ...]:
-    """Omits the updates of metadata refs, because a reader who knew their object IDs could fetch draft releases."""
+    """Filters out updates of metadata refs. The object IDs in those updates would let a reader fetch draft releases."""
     return tuple(update for update in updates if not is_metadata(update.ref))
 
 
 def metadata_written(request: Request) -> str:
-    """Describes a request that writes metadata. Returns an empty string for any other request."""
+    """Returns a short description of the request's metadata update, or "" if the request writes no metadata."""
     if not (request.updates and is_metadata(ref := request.updates[0].ref)):
         return ""
     return "releases changed" if ref == RELEASES_REF else "commit statuses added"

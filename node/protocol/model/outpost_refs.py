@@ -1,12 +1,12 @@
-"""The refs that nodes write for outposts; clients cannot write them. Storing this state in refs makes it change atomically with
-the branches, and protects its objects from sweeps (K3).
+"""The refs that track synchronization between an outpost and its home repository. Only nodes may write them. Because this
+state is stored in refs, it changes atomically with the branches, and garbage collection keeps its objects (K3).
 
     refs/home/3/heads/main                      at the outpost: the last value of refs/heads/main known to home
     refs/home/receipts/1a2b3c4d                 at both ends: home's receipt for the last update from that outpost
     refs/conflicts/eu/heads/main/1a2b3c4d5e     at home, and so at every outpost: the losing value of a conflict
 
-The number is the depth of the ref. It prevents a directory/file conflict between the entries for ``a`` and ``a/b`` while one
-ref replaces the other. Clients never see ``refs/home/``.
+The ``3`` in the first example is the depth of the original ref. It prevents a directory/file conflict between the entries for
+``a`` and ``a/b`` while one ref replaces the other. Clients never see ``refs/home/``.
 """
 
 from bisect import bisect_left
@@ -51,7 +51,7 @@ def conflict_ref(region: str, ref: str, oid: Oid) -> RefName:
 
 
 def conflict_refs(region: str, ref: str, oid: Oid) -> Iterator[RefName]:
-    """Yields candidate ref names for a conflict's losing value, best first. The last name is never too long or in conflict."""
+    """Yields possible ref names for the value that lost a conflict, best first. The last name is always usable."""
     if len((name := conflict_ref(region, ref, oid)).encode()) <= REF_NAME_LENGTH_MAX:
         yield name
     yield RefName(f"{CONFLICTS_PREFIX}{region}/{_UNNAMED}/{oid}")

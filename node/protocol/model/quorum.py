@@ -30,7 +30,7 @@ class Verdict(Enum):
 
 
 class VoterSet(Struct, frozen=True, omit_defaults=True):
-    """The voters of one repository, as named by its creation or last handover. A node that is down stays in the set.
+    """The voters of one repository. They are chosen at creation, and changed by handovers. A node that is down remains a voter.
 
     Invariant: the nodes are sorted and unique, and there is at least one.
     """
@@ -39,7 +39,7 @@ class VoterSet(Struct, frozen=True, omit_defaults=True):
     number: int = 0
     """The number of handovers that led to this set."""
     listed: int = 0
-    """The version of the node list that this set was computed from (P16)."""
+    """The version of the node list from which these voters were chosen (P16)."""
 
     def __post_init__(self) -> None:
         if not self.nodes or list(self.nodes) != sorted(set(self.nodes)):
@@ -82,7 +82,7 @@ class VoterSet(Struct, frozen=True, omit_defaults=True):
         return blocking(len(self.nodes))
 
     def quorum(self, rule: str = "majority") -> int:
-        """Yes votes that a change needs under ``rule``: ``majority``, ``all`` or a number of voters.
+        """Return how many yes votes a change needs. ``rule`` is ``majority``, ``all`` or a number.
 
         The setting is validated against the cluster size, but a repository may have a different number of voters. A number is
         therefore clamped: it is at least a majority of the repository's voters, and at most all of them.

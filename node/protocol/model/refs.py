@@ -38,7 +38,7 @@ class RefTable(Table[RefName, Ref]):
 
     @property
     def resident(self) -> "RefTable":
-        """The refs kept in memory and written to git's files: all refs, except the entries of a long repository list (N7)."""
+        """The refs that are kept in memory and written to git's files. Only a long repository list omits some refs (N7)."""
         return self
 
     def part(self, start: int, end: int) -> list[tuple[RefName, Ref]]:
@@ -104,7 +104,7 @@ class Draft:
         self.head = head or self.head
 
     def head_after(self) -> RefName | None:
-        """Return a new target for HEAD if its branch is missing but other branches exist, e.g. after pushing only master."""
+        """Return a new target for HEAD if HEAD names a missing branch and another branch exists. Otherwise return ``None``."""
         if self._get(self.head) or not (self._refs.branches or any(ref.startswith("refs/heads/") for ref in self._changes)):
             return None
         usual = (RefName("refs/heads/main"), RefName("refs/heads/master"))

@@ -1,7 +1,7 @@
 """The register's value (refs, HEAD, packs, large files, locks, "deleted"), and pure functions of it.
 
 ``refuses`` returns why a change is impossible, and ``applied`` returns the value after a change. Both depend only on the value,
-so all voters at one base give the same answer. A change found by a claim is thus valid on all voters or on none.
+so all voters at one base give the same answer. A change recovered in Paxos phase 1 is thus valid on all voters or on none.
 """
 
 from collections.abc import Iterable, Sequence
@@ -54,7 +54,7 @@ class Register:
     packs: Table[str, Listed] = field(default_factory=lambda: NO_PACKS)
     """The packs, by name. They hold every object that is reachable from the refs."""
     marked: int = 0
-    """The version of the last mark. Packs that were added before the mark are waiting to be swept (K3)."""
+    """The version of the last ``MARK`` change. Packs added before that version are waiting for garbage collection (K3)."""
     files: FileTable = field(default_factory=lambda: NO_FILES)
     """The repository's large files, by name (L3)."""
     dropped: int = 0
@@ -62,9 +62,9 @@ class Register:
     locks: Table[str, Lock] = field(default_factory=lambda: NO_LOCKS)
     """The Git LFS locks, by path."""
     labeled: int = 0
-    """The ``Label.version`` of the last label. It survives a deletion (N5)."""
+    """The version of the repository list that last changed this repository's name or state. It survives a deletion (N5)."""
     chosen_format: ObjectFormat | None = None
-    """The object format specified at creation. If none was, the format of the first pack, unless that was SHA-1."""
+    """The object format, as set by the creation or else by the first pack. A SHA-1 pack leaves this field ``None``."""
 
     @property
     def object_format(self) -> ObjectFormat:
@@ -77,7 +77,7 @@ class Register:
 
     @property
     def value(self) -> Digest:
-        """A digest of everything except the position (K6)."""
+        """A digest of the register's content. It does not cover the position (K6)."""
         facts = f"{self.exists} {self.name} {self.head} {self.deleted_at_version} {self.refs.sum:x} {self.packs.sum:x}"
         if self.files.count or self.dropped or self.locks.count:
             facts += f" lfs {self.files.sum:x} {self.dropped} {self.locks.sum:x}"
@@ -104,7 +104,7 @@ class Register:
         return Needs(self.repository, self.position, tuple(each.pack for each in newer))
 
     def applied(self, change: Change) -> "Register":
-        """The value after ``change``, whose base must be this position."""
+        """Return the register that results from ``change``. The change's base must equal ``self.position``."""
         if change.base != self.position:
             raise ValueError(f"cannot apply a change based on {change.base}: {self.repository} is at {self.position}")
         return self._after(change, change.position)

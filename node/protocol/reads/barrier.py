@@ -1,4 +1,4 @@
-"""Linearizable reads (R5): computes from a majority's answers which version this node must apply before it serves a read.
+"""Linearizable reads (R5). A majority's answers determine which version this node must apply before it serves a read.
 
 The query is sent after the read request arrived, and is never shared with a later request. No node may infer a decision from
 votes or from equal accepted records (C4). If a change may have been decided, the read waits until it is committed or settled.
@@ -15,15 +15,15 @@ from node.protocol.recovery.incarnations import Incarnations, older
 
 @dataclass(frozen=True, slots=True)
 class Barrier:
-    """The read may be served once this node has applied version ``applied``. If ``doubtful`` is set, that version might not be
-    committed. The version must then be settled after the prepare deadline (C3), and may turn out not to exist."""
+    """The version (``applied``) that this node must apply before it serves a read. If ``doubtful`` is set, the version may be
+    uncommitted. Its outcome must then be decided after the prepare deadline (C3), and the outcome may be "no change"."""
 
     applied: int
     doubtful: bool
 
     def holds(self, asked: VoterSet, applied: VoterSet) -> bool:
-        """Whether the read may be served, given that the applied value has the voter set ``applied``. If the change in doubt
-        was a handover, the new voters may have acknowledged later changes, so the read must query them (P4)."""
+        """Whether the read may be served. It may not if the undecided change turned out to be a handover. The new voters
+        (``applied``) may already have acknowledged later changes, so the read must query them too (P4)."""
         return not self.doubtful or applied.number == asked.number
 
 
@@ -42,7 +42,7 @@ def fresh(answers: Mapping[NodeId, Status], known: Incarnations) -> dict[NodeId,
 
 
 def barrier(answers: Collection[Status]) -> Barrier:
-    """``answers`` must come from a majority of the voters. This node's answer counts unless it is rejoining or set aside."""
+    """Compute a read's barrier from a majority's answers. This node's answer counts unless it is rejoining or set aside."""
     committed = max(answer.committed.version for answer in answers)
     on_it = (answer for answer in answers if answer.accepted_base.version == committed)  # older bases are settled (P5)
     top = max(on_it, key=lambda answer: answer.accepted_ballot, default=None)

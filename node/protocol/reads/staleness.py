@@ -23,12 +23,12 @@ class Instant(NamedTuple):
 
 @dataclass(slots=True)
 class Confirmation:
-    """When a majority last confirmed a copy. Invariant: the copy has every change acknowledged before ``asked_at``."""
+    """When a majority last confirmed that a copy is current. The copy has every change acknowledged before ``asked_at``."""
 
     asked_at: Instant | None = None
 
     def renew(self, asked_at: Instant) -> None:
-        """Record a complete linearizable read (B3, B5) whose first query was sent no earlier than ``asked_at`` (B1)."""
+        """Record that a linearizable read has completed (B3, B5). ``asked_at`` must not be later than its first query (B1)."""
         if self.asked_at is None or asked_at.boot_s >= self.asked_at.boot_s:
             self.asked_at = asked_at
 

@@ -17,7 +17,7 @@ from node.protocol.model.register import Register
 
 
 class HistoryRefused(Exception):
-    """A peer's history does not continue this node's history, or cannot be verified. ``divergent`` calls for an alarm."""
+    """A peer's history cannot be verified, or does not continue the local history. If ``divergent`` is set, raise an alarm."""
 
     def __init__(self, reason: str, *, divergent: bool = False) -> None:
         super().__init__(reason)
@@ -39,9 +39,9 @@ def steps(
     flaw: Callable[[Change, Certificate], str | None],
     known_committed: Collection[Position] = (),
 ) -> list[Step]:
-    """Return the proven prefix of ``page``. The digest chain proves all changes up to a certified change, or up to a position
-    in ``known_committed``. Those positions come from verified claims, prepares, votes and statuses. They are needed if the
-    certificate was lost with the coordinator, and a voter knows of the commit only by inference (V2).
+    """Return the leading changes of ``page`` that are provably committed. A certificate or a position in ``known_committed``
+    proves one change, and the digest chain then proves all earlier ones. ``known_committed`` comes from verified claims,
+    prepares, votes and statuses. It is needed if a coordinator failed before any voter received the certificate (V2).
 
     Raises:
         HistoryRefused: if the chain does not start at ``here``, or a certificate is flawed.
@@ -70,7 +70,7 @@ def steps(
 
 
 def deciders(here: Register, entries: Sequence[HistoryEntry]) -> dict[Position, VoterSet]:
-    """Maps the base of each change after ``here`` to its voters (P12). For version 0, the creation supplies the voters."""
+    """Maps each base from ``here`` on to the voter set that decided the next change (P12). A creation names its own voters."""
     found: dict[Position, VoterSet] = {}
     voters = here.voters
     for change in (entry.change for entry in entries if entry.change.base.version >= here.position.version):
@@ -82,7 +82,7 @@ def deciders(here: Register, entries: Sequence[HistoryEntry]) -> dict[Position, 
 
 
 def leading_to(repository: RepoId, last: Position, entries: Sequence[HistoryEntry]) -> list[HistoryEntry]:
-    """Returns ``entries`` if they form a chain ending at the committed position ``last`` (K10). Raises ``HistoryRefused``."""
+    """Returns ``entries``. Raises ``HistoryRefused`` unless they form a chain up to the committed position ``last`` (K10)."""
     if not entries:
         raise HistoryRefused(f"the peer does not have version {last.version}")
     for entry in reversed(entries):

@@ -1,8 +1,8 @@
-"""Journal epochs, which detect lost writes, and a journal's membership state: new, member or rejoining (R4).
+"""Defines journal epochs, which reveal lost writes, and the membership states of a journal: new, member and rejoining (R4).
 
-A ``JournalEpoch`` describes a journal's progress, so that a peer can compare it with earlier reports. A journal cannot detect
-by itself that its disk was lost, restored from an old copy or cloned. In every ping, each node therefore sends its own epoch
-and the other node's last known epoch. ``JournalEpoch.behind`` compares two epochs.
+A ``JournalEpoch`` describes a journal's progress. A node cannot tell by itself that its disk was lost, restored from an old
+copy or cloned, but a peer can tell by comparing epochs (``JournalEpoch.behind``). Every ping therefore carries the sender's
+own epoch, and the last epoch that the sender saw from the receiver.
 
 A new journal does not count until its cluster is founded (``founding.py``). If the cluster was founded without this journal,
 the node must have lost an earlier journal, so it rejoins (``rejoin.py``).
@@ -34,11 +34,11 @@ class JournalEpoch:
     writes_at_boot: int = 0
     """The value of ``writes`` when this process started. If an earlier process reported more, the disk was rolled back."""
     lost: bool = False
-    """Whether the node reported contradictory epochs in two runs (``merge_epochs``). If so, all further replies from this
+    """Whether two processes of the node reported contradictory epochs (``merge_epochs``). If so, all further replies from this
     incarnation are ignored. Only peers set this flag, never the node itself."""
 
     def behind(self, seen: "JournalEpoch") -> str:
-        """Return why this epoch is older than the same node's previously seen epoch, or "" if it is not older."""
+        """Return why this epoch is older than ``seen``, which the same node reported earlier. Return "" if it is not older."""
         if seen.incarnation != self.incarnation:
             newer = seen.incarnation > self.incarnation
             return f"incarnation {seen.incarnation} of it is known, this one is {self.incarnation}" if newer else ""
@@ -57,12 +57,12 @@ class JournalEpoch:
         return ""
 
     def lacks(self, earlier: "JournalEpoch") -> bool:
-        """Whether the journal had fewer writes at startup than an earlier process had reported, which proves a rollback."""
+        """Whether this process started with fewer writes than an earlier process reported. That proves a disk rollback."""
         same = (earlier.incarnation, earlier.journal) == (self.incarnation, self.journal)
         return same and earlier.boot < self.boot and earlier.writes > self.writes_at_boot
 
     def answers_behind(self, seen: "JournalEpoch") -> str:
-        """Like ``behind``, but for a reply. A delayed reply from the same process may show fewer writes and still be valid."""
+        """Like ``behind``, but for the epoch in a reply. Replies can be delayed, so the same process may show fewer writes."""
         same = (seen.incarnation, seen.journal, seen.boot, seen.boot_id) == (
             self.incarnation,
             self.journal,
@@ -79,10 +79,10 @@ class JournalEpoch:
 
 
 def merge_epochs(known: JournalEpoch | None, heard: JournalEpoch) -> tuple[bool, JournalEpoch]:
-    """Return whether to accept replies from the epoch ``heard``, and which epoch to remember for the sender.
+    """Return a pair: whether a reply with the epoch ``heard`` is acceptable, and the epoch to remember for its sender.
 
-    A late message from an earlier process does not count, but may prove that the disk was rolled back before the restart.
-    The node then remains ``lost``, however much it writes, until it has a newer incarnation.
+    A late message from the sender's previous process is not accepted. It can still prove that the sender's disk was rolled
+    back before the restart. In that case, the sender stays marked as ``lost`` until it has a newer incarnation.
     """
     if known is None:
         return True, heard
@@ -95,9 +95,9 @@ def merge_epochs(known: JournalEpoch | None, heard: JournalEpoch) -> tuple[bool,
 
 
 def together(*epochs: JournalEpoch) -> JournalEpoch:
-    """Merge one node's epochs as reported by several peers. They are merged oldest first, so no contradiction is missed.
+    """Merge the epochs that several peers report for one node. Merging the oldest first reveals every contradiction.
 
-    Two processes with the same start count are also a contradiction, because no node can tell which one is later.
+    Two different processes with the same ``boot`` count are a contradiction too, because their order cannot be determined.
     """
     return reduce(_both, sorted(epochs, key=lambda epoch: (epoch.incarnation, epoch.boot, epoch.writes)))
 

@@ -39,7 +39,7 @@ def cluster_id(founders: Founders) -> str:
 def has_been_member(epoch: JournalEpoch, record: MemberRecord) -> bool:
     """Whether the node may have voted with this journal. If so, its peers must remember the journal's epoch (I4).
 
-    An empty journal proves nothing about its node's real disk, which may still be mounted later.
+    The epoch of an empty journal is not remembered, because the node's real disk may still be mounted later.
     """
     if record.state is MemberState.REJOINING:
         return epoch.incarnation > FIRST or epoch.journal in record.founders
@@ -72,8 +72,8 @@ def founding(
 ) -> Found | Lost | Undecided:
     """Decides whether a new ``journal`` founds a cluster (I2).
 
-    ``own`` identifies the cluster that the journal knows of, if any. ``heard`` contains the journals and records of the members
-    that have answered. If ``own`` is empty, the caller must confirm the verdict by querying all members a second time.
+    ``own`` lists the founders that the journal already knows. ``heard`` maps each member that has answered to its journal
+    UUID and member record. If ``own`` is empty, the caller must confirm the result by querying all members a second time.
     """
     members = {
         node: record
@@ -86,7 +86,7 @@ def founding(
     if members:
         return Found(members[min(members)].founders)
     if journal in own:
-        return Found(own)  # the founding was confirmed, and then interrupted
+        return Found(own)  # resume a founding that was interrupted after its confirmation
     missing = tuple(node for node in others if node not in heard or not _is_unused(heard[node][1]))
     if missing or own:
         return Undecided(missing)

@@ -1,7 +1,7 @@
 """How a node that has, or may have, lost its journal becomes a member again (R4). The transitions are in ``rejoin_states.py``.
 
-The rejoin mark is durable before this machine is created. While the mark exists, the node answers nothing for any repository:
-it has no ``Voter`` and no ``Coordinator``. The machine therefore recovers at least all of the node's promises and votes.
+Before this machine is created, a rejoin mark is written to disk. While the mark exists, the node has no ``Voter`` and no
+``Coordinator``, so it cannot promise or vote. The recovered records therefore cover every promise and vote that the node made.
 
 The contract with its host (``node/membership/rejoin.py``, or a simulated node):
 
@@ -43,7 +43,7 @@ ANSWER_S = 3.0
 RESEND_S = 0.5
 PAUSE_S = 0.2
 PAUSE_S_MAX = 5.0
-"""The pause between attempts doubles up to this limit. Two processes with one identity must not retry in lockstep."""
+"""The pause between attempts doubles up to this limit. Jitter keeps two processes of one node from retrying in lockstep."""
 RECORDS_PAGE = 64
 RESTORES_MAX = 4
 """The maximum number of repositories that are restored concurrently."""
@@ -53,7 +53,7 @@ TRIES_MAX = 8
 
 @dataclass(frozen=True, slots=True)
 class Begin:
-    """Starts the machine, once the rejoin mark is durable."""
+    """Starts the rejoin. The rejoin mark must already be on disk."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,16 +106,16 @@ class Restore:
     committed: Position
     """The highest committed position."""
     holders: tuple[NodeId, ...]
-    """The nodes to download from, in order: nodes at the committed position, nodes with the accepted record, all others."""
+    """The nodes to download from. Nodes at the committed position come first, followed by nodes with the accepted change."""
 
 
 @dataclass(frozen=True, slots=True)
 class Clear:
     incarnation: int
     incarnations: Incarnations
-    """The other nodes' incarnations, as reported by the sources. Before losing its data, this node may have granted some."""
+    """The other nodes' incarnations, as the sources report them. This node may have stored them before it lost its data."""
     by_repository: bool = False
-    """If set, nothing is restored yet, and the host must first fence each listed repository (``rejoin_repository.py``)."""
+    """If set, no repository is restored yet. The host must block each one until it is restored (``rejoin_repository.py``)."""
 
 
 RejoinEvent = Begin | Answered | Kept | Restored | Cleared | Tick
@@ -123,7 +123,7 @@ RejoinEffect = Ask | Keep | Restore | Clear | Wake | Note
 
 
 class Rejoin:
-    """Rejoins one node. ``spread``, in [0, 1), adds jitter so that two processes of one node do not retry in lockstep."""
+    """The state machine for rejoining. ``spread``, in [0, 1), adds jitter so that cloned nodes do not retry in lockstep."""
 
     def __init__(
         self,
@@ -135,8 +135,8 @@ class Rejoin:
         spread: float = 0.0,
         sources: frozenset[NodeId] | None = None,
     ) -> None:
-        """``incarnation`` is the journal's current incarnation, and ``tried`` is the highest one ever requested. ``sources`` is
-        set by ``--accept-loss``: the node then restores from those members, even if they are not a majority."""
+        """``incarnation`` is the journal's current incarnation. ``tried`` is the highest incarnation ever requested.
+        ``sources`` comes from ``--accept-loss``. It names the members to restore from, which need not be a majority."""
         self.me = me
         self.step = RejoinStep.WAITING
         self.incarnation = 0
@@ -150,7 +150,7 @@ class Rejoin:
         self._wanted: frozenset[NodeId] = frozenset()
         """Voters whose answers are needed to reach a majority for some repository. The next attempt waits for them."""
         self._answered: set[NodeId] = set()
-        """Members that answered (ASKING) or stored the incarnation (ENROLLING). Only the latter are queried in later steps."""
+        """The members that have answered in the current step. After ENROLLING, only these members are queried."""
         self._pages: dict[NodeId, AcceptorPage] = {}
         self._held: dict[NodeId, dict[RepoId, HeldRecord]] = {}
         self._cursor: dict[NodeId, str] = {}
@@ -235,17 +235,17 @@ class Rejoin:
             self._answered.add(sender)
             self._go_on(now)
         elif self.step is RejoinStep.ENROLLING and message.newest > self.incarnation:
-            # That incarnation was enrolled by another process of this node, or by an attempt before the disk was wiped.
+            # Another process of this node enrolled the newer incarnation, or this node did so before its disk was wiped.
             self._again(f"{sender} knows incarnation {message.newest} already", now)
 
     def _enough(self) -> bool:
-        """Whether a majority has answered, not counting this node. If ``sources`` is set, every other member must answer."""
+        """Whether enough other members have answered. This normally takes a majority; with ``sources``, it takes them all."""
         if self._sources is not None:
             return self._answered >= set(self._others)
         return len(self._answered) >= self._members.majority and self._answered >= self._wanted
 
     def _go_on(self, now: float, *, late: bool = False) -> None:
-        """Advance if enough members have answered. After the deadline (``late``), answers from all ``sources`` are enough."""
+        """Move to the next step if enough members have answered. After the deadline, the members in ``sources`` suffice."""
         chosen = late and self._sources is not None and self._answered >= self._sources
         if not (self._enough() or chosen):
             return
@@ -335,7 +335,7 @@ class Rejoin:
         return combined(repository, held)
 
     def _uncovered(self, restores: Iterable[Restore]) -> frozenset[NodeId]:
-        """Return the voters that have not sent their records, for each repository that still lacks a majority of records."""
+        """Find the repositories for which no majority has sent records. Return their voters that have not answered."""
         if self._sources is not None:
             return frozenset()
         sources = set(self._held)
@@ -425,10 +425,10 @@ class Rejoin:
 def combined(repository: RepoId, held: Mapping[NodeId, HeldRecord]) -> Restore:
     """Combine the sources' records of one repository.
 
-    History comes only from replicas that are not set aside. The committed position of a set-aside replica may be wrong, and
-    must not keep this node from rejoining. Even so, no decided change is missed, because its quorum includes at least one
-    source. Even if that source is set aside, it reports the change (or a later one) as accepted. An accepted record is ignored
-    if no source can provide its base (``RejoinOp``).
+    A set-aside replica may report a wrong committed position, which must not keep this node from rejoining. History therefore
+    comes only from the other replicas. No decided change is missed, because at least one source voted for it. That source
+    reports the change (or a later one) as accepted, even if its replica is set aside. An accepted change is ignored if no
+    source can provide the history up to its base (``RejoinOp``).
     """
     giving = {node: record for node, record in held.items() if not record.set_aside} or held
     committed = max((record.committed for record in giving.values()), key=lambda position: position.version)

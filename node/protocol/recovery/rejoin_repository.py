@@ -1,8 +1,8 @@
 """Decides when a node has recovered enough of a repository to serve it again after a journal loss (P14).
 
-The sources are a majority of the current voters, not counting this node. Each source stored the new incarnation before it
-answered, and its own record is intact (P6). Like a read (P4), the node waits while a handover is in doubt. Every later voter
-set is therefore decided after the loss, so a single restore is enough.
+The node restores from a majority of the current voters, not counting itself. Each of these voters must have an intact record
+(P6), and must store the node's new incarnation before answering. While a handover is undecided, the node waits, as a read does
+(P4). Any later voter set is therefore decided after the journal was lost, so a single restore is enough.
 """
 
 from collections.abc import Mapping
@@ -25,8 +25,8 @@ class Wait:
 def decide(
     me: NodeId, repository: RepoId, first_voters: VoterSet, pages: Mapping[NodeId, AcceptorPage], *, accept_loss: bool = False
 ) -> Restore | Wait:
-    """Return what to restore, given other nodes' answers. If this node is no longer a voter, it needs no copy, but must never
-    again vote in an earlier set (P7). With ``accept_loss``, an operator has waived the need for a majority."""
+    """Decide from the other nodes' answers what to restore. A node that is no longer a voter needs no copy, but must never
+    vote in its former voter sets again (P7). If the operator has set ``accept_loss``, no majority is required."""
     pages = {node: page for node, page in pages.items() if page.granted and repository not in (page.unrestored or ())}
     held = {node: record for node, page in pages.items() for record in page.records if record.repository == repository}
     found = combined(repository, held) if held else Restore(repository, first_voters, NO_BALLOT, None, ORIGIN, ())
@@ -59,7 +59,7 @@ def _missing(me: NodeId, voters: VoterSet, pages: Mapping[NodeId, AcceptorPage])
 
 
 def _overtaken(found: Restore) -> bool:
-    """Whether a source reports a later voter set (P11) or version, but cannot supply the history up to that point."""
+    """Whether a source knows of a voter set (P11) or a version that is newer than the available history."""
     later_version = found.accepted is not None and found.accepted.base.version > found.committed.version
     return later_version or found.promised.set_number > found.voters.number
 

@@ -8,7 +8,7 @@ from enum import Enum
 
 
 class RejoinStep(Enum):
-    """The current step of an attempt to rejoin. The rejoin mark is on disk during every step but the last."""
+    """The current step of an attempt to rejoin. Until ``DONE``, a mark on disk records that the node is rejoining."""
 
     WAITING = "waiting"
     """Pausing between two attempts."""
@@ -21,9 +21,9 @@ class RejoinStep(Enum):
     LISTING = "listing"
     """Fetching every repository's acceptor record from the same majority (R4.2)."""
     LEARNING = "learning"
-    """Catching up, staging objects and restoring the acceptor record of each repository (R4.3)."""
+    """Restoring each repository: its history, its staged objects and its acceptor record (R4.3)."""
     CLEARING = "clearing"
-    """Removing the mark, now that everything is restored (R4.4)."""
+    """Removing the rejoin mark from the disk, now that everything is restored (R4.4)."""
     DONE = "done"
     """The node is a member again."""
 

@@ -1,7 +1,7 @@
-"""Snapshots, for nodes that are far behind. A snapshot is a node's current value, with the last change as its proof (K6).
+"""Snapshots let a node that is far behind skip history. A snapshot contains a repository's value and its last change (K6).
 
-The certificate proves the change, and the change carries the digest of the value, so any node that has the value may supply it.
-The value is sent in pages.
+The certificate proves that the change is committed, and the change contains the digest of the value. The receiver can thus
+verify a snapshot from any node. The value is sent in pages.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -27,7 +27,7 @@ FAR = 256
 REFS_PER_CHANGE = 50
 """Fetching one change costs about as much as copying this many refs."""
 PACKS_MAX = 2048
-"""Above this many packs, history is preferred to a snapshot, because history delivers the packs one page at a time."""
+"""A repository with more packs than this is fetched as history, not as a snapshot, so that the packs arrive in batches."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,8 +77,8 @@ def proved(
     known_committed: Collection[Position] = (),
     table: Callable[[dict[RefName, Ref]], RefTable] = RefTable,
 ) -> Snapshot:
-    """Assemble and verify a snapshot. As in ``catch_up.steps``, a known committed position can replace a certificate.
-    The ``table`` callback builds the ref table, including any refs removed from the pages by the caller.
+    """Assemble and verify a snapshot. It needs no certificate if its position is in ``known_committed``. ``table`` builds
+    the ref table. If the caller has removed refs from the pages, ``table`` must add them back.
 
     Raises:
         HistoryRefused: the snapshot cannot be verified.
