@@ -30,6 +30,6 @@ def identity_of(line: str) -> Identity:
 
 
 def identity_in(content: str, header: str) -> Identity:
-    """Parses the first ``header`` line of a commit or tag object."""
+    """Parses the identity in a commit or tag object. ``header`` names the line to read, such as ``author``."""
     found = re.search(f"^{header} (.*)", content.partition("\n\n")[0], re.MULTILINE)
     return identity_of(found[1] if found else "")

@@ -16,7 +16,7 @@ GIT_S = 4.5
 """The time limit for a whole job. The node kills the process half a second later."""
 
 BEYOND_GIT = re.compile(r"[Tt]imestamp (too large|before)|path too long|tree depth|working-tree-encoding|memory")
-"""Matches git's errors about stored content that cannot be shown. Any pusher can cause them, so they do not mean damage."""
+"""Matches git's errors about content that it can store but not show. Any pusher can cause these errors without corruption."""
 
 IMAGES = {
     ".png": "image/png",
@@ -50,14 +50,14 @@ class Job(msgspec.Struct, Generic[R], frozen=True, tag=True):
     result_type: ClassVar[type[Result]]
     folder: str
     copy: tuple[int, ...]
-    """The value of ``Folder.copy``, which changes when the repository is deleted, repaired or swept."""
+    """The value of ``Folder.copy``, which changes when the repository is deleted, repaired or garbage-collected."""
     rev: str
     oid: str
-    """The object id that ``rev`` resolves to, which may be abbreviated. It is empty if ``rev`` does not resolve."""
+    """The object id for ``rev``, possibly abbreviated. It is empty if ``rev`` does not resolve."""
     path: str = ""
 
     def too_large(self) -> R:
-        """Returns the result to use if the job exceeds its limit on time, memory or output."""
+        """Returns the fallback result for a job that exceeds its time, memory or output limit."""
         raise NotImplementedError
 
 

@@ -18,7 +18,7 @@ class Links:
     repository: str
     rev: str = "HEAD"
     root: str = ""
-    """The path of ``public_url``."""
+    """The path component of the ``public_url`` setting."""
 
     def __call__(self, page: str = "") -> str:
         return f"{self.root}/{self.repository}/{page}".rstrip("/")

@@ -1,7 +1,7 @@
-"""The pool of worker processes: starts them on demand, limits and stops them, and caches their results.
+"""Manages the worker processes: starts them on demand, limits and stops them, and caches their results.
 
-This node's votes depend on its event loop. A large diff takes tens of milliseconds, and a malicious file can make a regular
-expression hold the interpreter lock indefinitely. So this work runs in other processes.
+Jobs run in separate processes because a blocked event loop would delay this node's votes. A large diff takes tens of
+milliseconds, and a malicious file can make a regular expression hold the interpreter lock indefinitely.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ from node.workers.jobs import GIT_S, HEAD_BYTES, Job, R, Result, framed
 AT_ONCE = 2
 """The number of concurrent jobs. Each client runs at most one job, and all anonymous users count as one client."""
 WAITING, WAIT_S = 64, 5.0
-"""The queue's length and timeout. Each client may use a quarter of the queue, which allows for its abandoned requests."""
+"""The queue's length and timeout. One client may fill a quarter of the queue, since its abandoned requests count too."""
 NICE = 10
 START_S = 20.0
 JOB_S = GIT_S + 0.5
@@ -47,11 +47,11 @@ class Workers:
         self._idle: dict[Process, asyncio.TimerHandle] = {}
         self._ending = Tasks()
         self._cache: OrderedDict[Job[Any], tuple[Result, float]] = OrderedDict()
-        """The cached results with their expiry times, the most recently used last."""
+        """The cached results and their expiry times, ordered from least to most recently used."""
         self._cache_bytes = 0
 
     async def run(self, job: Job[R], client: str | None, begins: Callable[[], object] = lambda: None) -> R:
-        """Returns a job's result. ``client`` is ``None`` if anonymous. ``begins`` is called when the job leaves the queue.
+        """Returns the job's result. ``client`` is ``None`` for anonymous users. Calls ``begins`` when the job leaves the queue.
 
         The caller must have checked the access rights. Raises ``Busy``.
         """

@@ -40,12 +40,12 @@ class _Address(NamedTuple):
 
     @property
     def server(self) -> tuple[str, str, int]:
-        """Identifies the server. HTTP and HTTPS URLs are treated as equal, because proxies commonly redirect HTTP to HTTPS."""
+        """The scheme, host and port. HTTPS counts as HTTP, because proxies commonly redirect HTTP to HTTPS."""
         return self.scheme.replace("https", "http"), self.host, self.port
 
 
 def submodules_of(git: Git, top: str) -> dict[str, Submodule]:
-    """Returns the submodules of a commit or a tree by path. There are none if the file is absent, malformed or too large."""
+    """Maps paths to the submodules of a commit or tree. Returns ``{}`` if .gitmodules is absent, malformed or too large."""
     try:
         output = git.output("config", "--no-includes", f"--blob={top}:.gitmodules", "--list", "-z")
     except (Unreadable, TooMuch):

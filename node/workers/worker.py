@@ -40,7 +40,7 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     jobs, answers, result = sys.stdin.buffer, sys.stdout.buffer, Result()
     while True:
-        answers.write(framed(result))  # the first answer signals that this process is ready
+        answers.write(framed(result))  # the first, empty result tells the pool that this worker is ready
         answers.flush()
         if not (head := jobs.read(HEAD_BYTES)):
             return

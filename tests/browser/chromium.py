@@ -32,7 +32,7 @@ def tab(browser: Browser, url: str, cookie: str = "", **options: Any) -> Iterato
 
     def logged(message: ConsoleMessage) -> None:
         own_status = message.location["url"] == page.url and message.text.startswith("Failed to load resource")
-        if message.type in ("error", "warning") and not own_status:  # the caller checks the page's own status
+        if message.type in ("error", "warning") and not own_status:  # the caller checks the page's HTTP status
             wrong.append(f"{page.url}: the console says {message.text} ({message.location['url']})")
 
     def asked(request: Request) -> None:

@@ -1,4 +1,4 @@
-"""Company login in Chromium without JavaScript, against npm's oidc-provider, through a load balancer with a path prefix."""
+"""Tests company login with npm's oidc-provider. Chromium runs without JavaScript, and a load balancer adds a path prefix."""
 
 import json
 import os
@@ -20,7 +20,7 @@ PROVIDER = Path(os.environ.get("GITQUORUM_TEST_OIDC") or Path(sys.prefix, "oidc"
 
 @pytest.fixture
 def site(monkeypatch: pytest.MonkeyPatch, browser: Browser) -> Iterator[str]:
-    """Yields the public URL of three nodes that trust the provider. The account ada exists, but is not linked to a login."""
+    """Yields the public URL of three nodes that trust the OIDC provider. The account "ada" exists, but has no company login."""
     if not (PROVIDER / "node_modules/oidc-provider").is_dir():
         pytest.skip("oidc-provider is not installed; run: tools/browser oidc")
     command = ["node", Path(__file__).with_name("company.mjs"), PROVIDER]
@@ -45,7 +45,7 @@ def log_in(page: Page, name: str) -> None:
     page.press("[name=login]", "Enter")
 
 
-def test_a_person_signs_in_and_confirms_a_form_with_a_real_provider(browser: Browser, site: str) -> None:
+def test_a_user_can_sign_in_through_a_real_oidc_provider(browser: Browser, site: str) -> None:
     with browser.new_context(java_script_enabled=False) as context:
         page = context.new_page()
         page.goto(f"{site}/-/sign-in?next=/-/account")

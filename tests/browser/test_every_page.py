@@ -1,6 +1,6 @@
-"""Every page passes axe, does not scroll sideways, is fully reachable by Tab, and works without JavaScript.
+"""Checks that every page passes axe's accessibility rules, never scrolls sideways, and works by keyboard and without scripts.
 
-Each tab also fails the test on a console error, an alert, or a request to another server (``chromium.py``).
+A console error, an alert, or a request to another server also fails a test (see ``chromium.py``).
 """
 
 from collections.abc import Iterator, Sequence
@@ -70,7 +70,7 @@ VISITS = {
 ALL_RULES = {"rules": {"target-size": {"enabled": True}}}
 COLOURS = {"runOnly": ["color-contrast", "link-in-text-block"]}
 VIEWS = ((1280, "light", ALL_RULES), (1280, "dark", COLOURS), (320, "dark", ALL_RULES), (320, "light", COLOURS))
-"""The dark theme differs from the light theme only in its colours."""
+"""The themes differ only in colour, so at each width the second theme needs only the colour checks."""
 
 AXE = """async (options) => (await axe.run({...options, preload: false, resultTypes: ["violations"]})).violations.map(
     (rule) => `${rule.id}: ${rule.nodes[0].html.slice(0, 150)} ${rule.nodes[0].failureSummary}`)"""
@@ -119,7 +119,7 @@ def examine(page: Page, views: Sequence[tuple[int, str, object]] = VIEWS) -> Non
         page.keyboard.press("Tab")
     found = page.evaluate(UNREACHED)
     page.evaluate("document.activeElement.blur(); scrollTo(0, 0); getSelection().selectAllChildren(document.body)")
-    page.evaluate(AXE_SCRIPT)  # the text selection keeps the page from refreshing itself while axe runs
+    page.evaluate(AXE_SCRIPT)  # the page does not refresh itself during the checks, because text is selected
     for width, scheme, options in views:
         page.set_viewport_size({"width": width, "height": 800})
         page.emulate_media(color_scheme=scheme)
@@ -130,17 +130,17 @@ def examine(page: Page, views: Sequence[tuple[int, str, object]] = VIEWS) -> Non
     assert not found, "\n".join(found)
 
 
-def test_every_page_route_is_covered_by_a_visit() -> None:
+def test_the_tests_visit_every_page_route() -> None:
     showing = {each for each in addresses.ADDRESSES if each.method == "GET" and not each.download}
     visited = {addresses.find("GET", unquote(urlsplit(each.path).path))[0] for each in VISITS.values()}
     need_an_issuer = {sign_in.go_to_issuer, sign_in.return_from_issuer}  # test_company_login.py visits these routes
-    assert {each.answer for each in showing - visited} - need_an_issuer == {contents.of_other_servers}  # it only redirects
+    assert {each.answer for each in showing - visited} - need_an_issuer == {contents.of_other_servers}  # a redirect, not a page
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", VISITS)
 def test_page_is_accessible(tabs: tuple[Page, Page], scene: Scene, name: str) -> None:
-    """Pages with malicious content skip the color-only checks, because that content adds no colors."""
+    """The extra color checks are skipped for pages with malicious content, because that content adds no colors."""
     visit(tabs[0], scene, VISITS[name])
     examine(tabs[0], VIEWS[::2] if "hostile" in name else VIEWS)
 

@@ -28,7 +28,7 @@ def marked(page: Page) -> list[str]:
     return page.locator(".marked").evaluate_all("(lines) => lines.map((each) => each.id)")
 
 
-def test_first_tab_stop_skips_to_the_content(page: Page) -> None:
+def test_the_tab_key_reaches_the_skip_link_first(page: Page) -> None:
     page.goto("/ada/web")
     page.keyboard.press("Tab")
     expect(page.get_by_text("Skip to the content")).to_be_in_viewport(ratio=1)
@@ -37,9 +37,9 @@ def test_first_tab_stop_skips_to_the_content(page: Page) -> None:
     expect(page.locator("main a").first).to_be_focused()
 
 
-def test_slash_key_searches_for_a_repository(page: Page) -> None:
+def test_the_slash_key_starts_a_repository_search(page: Page) -> None:
     page.goto(FILE)
-    page.keyboard.type("/empty\n")  # the t and y must not trigger shortcuts here
+    page.keyboard.type("/empty\n")  # the letters "t" and "y" must not trigger their shortcuts in the search box
     expect(page).to_have_url("/?q=empty")
     expect(page.locator("main td a")).to_have_text(["ada/empty"])
 
@@ -50,7 +50,7 @@ def test_t_key_opens_a_file_finder_that_works_by_keyboard(page: Page) -> None:
         page.keyboard.press("t")
     expect(page.locator("main input")).to_be_focused()
     page.keyboard.type(".")
-    page.keyboard.insert_text("py")  # one input event: a second event would refresh the results and steal the focus
+    page.keyboard.insert_text("py")  # insert both letters at once: a second refresh of the results would steal the focus
     expect(page.locator("#found a")).to_have_text(["src/new.py", "src/pkt.py"])
     for key in ("ArrowDown", "ArrowUp", "ArrowDown", "ArrowDown", "Enter"):
         page.keyboard.press(key)
@@ -67,7 +67,7 @@ def test_keyboard_shortcuts_highlight_lines_and_create_a_permalink(page: Page) -
     assert marked(page) == ["L3", "L4", "L5"]
 
 
-def test_a_click_highlights_a_line_and_copied_text_omits_line_numbers(page: Page) -> None:
+def test_code_lines_can_be_highlighted_and_copied(page: Page) -> None:
     page.goto(FILE)
     page.click("#L2 > a")
     page.click("#L1 > a", modifiers=["Shift"])
@@ -91,7 +91,7 @@ def test_shortcuts_can_be_disabled_in_the_help_dialog(page: Page) -> None:
     expect(page.get_by_label("Enable shortcuts")).to_be_visible()
 
 
-def test_branch_menu_opens_closes_and_keeps_the_current_file(page: Page) -> None:
+def test_the_branch_menu_works_by_keyboard(page: Page) -> None:
     page.goto(FILE)
     tab_to(page, menu := page.locator(".menu summary"))
     for key in ("Enter", "Tab", "Escape"):

@@ -4,5 +4,5 @@ import pytest
 
 
 def over(*clusters: str) -> pytest.MarkDecorator:
-    """Runs a test on each named shared cluster (``direct``, ``rabbitmq`` or ``ssh``), through the ``cluster`` fixture."""
+    """Runs a test once for each given cluster (``direct``, ``rabbitmq`` or ``ssh``), by parametrizing ``cluster``."""
     return pytest.mark.parametrize("cluster", clusters, indirect=True)

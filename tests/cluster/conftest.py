@@ -37,7 +37,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 
 
 _GROUPS = {"rabbitmq": "rabbitmq", "own_rabbitmq": "rabbitmq", "direct": "direct", "ssh": "ssh", "brokers": "brokers"}
-"""Maps each fixture to the resource that it shares across the whole run."""
+"""Maps each fixture to the name of the shared cluster or broker that it uses."""
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -52,7 +52,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 class _AfterGroups:
-    """Closes a shared resource after the grouped tests, which run first. Otherwise it would slow down the remaining tests."""
+    """Closes a shared resource once the grouped tests have finished, so that the resource does not slow down later tests."""
 
     def __init__(self, close: Callable[[], None]) -> None:
         self._close = close
@@ -75,7 +75,7 @@ class _AfterGroups:
 
 @pytest.fixture(scope="session")
 def clusters(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clusters]:
-    """Returns a cluster by name, started on first use: ``rabbitmq``, ``own`` (killable broker), ``direct`` or ``ssh``."""
+    """Starts clusters on demand. Their names are ``rabbitmq``, ``direct``, ``ssh`` and ``own`` (whose broker may be killed)."""
     started: dict[str, Cluster] = {}
 
     def get(name: str) -> Cluster:
@@ -85,7 +85,7 @@ def clusters(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
         source = {"rabbitmq": found.first, "own": found.own}.get(name)
         if name not in ("direct", "ssh") and source is None:
             pytest.skip(found.missing())
-        if name in started and started[name].broken:  # otherwise every later test would wait a minute and fail
+        if name in started and started[name].broken:  # a broken cluster would make every later test time out
             started.pop(name).close()
         if name not in started:
             kind = SshCluster if name == "ssh" else Cluster
@@ -182,7 +182,7 @@ def direct(request: pytest.FixtureRequest, clusters: Clusters) -> Iterator[Clust
 
 @pytest.fixture
 def ssh(request: pytest.FixtureRequest, clusters: Clusters, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
-    """A cluster with access control, whose repository URLs use SSH. The ``ssh`` command signs in as its admin."""
+    """A cluster that has access control and uses SSH URLs. The ``ssh`` command signs in as the cluster's admin."""
     need("ssh")
     cluster = clusters("ssh")
     monkeypatch.setenv("PATH", f"{cluster.folder / 'bin'}{os.pathsep}{os.environ['PATH']}")

@@ -20,7 +20,7 @@ def patch(git: Git, job: PageJob) -> PageResult:
     if len(commit.parents) > 1:
         raise Absent("A merge commit cannot be downloaded as a patch.")
     git.advise("format-patch", "-1", job.rev)
-    git.output("diff-tree", "-r", "--root", "--name-only", commit.oid)  # size check: a few nested trees can yield many paths
+    git.output("diff-tree", "-r", "--root", "--name-only", commit.oid)  # fails if nested trees expand to too many paths
     return PageResult(oid=commit.oid)
 
 

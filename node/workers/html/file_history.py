@@ -49,7 +49,7 @@ def history_of(git: Git, commit: str, path: str, count: int) -> History:
 
 
 def _log(git: Git, path: str, count: int, *revisions: str, reserve_s: float = 0.0) -> tuple[list[str], list[tuple[str, str]]]:
-    """Returns the commits of a path, and a (commit, parent) pair for each commit that added it. Git quotes unusual paths."""
+    """Returns the commits of ``path``, and a (commit, parent) pair for each commit that created it. Git may quote the path."""
     words = ("log", f"-n{count}", "--format=%H %P", "--name-status", "--no-renames", *revisions, "--", path)
     output, complete = git.limited_output(*words, for_s=git.left_s - reserve_s)
     if not complete:

@@ -1,4 +1,4 @@
-"""The page of a path: a file, a submodule (``submodules.py``), or a folder (``folders.py``)."""
+"""Renders the page for a file. Submodules are delegated to ``submodules.py``, and folders to ``folders.py``."""
 
 import re
 from dataclasses import dataclass

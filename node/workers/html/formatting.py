@@ -48,7 +48,7 @@ def _printed(value: object) -> object:
 
 
 def exact(value: str) -> Markup:
-    """Escapes a hidden form value that must be submitted unchanged. HTML has no character references for C1 controls."""
+    """Escapes a hidden form value losslessly. C1 control characters stay raw, because HTML has no escapes for them."""
     return Markup(
         INVISIBLE.sub(lambda found: found[0] if "\x80" <= found[0] <= "\x9f" else f"&#{ord(found[0])};", escape(value))
     )

@@ -63,7 +63,7 @@ def in_time(left_s: float) -> Iterator[None]:
 
 
 def file_lines(text: str, name: str, left_s: float) -> tuple[list[Markup], bool]:
-    """Returns the file's lines as HTML, and whether highlighting was skipped for lack of time."""
+    """Returns the file's lines as HTML, and a flag that is true if highlighting timed out."""
     text = visible(text.replace("\r\n", "\n")).removesuffix("\n") + "\n"
     try:
         with in_time(left_s), suppress(ClassNotFound, RecursionError):

@@ -6,7 +6,7 @@ from node.workers.jobs import PARTIAL_CACHE_S, Job, Result
 
 
 class PageResult(Result):
-    """The main content of a page, or the object that a download should stream."""
+    """Contains either the main content of a page, or the id of an object to download."""
 
     title: str = ""
     html: bytes = b""
@@ -26,7 +26,7 @@ class PageResult(Result):
     hurried: bool = False
     """Whether the page is incomplete because time ran out."""
     unfinished: bool = False
-    """Whether the next request will continue the work. If so, the page is not cached."""
+    """Whether the page still lacks some last commits. If so, it is not cached, and the next request resumes the search."""
 
 
 class PageJob(Job[PageResult], frozen=True, kw_only=True):
@@ -34,7 +34,7 @@ class PageJob(Job[PageResult], frozen=True, kw_only=True):
     kind: str
     repository: str
     root: str = ""
-    """The path of ``public_url``."""
+    """The path component of the ``public_url`` setting."""
     own_urls: tuple[str, ...] = ()
     """The base URLs of this cluster, for links to submodules."""
     tag_oid: str = ""

@@ -1,8 +1,8 @@
-"""Finds the last commit of every entry of a folder in one walk. The results match ``git log -1 -- PATH``.
+"""Finds the last commit that changed each entry of a folder, in one history walk. The results match ``git log -1 -- PATH``.
 
-An entry is traced from a commit to the first parent that has an identical entry. If there is no such parent, the commit changed
-the entry. So the walk enters a merged branch only if that branch changed an entry. Each worker caches its progress.
-A walk that ran out of time continues at the next request, and a walk after a push reads only the new commits.
+The walk follows each entry to the first parent commit in which the entry is identical. If no such parent exists, the current
+commit changed the entry. So the walk enters a merged branch only if that branch changed an entry. Each worker caches its
+progress, so the next request resumes a walk that ran out of time. After a push, the walk reads only the new commits.
 """
 
 import heapq
@@ -26,10 +26,10 @@ _PARENT = re.compile(f"\nparent ({OID_PATTERN})".encode())
 _TIME = re.compile(rb"\ncommitter [^>\n]*> (\d{1,19})")
 
 _FOLDER = b""
-"""Represents the folder itself in a list of entries. The real entries are in the raw format of a tree object."""
+"""A placeholder entry for the folder itself. All other entries are raw bytes from a tree object."""
 
 _progress = BoundedDict[tuple[object, ...], dict[bytes, str]](128)
-"""Caches how far back each entry has been traced, keyed by folder and starting commit."""
+"""Caches the commit that the walk has reached for each folder entry. The key identifies the folder and the starting commit."""
 
 
 def last_commits(git: Git, job: PageJob, start: str, names: Collection[str]) -> dict[str, Commit]:
@@ -42,14 +42,14 @@ def last_commits(git: Git, job: PageJob, start: str, names: Collection[str]) -> 
         }
         entries[_FOLDER] = ""
         oids = walk.run(list(entries), ends_at)
-    if not job.path:  # the root folder shows the tip commit, even if it changed no file
+    if not job.path:  # the root folder always shows the tip commit, even an empty commit
         oids[_FOLDER] = start
     commits = {commit.oid: commit for commit in git.commits("--no-walk", *set(oids.values()))} if oids else {}
     return {entries[entry]: commits[oid] for entry, oid in oids.items()}
 
 
 class _Walk:
-    """Visits the newest commit first, so that entries traced along different branches meet again at a common ancestor."""
+    """Walks the history newest first, so that searches along different branches meet again at their common ancestor."""
 
     def __init__(self, reader: ObjectReader, job: PageJob, start: str) -> None:
         self._reader = reader
@@ -71,7 +71,7 @@ class _Walk:
         return found
 
     def _changed_by(self, oid: str, entries: list[bytes]) -> list[bytes]:
-        """Returns the entries that this commit changed, and passes the other entries on to its parents."""
+        """Returns the folder entries that commit ``oid`` changed. Queues the unchanged entries for older commits."""
         _, parents, tree = self._load(oid)
         if known := _progress.get((*self._key, oid)):
             for entry in entries:
@@ -109,7 +109,7 @@ def _name(entry: bytes) -> str:
 
 
 def _absent_from(tree: bytes, entries: list[bytes], object_format: ObjectFormat) -> set[bytes]:
-    """Returns the entries that ``tree`` lacks. Parsing a tree costs about as much as searching its bytes for 20 entries."""
+    """Returns the entries that ``tree`` lacks. For up to 20 entries, a byte search is faster than parsing the tree."""
     if len(entries) > 20:
         return set(entries).difference(_ENTRIES[object_format].findall(tree))
     return {entry for entry in entries if entry == _FOLDER or entry not in tree}

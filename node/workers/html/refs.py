@@ -12,7 +12,7 @@ from node.workers.identities import identity_in
 from node.workers.revisions import candidates, link_name, short_name
 
 SHOWN = 100
-"""One page shows this many branches and this many tags."""
+"""The maximum number of branches per page. The same limit applies to tags."""
 
 _FIELDS = (
     "%(refname)",

@@ -19,7 +19,7 @@ AROUND = 120
 """How many characters of a long line are shown before and after the match."""
 
 Hits = tuple[str, list[tuple[int, Markup]], int]
-"""A path, its first matching lines with their numbers, and the number of further matches."""
+"""A file's path, its first matches as (line number, HTML) pairs, and the number of remaining matches."""
 
 
 def show(git: Git, job: PageJob) -> PageResult:
@@ -48,7 +48,7 @@ def show(git: Git, job: PageJob) -> PageResult:
 
 
 def _names(paths: list[str], query: str) -> list[str]:
-    """Returns the paths containing every word. Paths with the last word in their file name sort first, then shorter paths."""
+    """Returns the paths that contain every query word, shortest first. A file name that contains the last word ranks higher."""
     words = query.lower().split()
     found = [path for path in paths if all(word in path.lower() for word in words)]
     return sorted(found, key=lambda path: (words[-1] not in path.lower().rpartition("/")[2], len(path))) if words else found

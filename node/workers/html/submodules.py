@@ -1,4 +1,4 @@
-"""The links to submodules in a folder, and the page of one submodule."""
+"""Builds the submodule links for a folder listing, and renders a submodule's page."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -13,7 +13,7 @@ from node.workers.submodules import Submodule, page_elsewhere, repository_here, 
 class Linked(NamedTuple):
     submodule: Submodule
     href: str
-    """The URL of the pinned commit if the submodule is on this server, otherwise of its web page. Empty if unknown."""
+    """The link target, or "" if unknown. A submodule on this server links to its pinned commit, any other to its web page."""
 
 
 def show(git: Git, job: PageJob, entry: Entry) -> bytes:

@@ -15,7 +15,7 @@ _WORD = re.compile(r"\w+|.", re.DOTALL)
 
 
 def marked(signs: str, texts: Sequence[str]) -> list[Markup]:
-    """Renders the lines as HTML. If equally many lines were removed and added, they are compared in pairs."""
+    """Renders diff lines as HTML. If a change removes and adds the same number of lines, the lines are compared pairwise."""
     lines = [escape(visible(text)) for text in texts]
     for run in _REPLACED.finditer(signs):
         for old, new in zip(range(*run.span(1)), range(*run.span(2)), strict=True) if len(run[1]) == len(run[2]) else ():

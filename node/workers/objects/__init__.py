@@ -1,1 +1,1 @@
-"""Reads and builds Git objects for REST, and writes them as GitHub's JSON."""
+"""Reads and builds Git objects for the REST API, and serializes them in GitHub's JSON format."""

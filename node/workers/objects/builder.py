@@ -1,4 +1,4 @@
-"""Builds objects in memory, and packs them for a push. They are validated like the objects of any client's push."""
+"""Builds objects in memory, and packs them for a push. The node validates that push like any push from a client."""
 
 import re
 from dataclasses import dataclass, field
@@ -36,7 +36,7 @@ class Builder:
         return oid
 
     def refer_to(self, oid: str) -> str:
-        """Returns ``oid``. If it is the empty tree, adds it to the pack, because git reports that tree even if not stored."""
+        """Returns ``oid``, and packs it if it is the empty tree. Git claims to have the empty tree even if it is not stored."""
         return self.add(Tree()) if oid == self._format.empty_tree else oid
 
     def blob(self, content: bytes) -> str:
@@ -54,7 +54,7 @@ class Builder:
         return Parsed.of(self.add(made), made.as_raw_string())
 
     def identity(self, person: Person | None) -> tuple[bytes, int, int]:
-        """Returns the name with the email address, the Unix time, and the UTC offset in seconds."""
+        """Returns three values: ``NAME <EMAIL>``, the Unix time, and the UTC offset in seconds."""
         person = person or self.caller
         date = person.date or self._now
         seconds = int(date.replace(tzinfo=date.tzinfo or UTC).timestamp())

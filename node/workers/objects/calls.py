@@ -29,7 +29,7 @@ class Refused(Exception):
 
 
 class CallResult(Result):
-    """A REST response. For a write, it also contains the objects that must be pushed before responding."""
+    """A REST response. The result of a write also contains a pack, which the node must push before it responds."""
 
     body: bytes = b""
     compressed: bool = False
@@ -38,7 +38,7 @@ class CallResult(Result):
     total: int | None = 0
     """The total number of items on all pages. ``None`` means that more items follow but were not counted."""
     oid: str = ""
-    """The main object of a write, or the blob to stream if ``raw`` is set."""
+    """The id of the main object that a write created. If ``raw`` is set, it is the id of the blob to stream."""
     raw: bool = False
     charset: str = ""
     pack: bytes = b""
@@ -87,7 +87,7 @@ class Search(Job[CallResult], frozen=True, kw_only=True):
 
 
 def decoded(body: bytes, shape: type[Body]) -> Body:
-    """Raises ``Refused``."""
+    """Raises ``Refused`` if the body is not valid JSON or does not match ``shape``."""
     try:
         return msgspec.json.decode(body or b"{}", type=shape)
     except msgspec.ValidationError as error:
@@ -105,7 +105,7 @@ def check_unique_fields(body: bytes) -> None:
 
     try:
         json.loads(body, object_pairs_hook=check)
-    except (ValueError, RecursionError) as error:  # the error is in a field that ``decoded`` skipped
+    except (ValueError, RecursionError) as error:  # ``decoded`` misses errors in the fields that it skips
         raise Refused(f"Problems parsing JSON: {error}.", "malformed-json") from error
 
 
@@ -168,7 +168,7 @@ class NewMerge(Struct):
 
 
 class FileChange(Struct, forbid_unknown_fields=True):
-    """One file. A null content deletes the file or folder. Without a mode, a file keeps the one it has."""
+    """A change to one file. If content is null, the file or folder is deleted. If mode is omitted, the mode is unchanged."""
 
     path: str
     content: str | None
@@ -185,7 +185,7 @@ class CommitTarget(Struct, kw_only=True):
 
 
 class CommitFiles(CommitTarget, forbid_unknown_fields=True):
-    """With expected_head, the branch must be at that commit, or absent if it is null. A new branch starts at base."""
+    """If expected_head is given, the branch must point to it; null means the branch must be new. New branches start at base."""
 
     message: Message
     files: Annotated[list[FileChange], Meta(min_length=1, max_length=FILES_MAX)]

@@ -50,5 +50,5 @@ def check_content(git: Git, path: str, mode: int, content: bytes) -> None:
             file.write(content)
             try:
                 git.output("config", "--no-includes", f"--file={file.name}", "--list", "--name-only")
-            except Unreadable as error:  # git read only the client's file, so the error does not mean damage
+            except Unreadable as error:  # git read only the client's file, so the repository is not corrupt
                 raise Refused(f"Git cannot parse .gitmodules: {str(error).replace(file.name, path)}.") from error

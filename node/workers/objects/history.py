@@ -1,4 +1,4 @@
-"""Lists of commits, one commit with its files, and comparisons."""
+"""Serves the REST requests that list, show and compare commits."""
 
 from node.common.bounded_dict import BoundedDict
 from node.workers.diffs import NO_MODE, ChangedFile, patches_of
@@ -11,7 +11,7 @@ from node.workers.objects.shapes import Json, escaped, result_of
 FILES_MAX = 300
 PATCHES_BYTES_MAX = 2 * 1024**2
 COUNT_S, ONLY_COUNT_S = 0.05, 3.0
-"""Time limits for counting commits for the last-page link. The longer is for ``per_page=1``, which clients use to count."""
+"""Time limits for counting commits. The longer limit applies to ``per_page=1``, which clients request to learn the total."""
 
 _DIFF = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv")
 
@@ -41,7 +41,7 @@ def log(git: Git, call: Call) -> CallResult:
 
 
 def summary(git: Git, call: Call) -> CallResult:
-    """Returns a commit without its files. The node embeds it in the JSON of a branch."""
+    """Returns a commit without its file list. The node embeds this summary in a branch's JSON."""
     return result_of(shapes.commit(call, *parse(git, [call.oid])))
 
 

@@ -44,7 +44,7 @@ def _merged(git: Git, call: Call, builder: Builder, base: str, head: str) -> str
                 raise Refused("Merging diverged branches needs git 2.38 or newer on the server.") from error
             raise
         tree, *conflicts = output.decode(errors="replace").rstrip("\0").split("\0")
-        if git.exit_code:  # some conflicts between renamed folders list no file
+        if git.exit_code:  # the list may be empty, because git names no file for some folder rename conflicts
             raise Refused(f"Merge conflict: {', '.join(conflicts[:CONFLICTS_SHOWN])}".removesuffix(": "), "conflict")
         check_changes(git, base, tree)
         for path in Path(folder).glob("??/*"):
@@ -53,8 +53,8 @@ def _merged(git: Git, call: Call, builder: Builder, base: str, head: str) -> str
 
 
 def _link_packs(source: Path, target: Path) -> None:
-    """Links the packs as cruft packs, marked by a ``.mtimes`` file. Otherwise git would update a pack's mtime whenever it
-    writes an object that is already in that pack, and the node would mistake the new mtime for damage."""
+    """Symlinks the packs, and marks each as a cruft pack with a ``.mtimes`` file. When git writes an object that is already
+    in a normal pack, it updates that pack's mtime. The node would mistake the new mtime for corruption."""
     target.mkdir()
     for index in source.glob("*.idx"):
         for file in (index, index.with_suffix(".pack")):

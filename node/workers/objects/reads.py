@@ -1,4 +1,4 @@
-"""Files, folders and single objects."""
+"""Serves the REST requests that read files, folders and single objects."""
 
 from base64 import encodebytes
 from codecs import getincrementaldecoder
@@ -127,7 +127,7 @@ def _file(git: Git, call: Call, entry: Entry) -> CallResult:
 
 
 def _raw(git: Git, entry: Entry) -> CallResult:
-    """Describes a raw file for the node to stream. Binary files are not labeled UTF-8, because clients would corrupt them."""
+    """Returns the id and charset of a file to stream. A binary file gets no charset, so that clients do not corrupt it."""
     content, charset = git.blob(entry.oid, CONTENT_BYTES_MAX), ""
     with suppress(UnicodeDecodeError):
         if "\0" not in getincrementaldecoder("utf-8")().decode(content, final=len(content) == entry.size):

@@ -20,7 +20,7 @@ def run(git: Git, job: Search) -> CallResult:
     if job.regex:
         try:
             git.grep(job.query, git.object_format.empty_tree, "", CHECK_S, regex=True, ignore_case=job.ignore_case)
-        except Unreadable as error:  # here the error means an invalid pattern, not damage
+        except Unreadable as error:  # this error means that the pattern is invalid, not that the repository is corrupt
             reason = str(error).rpartition(": ")[2]
             return CallResult(problem="invalid-request", detail=f"The regular expression is not valid: {reason}.")
     found, complete = git.grep(job.query, commit, path, GREP_S, regex=job.regex, ignore_case=job.ignore_case)

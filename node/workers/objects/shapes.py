@@ -1,4 +1,4 @@
-"""Git objects as GitHub's JSON."""
+"""Converts Git objects to GitHub's JSON format."""
 
 import gzip
 import time
@@ -18,7 +18,7 @@ from node.workers.submodules import repository_here
 Json = dict[str, Any]
 
 COMPRESSED_ABOVE = 256 * 1024
-"""Answers above this size are kept in the node's memory only in compressed form."""
+"""Response bodies above this size are compressed, to save memory in the node."""
 
 
 def result_of(content: object, **fields: Any) -> CallResult:

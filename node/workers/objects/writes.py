@@ -52,7 +52,7 @@ def commit_files(git: Git, call: Call) -> CallResult:
 
 
 def repeat_commit(git: Git, call: Call) -> CallResult:
-    """Answers a retry of the request that created the commit ``call.oid``. The retry must have the same tree and message."""
+    """Handles a retried request whose first attempt created commit ``call.oid``. The tree and message must be the same."""
     (first,) = parse(git, [git.commit_id(call.oid, call.rev)])
     again = _commit_files(git, call, Builder(git, call.login), first.one("parent"))
     if (again.one("tree"), again.message) != (first.one("tree"), first.message):

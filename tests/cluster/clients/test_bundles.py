@@ -1,7 +1,7 @@
 """Tests cloning from four nodes behind nginx, configured as in docs/caching.md. One node has no copy of the repository.
 
-git before 2.40 does not ask for bundles, so the tests pass it the bundle's URL. ``tools/clients all`` installs a newer git if
-possible. ``GITQUORUM_TEST_CLONED`` names a repository to clone instead of a generated one.
+Git before 2.40 does not ask for bundles, so the tests supply the bundle's URL. ``tools/clients all`` installs a newer git if
+possible. To test with a real repository rather than a generated one, set ``GITQUORUM_TEST_CLONED`` to its path.
 """
 
 import os
@@ -141,7 +141,7 @@ def site(tmp_path_factory):
 
 
 @pytest.mark.long
-def test_the_cache_serves_over_95_percent_of_the_bytes_of_fifty_clones(site, tmp_path):
+def test_the_cache_serves_over_95_percent_of_clone_traffic(site, tmp_path):
     work = site.create("many", public=True, size=2_000_000)
     if real := os.environ.get("GITQUORUM_TEST_CLONED"):
         work = Work(Path(real))
@@ -183,7 +183,7 @@ def test_private_bundle_requires_access_and_is_not_cached(site, tmp_path):
     assert not site.cached("closed")
 
 
-def test_every_node_serves_the_same_bytes_with_ranges_and_an_etag(site):
+def test_every_node_serves_an_identical_bundle(site):
     site.create("same", public=True, size=700_000)
     file = site.bundle("same")
     whole, etag = site.get("same", file).data, etag_of(file)

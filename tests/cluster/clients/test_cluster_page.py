@@ -28,7 +28,7 @@ def operator(cluster: Lab) -> Browser:
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_the_page_hides_private_names_and_shows_pushes_and_failed_nodes() -> None:
+def test_the_page_shows_cluster_activity_without_leaking_private_names() -> None:
     with lab(access="tokens") as cluster:
         tally = watch(cluster, 50, per_s=8)
         sys.stdout.write(f"{len(tally.committed)} pushes, {tally.answers} answers, {tally.pairs} pairs of guesses\n")
@@ -48,5 +48,5 @@ def test_the_page_hides_private_names_and_shows_pushes_and_failed_nodes() -> Non
         )
         cluster.kill(2)
         says(browser, 1, "Not accepting pushes", "1 of 3 nodes is reachable, 2 are needed")
-        says(Browser(cluster), 1, "Not accepting pushes", "gitquorum open")  # the node can no longer check access
+        says(Browser(cluster), 1, "Not accepting pushes", "gitquorum open")  # without a majority, access cannot be checked
         says(operator(cluster), 1, "node-2 ✗ unreachable for", f"{PUBLIC} news ✓ committed")

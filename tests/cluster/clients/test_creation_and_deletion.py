@@ -32,7 +32,7 @@ def test_a_recreated_repository_continues_the_old_version_numbers(direct: Cluste
 @pytest.mark.slow
 @pytest.mark.alone
 def test_without_a_quorum_a_write_returns_202_if_it_was_sent_and_503_otherwise(direct: Cluster, work: Work) -> None:
-    """Only a sent write can be in doubt. Node 1 owns the ballot from an earlier write, so it sends the next at once (C2)."""
+    """A write is in doubt only if it was sent. Node 1 still owns the ballot, so it sends its next write at once (C2)."""
     name = direct.create(1, "doubt")
     work.commit()
     work.git("push", direct.url(1, name), "HEAD:main")

@@ -1,6 +1,6 @@
-"""Real git clients push to one node and read from another, covering every protocol, kind of push, refusal and size.
+"""Real git clients push to one node and read from another. The tests cover all protocols, push types, refusals and sizes.
 
-A test also runs over SSH if the stateful SSH protocol takes a different code path than HTTP does.
+A test also runs over SSH if SSH, which is stateful, exercises different code than HTTP.
 """
 
 import io
@@ -276,7 +276,7 @@ def test_compressed_requests_are_accepted_for_fetch_and_push(cluster: Cluster, p
 # ---------------------------------------------------------------- refusals
 
 
-def test_only_refs_outside_the_writable_namespaces_are_refused(cluster: Cluster, pushed: str, work: Work) -> None:
+def test_refs_in_reserved_namespaces_cannot_be_pushed(cluster: Cluster, pushed: str, work: Work) -> None:
     foreign = [f"refs/replace/{work.tip('main~1')}", "refs/pull/1/head", "refs/changes/01/1/1", "refs/conflicts/1"]
     foreign += ["refs/home/x", "refs/remotes/origin/x"]
     refused = work.git(
@@ -289,7 +289,7 @@ def test_only_refs_outside_the_writable_namespaces_are_refused(cluster: Cluster,
     assert same_everywhere(cluster, pushed).keys() == {"refs/heads/main", "refs/heads/good"}
 
 
-def test_a_first_push_of_master_moves_head_on_every_node(cluster: Cluster, work: Work, tmp_path: Path) -> None:
+def test_head_points_to_master_if_master_is_pushed_first(cluster: Cluster, work: Work, tmp_path: Path) -> None:
     name = cluster.create(label="git")
     fill(work, 1)
     work.git("push", "--quiet", cluster.url(1, name), "main:master")

@@ -54,10 +54,10 @@ MODELS = {
 
 @pytest.fixture
 def unused(monkeypatch):
-    """Validates every JSON response, and returns the set of routes that have not yet answered successfully."""
+    """Makes every request validate its JSON response. Returns the set of routes that have not been called successfully yet."""
     routes, send = set(ROUTES) - {each for each in ROUTES if each.path.endswith("/graphql")}, requests.Session.send
     routes -= set(ROUTES[: len(SETTINGS)])  # these are covered by tests/integration/api/github/test_settings.py
-    routes -= {each for each in ROUTES if re.search("/(status|releases)", each.path)}  # integration tests validate these
+    routes -= {each for each in ROUTES if re.search("/(status|releases)", each.path)}  # covered by integration tests
 
     def checked(session, prepared, **options):
         answer, path = send(session, prepared, **options), unquote(urlsplit(prepared.url).path)
@@ -147,7 +147,7 @@ def test_pygithub_uses_every_endpoint(ssh, unused, tmp_path):
             with tarfile.open(fileobj=fetch(repo.get_archive_link("tarball", *rev))) as tar:
                 assert f"cat-web-{sha[:7]}/docs/README.md" in tar.getnames()
             assert zipfile.ZipFile(fetch(repo.get_archive_link("zipball", *rev))).comment.decode() == sha
-        for path in ("contents", "readme/docs", "git/matching-refs"):  # PyGithub has no call for these
+        for path in ("contents", "readme/docs", "git/matching-refs"):  # PyGithub has no methods for these paths
             assert json.load(fetch(f"{repo.url}/{path}"))
 
         for path in ("/", "/meta", "/rate_limit"):
@@ -179,7 +179,7 @@ def test_the_examples_in_the_manual_work(ssh, tmp_path):
 
 
 @pytest.mark.slow
-def test_objects_created_on_different_nodes_survive_a_crash_of_the_first_node(direct, tmp_path):
+def test_a_created_blob_survives_a_crash_of_the_node_that_received_it(direct, tmp_path):
     name, content = direct.create(), os.urandom(300_000)
     start = direct.post(1, f"/repos/{name}/commits", files({"a": "1"})).body["commit"]
     with client(direct, 1) as one, client(direct, 2) as two, client(direct, 3) as three:

@@ -23,7 +23,7 @@ pytestmark = pytest.mark.cluster
 
 
 class People:
-    """A cluster with access control and accounts for bob and eve. It allows one webhook address, where nothing listens yet."""
+    """A cluster with access control and the users bob and eve. Webhooks may use only ``target``, where nothing listens yet."""
 
     def __init__(self, folder: Path) -> None:
         self.cluster = Cluster(folder, "direct", base_port=free_port_range(len(NODES) + 1))
@@ -39,7 +39,7 @@ class People:
         self.tokens = {name: self.cluster.cli("user", "add", name, "--json").json()["token"] for name in ("bob", "eve")}
 
     def types(self, who: str, command: str, ok: bool = True) -> Ran:
-        """Runs a command as ``who``, as if on another machine that has no node key."""
+        """Runs a command as the user ``who``. The command has no access to a node's key, as on a remote machine."""
         elsewhere = ("-C", str(self.cluster.folder / "nowhere"), *command.split(), "--node", self.cluster.url(2))
         return self.cluster.cli(*elsewhere, env={"GITQUORUM_TOKEN": self.tokens[who]}, ok=ok)
 

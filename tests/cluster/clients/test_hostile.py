@@ -1,4 +1,4 @@
-"""Hostile packs, clients and forged messages are refused and leave nothing behind on any node."""
+"""Tests that the nodes refuse malicious packs, misbehaving clients and forged messages, and leave no files behind."""
 
 import json
 import os
@@ -49,7 +49,7 @@ LARGE = os.urandom(200_000)
 
 
 def litter(cluster: Cluster) -> dict[int, set[str]]:
-    """Returns each node's leftover files from unfinished pushes. Ignores the quarantine of an idle, prestarted index-pack."""
+    """Returns the files that unfinished pushes left on each node. Ignores the folders of idle ``git index-pack`` processes."""
     return {node: {path for path in cluster.leftovers(node) if "/.warm-" not in path} for node in NODES}
 
 
@@ -119,7 +119,7 @@ def with_dot_git(filling: bytes) -> tuple[bytes, str]:
 
 
 def delta_bomb(filling: bytes) -> tuple[bytes, str]:
-    """Builds a tiny delta that expands to 500 MiB, or to 2 GiB (above git's memory limit) if the pack is large."""
+    """Builds a tiny delta that expands to 500 MiB. If ``filling`` is large, it expands to 2 GiB, above git's memory limit."""
     base = blob(bytes(65536))
     copies = 8000 if len(filling) < 65536 else 32_000
     bomb = ref_delta(base, varint(65536) + varint(65536 * copies) + b"\x80" * copies)
@@ -193,7 +193,7 @@ def test_the_error_for_a_wrong_old_value_shows_the_current_value(rabbitmq: Clust
     assert re.search(f"fetch first.*{tip.oid[:10]}", deleted.refs[MAIN])
 
 
-def test_a_ref_to_an_object_that_was_not_sent_is_refused(rabbitmq: Cluster, target: tuple[str, list[Thing]]) -> None:
+def test_a_ref_to_a_missing_object_is_refused(rabbitmq: Cluster, target: tuple[str, list[Thing]]) -> None:
     name, things = target
     with moving_nothing(rabbitmq, name):
         report = push(rabbitmq.url(2), name, [(ZERO, "56" * 20, "refs/heads/nothing")], pack_of())
@@ -437,7 +437,7 @@ class Forger:
         return answer
 
     def take_epoch(self) -> None:
-        """Adopts the impersonated node's journal epoch, as reported by a peer. Nodes ignore messages from other epochs."""
+        """Asks a peer for the impersonated node's journal epoch, and adopts it. Nodes ignore messages with the wrong epoch."""
         (tagged,) = self.post(1, "ping", self.sealed(Ping(), 1)).json["letters"]
         self.epoch = JournalEpoch(**tagged["body"]["seen"])
 
@@ -452,7 +452,7 @@ class Forger:
         return Change(self.repository, base, ChangeKind.UPDATE, (request,))
 
     def messages(self, base: Position, oid: str) -> list[Message]:
-        """Returns one message of every state-changing kind. Their ballot is higher than any existing ballot."""
+        """Returns one message of each kind that changes a node's state. The messages use a ballot above all existing ones."""
         ballot = Ballot(10**9, self.me, 1)
         change, digest = self.change(base, oid), self.voters.digest
         votes = tuple(SignedVote(node, 1, b"\0" * 64) for node in self.voters.nodes)
@@ -477,7 +477,7 @@ def standing(cluster: Cluster, name: str) -> tuple[Position, str]:
 
 @pytest.fixture
 def aimed(cluster: Cluster, work: Work) -> tuple[Cluster, str]:
-    """Creates a repository with one branch. If a node uses a broker, the only messages it accepts over HTTP are queries."""
+    """Creates a repository with one branch. Note that a node with a broker accepts only query messages over HTTP."""
     name = cluster.create(label="forged")
     work.commit()
     work.git("push", "--quiet", cluster.url(1, name), "HEAD:main")
@@ -486,10 +486,10 @@ def aimed(cluster: Cluster, work: Work) -> tuple[Cluster, str]:
 
 
 def assert_nobody_was_moved(cluster: Cluster, name: str, work: Work) -> None:
-    """Pushes, and asserts that forged messages neither changed a node nor forced the push to use a higher ballot."""
+    """Asserts that the forged messages had no effect: a new push gets the next version and needs no inflated ballot."""
     work.commit()
     pushed = work.git("push", cluster.url(3, name), "HEAD:main")
-    assert "version 3 committed on " in pushed.err  # on a busy machine a voter may reply too late to be listed
+    assert "version 3 committed on " in pushed.err  # the node count is not checked, because a voter may reply late
     ballot = cluster.get(3, f"/transactions/{pushed.transaction}").body["ballot"]
     assert int(ballot.split(".")[0]) < 1000, ballot
     assert cluster.agree(name) == 3
@@ -507,7 +507,7 @@ def test_messages_signed_with_an_unknown_key_are_refused_and_change_nothing(aime
 
 
 @over("rabbitmq", "direct")
-def test_a_genuine_message_is_refused_if_modified_or_sent_to_another_node(aimed: tuple[Cluster, str], work: Work) -> None:
+def test_a_modified_or_misdirected_message_is_refused(aimed: tuple[Cluster, str], work: Work) -> None:
     cluster, name = aimed
     peer = Forger(cluster, name, key_of=2)
     question = Query(peer.repository)

@@ -15,7 +15,7 @@ from tests.support.waiting import wait
 @pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.timeout(240)
-def test_a_laptop_can_sign_in_and_keeps_working_after_a_node_moves(tmp_path, monkeypatch, request):
+def test_a_signed_in_laptop_keeps_working_after_a_node_moves(tmp_path, monkeypatch, request):
     laptop, ca = tmp_path / "Ada's laptop", tmp_path / "cert.pem"
     laptop.mkdir()
     environment = {"PATH": os.environ["PATH"], "HOME": str(laptop), "GIT_TERMINAL_PROMPT": "0", "GIT_CONFIG_NOSYSTEM": "1"}

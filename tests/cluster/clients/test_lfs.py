@@ -1,4 +1,4 @@
-"""Large files, locks and forks on a real cluster, with the real git-lfs. git-lfs signs in over SSH or with a token."""
+"""Tests large files, locks and forks on a real cluster. The real git-lfs client signs in over SSH or with a token."""
 
 import os
 import re
@@ -52,7 +52,7 @@ def test_a_pushed_file_is_still_served_after_one_node_has_died(ssh: SshCluster, 
     assert [path.read_bytes() for path in tmp_path.glob("mirror.git/lfs/objects/*/*/*")] == [logo]
 
 
-def test_a_push_without_its_large_file_requires_the_missing_files_push_option(direct: Cluster, work: Work) -> None:
+def test_a_push_that_lacks_a_large_file_is_refused_by_default(direct: Cluster, work: Work) -> None:
     """Skipping the pre-push hook sends a pointer without its large file, which the node must notice (L4)."""
     url = direct.url(1, direct.create())
     track(work, one=b"1" * 5000)
@@ -165,7 +165,7 @@ def test_import_and_restore_include_the_large_files(direct: Cluster, work: Work,
     assert (lacking.code, "1 large file" in lacking.err, direct.ls_remote(1, old)["refs/heads/main"]) == (1, True, work.tip())
 
 
-def test_a_fork_shares_its_packs_and_outlives_its_parent(direct: Cluster, work: Work, tmp_path: Path) -> None:
+def test_a_fork_survives_the_deletion_of_its_parent(direct: Cluster, work: Work, tmp_path: Path) -> None:
     parent, logo = direct.create(), os.urandom(100_000)
     work.commit(size=300_000)
     work.git("push", direct.url(1, parent), "main")

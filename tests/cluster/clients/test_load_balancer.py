@@ -1,4 +1,4 @@
-"""The HAProxy configuration in docs/scaling.md, in front of real nodes."""
+"""Tests the HAProxy configuration from docs/scaling.md with real nodes."""
 
 import json
 import shutil

@@ -1,4 +1,4 @@
-"""Runs every operation that copies or removes data. The repository's name has a leading dot, and it has nonstandard refs."""
+"""Runs every operation that copies or removes data on an unusual repository: ``ada/.GitHub``, which has nonstandard refs."""
 
 import json
 import os

@@ -55,7 +55,7 @@ def test_every_push_is_immediately_readable_from_another_node(cluster: Cluster, 
 @pytest.mark.slow
 @pytest.mark.alone
 @over("rabbitmq")
-def test_a_large_push_is_staged_on_every_node_and_leaves_no_quarantine(cluster: Cluster, work: Work) -> None:
+def test_a_large_push_is_staged_on_every_node(cluster: Cluster, work: Work) -> None:
     name = cluster.create()
     oid = work.commit("large", size=9_000_000)
     with cluster.leaving_nothing(stage=False):

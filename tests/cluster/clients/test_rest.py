@@ -1,4 +1,4 @@
-"""The REST interface through real nodes: repositories, histories, certificates, consistency, health."""
+"""Tests the REST API on real nodes: repositories, histories, certificates, consistency and health."""
 
 import re
 import secrets
@@ -79,7 +79,7 @@ def test_a_repository_can_be_created_only_once_across_all_nodes(rabbitmq: Cluste
 
 
 @pytest.mark.smoke
-def test_deletion_adds_a_version_and_recreation_continues_the_history(rabbitmq: Cluster, work: Work) -> None:
+def test_a_recreated_repository_continues_its_earlier_history(rabbitmq: Cluster, work: Work) -> None:
     name = fresh()
     create(rabbitmq, 1, name)
     work.commit()
@@ -268,7 +268,7 @@ def test_history_is_paged_and_shows_the_author_of_each_change(rabbitmq: Cluster,
 
 
 @pytest.mark.smoke
-def test_every_node_can_report_a_transaction(rabbitmq: Cluster, work: Work) -> None:
+def test_a_transaction_can_be_looked_up_on_every_node(rabbitmq: Cluster, work: Work) -> None:
     name = fresh()
     made = create(rabbitmq, 1, name).json["transaction_id"]
     work.commit()
@@ -364,7 +364,7 @@ def test_the_health_endpoint_reports_lost_and_recovered_peers(rabbitmq: Cluster)
 
 
 @pytest.mark.slow
-def test_doctor_reports_a_lost_broker_and_suggests_a_working_fix(own_rabbitmq: Cluster) -> None:
+def test_the_doctor_command_suggests_a_working_fix_for_a_dead_broker(own_rabbitmq: Cluster) -> None:
     own_rabbitmq.broker_kill()
     own_rabbitmq.kill(2)
     own_rabbitmq.start(2)

@@ -26,7 +26,7 @@ insecure = true
 """
 
 
-def test_semantic_release_tags_a_version_and_publishes_its_notes_and_files(tmp_path):
+def test_python_semantic_release_can_publish_a_release(tmp_path):
     with lab(nodes=4, access="tokens") as cluster:
         url = cluster.node(1).url
         assert request(url, "PATCH", "/access", body={"ada": {"kind": "user"}}).ok

@@ -1,7 +1,7 @@
 """Pushes, fetches, repairs and clones large files through three nodes with default settings.
 
-The first push is one file of ``GITQUORUM_TEST_SIZE_MIB`` (256). Two more pushes of smaller files add another 50 % in total.
-The test needs 9 times that size in disk space, for three replicas, the client, a clone, and one spare copy.
+The first push contains one file of ``GITQUORUM_TEST_SIZE_MIB`` MiB (default 256). Two more pushes together add 50 %.
+The test stores six copies (three replicas, the client, a clone and a spare), so it needs 9 times the first file's size on disk.
 """
 
 import os
@@ -26,7 +26,7 @@ FILES = {1: (1, PUSH_MIB), 2: (1, PUSH_MIB // 4), 3: (4, PUSH_MIB // 16)}
 """For each push, the number of files and the size of each in MiB."""
 
 COPIES = 6
-"""Disk space is needed for this many copies of the pushed data: the client, three replicas, one clone and one spare."""
+"""The disk must fit this many copies of the pushed data: the client's copy, three replicas, one clone and one spare."""
 
 NODE_BYTES_MAX = 200 * MIB
 GIT_BYTES_MAX = 100 * MIB
@@ -41,7 +41,7 @@ class Memory(Thread):
         self._nodes = nodes
         self._ended = Event()
         self.peaks: dict[str, int] = defaultdict(int)
-        """The peak in bytes, keyed by ``node`` or the git command."""
+        """The peak memory use in bytes. The key is "node" or the name of a git command."""
         self.start()
 
     def run(self) -> None:
@@ -106,7 +106,7 @@ def damage(pack: Path) -> None:
         file.write(bytes([byte ^ 1]))
 
 
-def test_large_files_are_transferred_with_little_memory_on_every_node(roomy: Path) -> None:
+def test_nodes_use_little_memory_to_transfer_large_files(roomy: Path) -> None:
     source, copy = roomy / "source.git", roomy / "copy.git"
     git("init", "--quiet", "--bare", str(source), cwd=roomy)
     git("init", "--quiet", "--bare", str(copy), cwd=roomy)
@@ -123,7 +123,7 @@ def test_large_files_are_transferred_with_little_memory_on_every_node(roomy: Pat
                 step("{} files of {} MiB made".format(*FILES[node]))
                 pushed = git("push", cluster.url(node, name), "main", cwd=source, timeout_s=TIMEOUT_S)
                 assert "committed on" in pushed.err
-                cluster.agree(name, timeout_s=TIMEOUT_S)  # a read waits only 5 s, but the third node may be slower
+                cluster.agree(name, timeout_s=TIMEOUT_S)  # the third node may lag by more than a read's 5 s timeout
                 step(f"pushed through node-{node}")
                 git(
                     "-c",

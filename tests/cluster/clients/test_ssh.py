@@ -26,7 +26,7 @@ pytestmark = pytest.mark.cluster
 
 JARS = """org.eclipse.jgit org.eclipse.jgit.pgm org.eclipse.jgit.lfs org.eclipse.jgit.http.apache org.eclipse.jgit.archive
 args4j jsch slf4j-api slf4j-nop javaewah commons-compress httpclient httpcore"""
-"""JGit's class path. Debian's ``jgit`` script omits the third jar."""
+"""JGit's class path. It is listed here because Debian's ``jgit`` script omits ``org.eclipse.jgit.lfs``."""
 
 LIBGIT2 = """
 import sys, pygit2
@@ -56,7 +56,7 @@ def name(ssh: SshCluster, work: Work) -> str:
 
 
 def diverge(ssh: SshCluster, name: str, work: Work, copy: Work) -> str:
-    """Commits once on the server and 100 times in ``copy``, so a fetch takes several rounds. Returns the server's tip."""
+    """Adds 1 commit to the server and 100 to ``copy``, so that a fetch negotiates several rounds. Returns the server's tip."""
     own = b"commit refs/heads/main\ncommitter A <a@b.c> %d +0000\ndata 1\nx\n%b"
     lines = (own % (2_000_000_000 + number, b"" if number else b"from refs/heads/main^0\n") for number in range(100))
     git("fast-import", "--quiet", cwd=copy.path, stdin=b"".join(lines))
@@ -128,7 +128,7 @@ def test_jgit_clones_fetches_and_pushes_with_a_deploy_key(ssh: SshCluster, name:
 
 
 @pytest.mark.slow
-def test_openssh_works_with_many_agent_keys_multiplexing_and_32_clients(ssh: SshCluster, name: str, tmp_path: Path) -> None:
+def test_32_openssh_clients_can_connect_concurrently(ssh: SshCluster, name: str, tmp_path: Path) -> None:
     need("ssh-agent")
     usual = ssh_command(ssh.folder)
     with ExitStack() as stack:
@@ -170,7 +170,7 @@ def test_keys_are_added_listed_and_removed_through_the_cli(ssh: SshCluster, tmp_
 
 @pytest.mark.slow
 def test_host_keys_are_rotated_without_disrupting_clients(ssh: SshCluster, tmp_path: Path) -> None:
-    """OpenSSH learns new keys only if all old keys are listed under one host name. Other clients must edit known_hosts (S8)."""
+    """OpenSSH learns new keys only if known_hosts lists all old keys under one host name. Other setups need an edit (S8)."""
     file, known = ssh.home / "node-3" / "ssh.key", tmp_path / "known_hosts"
     known.write_text(before := "".join(f"cluster {key.public}\n" for key in read_host_keys(file)))
     by_name = f"{ssh_command(tmp_path, str(ssh.folder / 'id'))} -o HostKeyAlias=cluster -o UpdateHostKeys=yes"

@@ -1,4 +1,4 @@
-"""Permanently kills one of six real nodes under load. Its repositories must return to three copies automatically.
+"""Permanently kills one of six real nodes under load. The cluster must replace the lost replicas automatically.
 
 python -m tests.cluster.faults.lost_node [--repositories 60]
 """

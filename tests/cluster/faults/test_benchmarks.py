@@ -27,7 +27,7 @@ def bench(name: str, *arguments: str) -> dict[str, Any]:
     return found
 
 
-def test_in_doubt_benchmark_settles_every_interrupted_push() -> None:
+def test_every_interrupted_push_in_the_benchmark_gets_a_final_outcome() -> None:
     seen = bench("in_doubt", "--kills", "3")
     assert seen["kills"] >= 3
     for way in ("before-decision", "before-commit-sent"):

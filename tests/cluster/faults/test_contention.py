@@ -166,7 +166,7 @@ def test_reads_are_monotonic_across_nodes_during_pushes(cluster: Cluster, work: 
 
 
 @pytest.mark.slow
-def test_push_of_a_killed_client_is_applied_fully_or_not_at_all(cluster: Cluster, work: Work) -> None:
+def test_a_push_stays_atomic_when_its_client_is_killed(cluster: Cluster, work: Work) -> None:
     name = cluster.create()
     first = work.commit()
     work.git("push", cluster.url(1, name), "HEAD:main")

@@ -93,7 +93,7 @@ def test_an_interrupted_drill_undoes_its_fault(staging: Cluster) -> None:
     assert "gitquorum-drill" not in staging.cli("repo", "list", "--json").out
 
 
-def test_drill_refuses_a_cluster_that_forbids_drills_or_is_unhealthy(direct: Cluster) -> None:
+def test_a_drill_is_refused_if_drills_are_disabled_or_the_cluster_is_unhealthy(direct: Cluster) -> None:
     refused = direct.cli("drill", "--yes", "--only", "partition", ok=False)
     assert refused.code == Exit.USAGE, refused.said
     assert "drills = true" in refused.err

@@ -26,7 +26,7 @@ from tests.support.wire import ZERO, push
 pytestmark = pytest.mark.cluster
 
 GIT_S = 1.0
-"""The extra time that git itself and a busy machine may add to a wait."""
+"""The tolerance in timing checks, to allow for git's own overhead and for a busy machine."""
 
 
 def clear(ran: Ran) -> str:
@@ -116,7 +116,7 @@ def test_a_push_needs_two_of_three_nodes_and_restarted_nodes_catch_up(cluster: C
 
 
 @over("rabbitmq")
-def test_push_with_unresponsive_peers_fails_after_one_deadline(cluster: Cluster, work: Work) -> None:
+def test_a_push_fails_at_its_deadline_if_the_peers_do_not_respond(cluster: Cluster, work: Work) -> None:
     """The peers are paused before git reads the refs. Reading the refs must not extend the total wait beyond the deadline."""
     name = cluster.create()
     url = cluster.url(1, name)
@@ -136,8 +136,8 @@ def test_push_with_unresponsive_peers_fails_after_one_deadline(cluster: Cluster,
 
 
 def test_a_lagging_node_accepts_a_push_right_after_it_resumes(cluster: Cluster, work: Work) -> None:
-    """A load balancer showed the client the refs of node 1, and sends its push to node 2, which is paused. When node 2 resumes
-    and checks the push, it lacks the commit that the push builds on."""
+    """Simulates a load balancer: the client reads the refs from node 1, but pushes to the paused node 2. When node 2 resumes,
+    it does not have the parent of the pushed commit yet."""
     name = cluster.create()
     work.commit("on all nodes")
     work.git("push", cluster.url(1, name), "HEAD:main")
@@ -166,7 +166,7 @@ def test_a_lagging_node_accepts_a_push_right_after_it_resumes(cluster: Cluster, 
 @pytest.mark.long
 @pytest.mark.slow
 @over("rabbitmq")
-def test_a_push_is_answered_in_time_and_settled_after_a_quorum_loss(cluster: Cluster, work: Work) -> None:
+def test_a_push_does_not_hang_when_the_quorum_is_lost(cluster: Cluster, work: Work) -> None:
     """Node 2 dies after git has read the refs. The coordinator may send a prepare before it notices the failure."""
     name = cluster.create()
     url = cluster.url(1, name)
@@ -194,7 +194,7 @@ def test_a_push_is_answered_in_time_and_settled_after_a_quorum_loss(cluster: Clu
 
 
 def settled(cluster: Cluster, txn: str, node: int) -> dict[str, object]:
-    """Waits until ``tx show`` reports a decided outcome. Before that, all replicas may still be at the previous version."""
+    """Waits until ``tx show`` reports "committed" or "aborted". Until then, all replicas may still show the old version."""
 
     def certain() -> dict[str, object] | None:
         shown = cluster.tx_show(txn, node)
@@ -205,8 +205,8 @@ def settled(cluster: Cluster, txn: str, node: int) -> dict[str, object]:
 
 @pytest.mark.parametrize(("cluster", "fate"), [("direct", "goes on"), ("rabbitmq", "restarts")], indirect=["cluster"])
 @pytest.mark.slow
-def test_tx_show_eventually_reports_the_outcome_of_an_unanswered_push(cluster: Cluster, work: Work, fate: str) -> None:
-    """Both peers are frozen when the prepare is sent; afterwards they either resume, or are killed and restarted."""
+def test_tx_show_eventually_reports_the_outcome_of_an_in_doubt_push(cluster: Cluster, work: Work, fate: str) -> None:
+    """Node 1 sends its prepare message while both peers are paused. The peers are then either resumed or restarted."""
     name = cluster.create()
     url = cluster.url(1, name)
     first = work.commit()
@@ -217,7 +217,7 @@ def test_tx_show_eventually_reports_the_outcome_of_an_unanswered_push(cluster: C
     for _ in range(3):
         if "nothing was sent" not in clear(refused):
             break
-        # Git was slow after its hook, so node 1 already suspected both peers. That is not the scenario under test.
+        # Git was slow, so node 1 noticed that its peers were paused and sent nothing. Try again.
         cluster.resume(2)
         cluster.resume(3)
         cluster.wait_ready()
@@ -300,7 +300,7 @@ def test_an_in_doubt_push_is_settled_when_both_dead_voters_restart(rabbitmq: Clu
     name = cluster.create()
     first = work.commit()
     work.git("push", cluster.url(1, name), "HEAD:main")
-    cluster.agree(name)  # otherwise the earlier push's prepare may trigger the fault
+    cluster.agree(name)  # wait, so that a late message from the first push cannot trigger the fault
     cluster.arm("after-accept", 2, 3)
     doubtful = work.commit()
     refused = work.git("push", cluster.url(1, name), "HEAD:main", ok=False)
@@ -326,7 +326,7 @@ def test_push_commits_when_one_voter_dies_after_accepting(direct: Cluster, work:
     work.commit()
     pushed = work.git("push", direct.url(1, name), "HEAD:main")
     assert "committed on 2/3" in pushed.err
-    wait(lambda: direct.fired(2, "after-accept") == 1, PATIENCE_S, "the fault fires")  # the answer does not wait for node 2
+    wait(lambda: direct.fired(2, "after-accept") == 1, PATIENCE_S, "the fault fires")  # the push may return before node 2 dies
     direct.start(2)
     assert direct.agree(name) == 3
 
@@ -437,7 +437,7 @@ def test_a_push_that_was_not_synced_is_replayed_from_the_journal(direct: Cluster
     name = direct.create()
     first = work.commit()
     work.git("push", direct.url(1, name), "HEAD:main")
-    for version in range(3, 8):  # retry, because a busy machine may not kill the node within a second of the push
+    for version in range(3, 8):  # retry, because on a busy machine the node may sync before it is killed
         synced = set((direct.bare(1, name) / "objects" / "pack").iterdir())
         time.sleep(1.6)  # waits for the sync (replica.SYNC_DELAY_S)
         second = work.commit()
@@ -473,7 +473,7 @@ def test_an_acknowledged_push_survives_an_immediate_kill_of_its_node(rabbitmq: C
         cluster.kill(1)
         cluster.start(1)
         cluster.wait_ready()
-        assert cluster.ls_remote(1, name) == {"refs/heads/main": oid}  # node 1 may have died before writing the commit (J1)
+        assert cluster.ls_remote(1, name) == {"refs/heads/main": oid}  # node 1 may have died before applying the push (J1)
         assert cluster.disk_refs(1, name) == cluster.refs(1, name) == {"refs/heads/main": oid}
         git("fsck", "--strict", cwd=cluster.bare(1, name))
     cluster.agree(name)

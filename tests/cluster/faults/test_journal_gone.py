@@ -1,6 +1,6 @@
-"""Removes or renames ``data/`` or ``data/.journal``, or replaces it with an old copy, while a node is receiving pushes. The
-node's later writes could never be read back, so it must stop voting and rejoin by itself, whether or not it is killed first.
-The nodes are damaged in turn. If one node failed to store a push, damaging the next node would lose that push.
+"""Removes, renames or rolls back ``data/`` or ``data/.journal`` while a node is receiving pushes. The node's later writes would
+be lost, so the node must stop voting and rejoin by itself, with or without a restart. The test damages one node after
+another, so a push that one node failed to store would be lost when the next node is damaged.
 """
 
 import shutil
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.cluster
 
 
 def removed(place: Path, _: Path) -> None:
-    shutil.rmtree(place, ignore_errors=True)  # the node may still write into it
+    shutil.rmtree(place, ignore_errors=True)  # the node may still be writing to this folder
 
 
 def renamed(place: Path, _: Path) -> None:
@@ -54,7 +54,7 @@ class Pushes:
 
     @contextmanager
     def going_on(self) -> Iterator[None]:
-        """Pushes to each node in turn from a thread while the block runs. At least one push must be acknowledged."""
+        """While the block runs, a background thread pushes to the nodes in turn. At least one push must be acknowledged."""
         enough, before = Event(), len(self.acknowledged)
 
         def run() -> None:
@@ -65,7 +65,7 @@ class Pushes:
         thread.start()
         try:
             yield
-            wait(lambda: len(self.acknowledged) > before, PATIENCE_S, "a push is acknowledged")  # the block may end at once
+            wait(lambda: len(self.acknowledged) > before, PATIENCE_S, "a push is acknowledged")  # in case the block was short
         finally:
             enough.set()
             thread.join()
@@ -116,7 +116,7 @@ def test_a_node_without_its_journal_stops_voting_and_rejoins_by_itself(work: Wor
         pushes = Pushes(cluster, work, cluster.create())
         nodes, places = cycle(NODES), cycle(("", ".journal"))
         for kill in (False, True):
-            for strike in STRIKES:  # the number of faults is odd, so in the second pass each fault hits the other folder
+            for strike in STRIKES:  # the two folders alternate, so two passes apply each of the three faults to both folders
                 struck(cluster, pushes, next(nodes), next(places), strike, tmp_path / "old", kill=kill)
 
 

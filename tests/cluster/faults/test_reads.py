@@ -51,15 +51,15 @@ def served(cluster: Cluster, node: int, name: str, timeout_s: float = PATIENCE_S
     indirect=["cluster"],
 )
 def test_strong_reads_are_monotonic_during_a_takeover(cluster: Cluster, work: Work, fault: str) -> None:
-    """The coordinator dies after collecting a quorum of votes. During the takeover, reads may return only the last acknowledged
-    value or the new one, and never the old value after any node has returned the new one."""
+    """The coordinator dies after collecting a quorum of votes. During the takeover, a read may return either the old value or
+    the new value. Once any node has returned the new value, no node may return the old value."""
     name = cluster.create()
     first = work.commit()
     work.git("push", cluster.url(2, name), f"HEAD:{MAIN}")
     cluster.agree(name)
     cluster.arm(fault, 1)
     doubtful = work.commit()
-    # A read concurrent with the push may wait for the takeover and see only its result, so read once beforehand.
+    # Read the old value before the push. Later reads may block until the takeover ends, and see only the new value.
     seen = [served(cluster, 2, name)]
     assert seen == [first]
     with ThreadPoolExecutor(1) as pool:

@@ -80,7 +80,7 @@ def operator(tmp_path):
         yield operator
 
 
-def test_every_section_with_commands_has_a_test():
+def test_every_documented_recovery_procedure_has_a_test():
     assert set(SECTIONS) == set(re.findall(r'\.follow\("([^"]+)"', Path(__file__).read_text()))
 
 

@@ -65,7 +65,7 @@ def test_a_wiped_node_rejoins_and_its_vote_counts_again(cluster: Cluster, work: 
     before = incarnation(cluster, 3)
     cluster.kill(3)
     shutil.rmtree(data(cluster, 3))
-    pushed(cluster, work, name)  # the other two keep accepting pushes
+    pushed(cluster, work, name)  # nodes 1 and 2 still accept pushes
     cluster.start(3)
     assert incarnation(cluster, 3) == before + 1
     whole(cluster, name)
@@ -84,7 +84,7 @@ def test_a_rolled_back_data_directory_is_detected(direct: Cluster, work: Work, t
     direct.kill(3)
     shutil.copytree(data(direct, 3), tmp_path / "old", symlinks=True)
     direct.start(3)
-    direct.wait_ready()  # so that the peers learn the new epoch of this node's journal
+    direct.wait_ready()  # lets the peers learn node-3's new journal epoch
     before = incarnation(direct, 3)
     pushed(direct, work, name, 2)
     direct.agree(name, 1, 2, 3)
@@ -98,7 +98,7 @@ def test_a_rolled_back_data_directory_is_detected(direct: Cluster, work: Work, t
 
 @contextmanager
 def double(cluster: Cluster, folder: Path, copy: Path) -> Iterator[str]:
-    """Runs a second process as node-3, on a copy of its disk and another port."""
+    """Runs a duplicate of node-3. The duplicate uses a copy of node-3's data and listens on another port."""
     port = free_port_range(1)
     shutil.copytree(cluster.home / "node-3", folder, symlinks=True, ignore=shutil.ignore_patterns("data"))
     shutil.copytree(copy, folder / "data", symlinks=True)
@@ -135,10 +135,10 @@ def test_only_one_process_survives_when_a_data_directory_is_cloned(direct: Clust
         wait(ends, 120.0, "one process is left")
         stopped = direct.url(3) if standing(direct, 3) == "stopped" else url
         assert "another process uses the identity node-3" in health(stopped)["problem"]
-        pushed(direct, work, name)  # only one process still acts as node-3, so nothing is in doubt
+        pushed(direct, work, name)  # pushes are safe, because only one node-3 process is still active
     if standing(direct, 3) == "stopped":
         direct.kill(3)
-        direct.start(3)  # the clone is gone, so node-3 rejoins with the next incarnation
+        direct.start(3)  # the duplicate has exited, so node-3 rejoins as a new incarnation
     whole(direct, name)
 
 
@@ -151,7 +151,7 @@ def test_a_wiped_majority_refuses_pushes_until_an_operator_accepts_the_loss(dire
     direct.kill(2, 3)
     for node in (2, 3):
         shutil.rmtree(data(direct, node))
-        processes.start(Home(direct.home).load().node(str(node)))  # do not wait: it will not become ready
+        processes.start(Home(direct.home).load().node(str(node)))  # do not wait, because this node will not become ready
     wait(lambda: {standing(direct, 2), standing(direct, 3)} == {"rejoining"} or None, REJOIN_S, "both wait")
     work.commit()
     assert work.git("push", direct.url(1, name), "HEAD:main", ok=False).code != 0

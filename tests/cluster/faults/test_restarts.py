@@ -38,11 +38,11 @@ defaults
   timeout client 1m
   timeout server 1m
 """
-"""The configuration from docs/scaling.md without health checks, so that a stopping node keeps receiving connections."""
+"""The HAProxy configuration from docs/scaling.md. Health checks are removed, so that a stopping node still gets connections."""
 
 
 @pytest.mark.parametrize("wanted", [{"nodes": 2}, {"regions": "us:1,eu:1"}], ids=["growth", "regions"])
-def test_an_interrupted_up_command_adds_the_remaining_nodes_when_rerun(tmp_path, wanted):
+def test_rerunning_an_interrupted_up_command_adds_the_missing_nodes(tmp_path, wanted):
     home, usual = Home(tmp_path / "home"), {"base_port": free_port_range(2), "broker": "direct", "access": "open"}
 
     def prepare(_):

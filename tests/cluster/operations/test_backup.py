@@ -1,4 +1,4 @@
-"""Tests ``gitquorum backup``, ``backup verify`` and ``restore`` on a closed cluster that loses all its disks."""
+"""Tests ``gitquorum backup``, ``backup verify`` and ``restore``. The cluster has access control, and loses all its disks."""
 
 import json
 import re
@@ -39,7 +39,7 @@ BUSY = ("acme/r0", "acme/r1", "acme/r2")
 
 
 class ClosedCluster:
-    """A cluster that requires credentials, and its operator."""
+    """Runs a cluster that requires credentials, and acts as its operator."""
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir()
@@ -181,7 +181,7 @@ def test_a_cluster_that_has_lost_all_disks_is_restored_from_a_backup(
 
         def interrupted(*arguments: Any, **options: Any) -> Iterator[None]:
             yield from ref_batches.written(*arguments, **options)
-            if len(arguments[2]) == 2:  # the first push only marks the repository as incomplete
+            if len(arguments[2]) == 2:  # skip the first push, which only marks the repository as incomplete
                 raise KeyboardInterrupt
 
         with monkeypatch.context() as changed:
@@ -222,7 +222,7 @@ def test_a_cluster_that_has_lost_all_disks_is_restored_from_a_backup(
         assert restore(site.url, path, output, trust_names=True)["restored"] == ["bob/own"]
 
 
-def test_later_backups_are_incremental_and_verify_reports_damage(
+def test_later_backups_copy_only_the_missing_packs(
     site: ClosedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path, output = tmp_path / "backups", Recorder(as_json=True)
@@ -254,12 +254,12 @@ def test_later_backups_are_incremental_and_verify_reports_damage(
     (path / pack).unlink()
     assert backup(site.url, path, None, output)["packs_copied"] == 1
 
-    # Restoring into a running cluster recreates a deleted repository, but not its grants.
+    # A restore into a running cluster recreates a deleted repository, but does not restore its access rights.
     site.do("DELETE", "/repos/acme/Web")
     assert restore(site.url, path, output)["restored"] == ["acme/web"]
     assert site.status_for(tokens["bob"], "/repos/acme/Web") == 404
 
-    # While a private repository is being copied, a public repository takes over its name. Then a pack is replaced.
+    # During the backup, the private acme/r0 is recreated as a public repository, and the pack being copied is replaced.
     copy, struck = Source.copy, []
 
     def disturbed(source: Source, name: RepoId, pack: PackRef, folder: Folder) -> bool:
@@ -282,7 +282,7 @@ def test_later_backups_are_incremental_and_verify_reports_damage(
     assert not (path / pack).exists()
     verify(path, output)
 
-    # An unavailable pack fails the backup of only one repository, and no old backup is pruned.
+    # If a pack is unavailable, the backup misses only that pack's repository. Old backups are then not pruned.
     work.git("push", site.address("acme/r2"), "HEAD:refs/heads/newer")
     monkeypatch.setattr(Source, "copy", lambda *_: False)
     with pytest.raises(CommandError, match="backup 6 missed 1") as missed:

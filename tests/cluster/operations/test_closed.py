@@ -33,7 +33,7 @@ def closed(started: Cluster) -> Cluster:
 
 
 @pytest.mark.slow
-def test_every_command_works_for_an_operator_and_fails_without_credentials(closed: Cluster) -> None:
+def test_commands_require_the_operators_credentials(closed: Cluster) -> None:
     closed.cli("selfcheck")
     assert closed.status()["ready"]
     for command in ("doctor", "verify", "dataloss", "repo list", "user list", "repair gitquorum/selfcheck --node 2"):
@@ -65,7 +65,7 @@ def test_the_folder_of_a_single_node_grants_operator_access(closed: Cluster) -> 
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_git_discards_a_password_only_if_it_is_known_to_be_wrong(closed: Cluster) -> None:
+def test_git_discards_a_stored_password_only_if_the_password_is_wrong(closed: Cluster) -> None:
     store, url = closed.folder / "passwords", closed.url(1, "ada/web")
     helper = ("-c", "credential.helper=", "-c", f"credential.helper=store --file={store}")
     closed.cli("repo", "create", "ada/web")
@@ -99,7 +99,7 @@ def test_git_discards_a_password_only_if_it_is_known_to_be_wrong(closed: Cluster
 @pytest.mark.long
 @pytest.mark.slow
 def test_operator_can_mirror_a_repository_from_an_isolated_node(closed: Cluster) -> None:
-    """Mirroring works even with expired cached permissions. Plain git fails, because it sends a password only after a 401."""
+    """The node's cached permissions have expired. Mirroring works, but plain git fails: it waits for a 401 to authenticate."""
     closed.cli("repo", "create", "ada/app")
     work, copy = Work.init(closed.folder / "app"), closed.folder / "app.git"
     work.commit("first")

@@ -1,4 +1,4 @@
-"""Tests the commands up, status, kill, start, down and doctor on a cluster that ``gitquorum up`` started."""
+"""Tests the commands ``up``, ``status``, ``kill``, ``start``, ``down`` and ``doctor`` on a local cluster."""
 
 import json
 import os
@@ -146,7 +146,7 @@ def test_start_and_doctor_name_the_process_that_occupies_a_nodes_port(direct: Cl
 
 
 @pytest.mark.slow
-def test_status_and_doctor_report_a_killed_and_a_restarted_node(rabbitmq: Cluster, work: Work) -> None:
+def test_the_status_and_doctor_commands_notice_when_a_node_dies_and_returns(rabbitmq: Cluster, work: Work) -> None:
     name = rabbitmq.create(label="command")
     well = rabbitmq.cli("doctor", "--json")
     assert "problem" not in findings(well)
@@ -235,7 +235,7 @@ def test_repositories_are_created_listed_shown_and_deleted(rabbitmq: Cluster, wo
 
 
 def told_last(ran: Ran, code: Exit) -> str:
-    """Like ``told``, but for a command that prints a prompt before its error."""
+    """Checks the exit code, and returns the last line of stderr. Use this for commands that print a prompt first."""
     assert ran.code == code, ran.said
     return ran.err.strip().splitlines()[-1]
 
@@ -264,15 +264,15 @@ def test_errors_are_reported_in_one_line_with_the_right_exit_code(
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_exit_codes_distinguish_aborted_from_unknown(direct: Cluster, work: Work, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_unknown_outcome_has_its_own_exit_code(direct: Cluster, work: Work, capsys: pytest.CaptureFixture[str]) -> None:
     """Exit code 5 means that the outcome is unknown; ``tx show`` reports it later. Exit code 4 means that nothing changed.
 
-    Node 1 owns the ballot of a repository that it wrote before (C2), so it sends its prepare at once, and gets no reply.
+    Node 1 owns the ballot from an earlier write (C2). It therefore sends its prepare message at once, but gets no reply.
     """
     name = f"command/doubt-{time.monotonic_ns()}"
 
     def edit_here() -> Ran:
-        """Runs the command in this process. While a new process started, node 1 might suspect its peers and send nothing."""
+        """Runs the command in this process. Starting a new process is so slow that node 1 might notice its peers' failure."""
         capsys.readouterr()
         with timed() as seconds:
             code = main(["-C", str(direct.home), "repo", "edit", name, "--default-branch", "main", "--node", "1"])

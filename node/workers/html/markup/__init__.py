@@ -1,1 +1,1 @@
-"""Renders READMEs and other documents: one converter for each format, and one sanitizer for all of them."""
+"""Renders READMEs and other documents. Each format has its own converter, and all formats share one sanitizer."""

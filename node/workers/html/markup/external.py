@@ -1,6 +1,6 @@
-"""Runs an external program, if it is installed, to convert a format that has no suitable Python library.
+"""Converts the formats that have no suitable Python library, by running an external program if one is installed.
 
-Each program runs in a mode that does not let a document include files. The program inherits the worker's memory limit.
+Each program runs with file inclusion disabled, and inherits the worker's memory limit.
 """
 
 import os

@@ -41,7 +41,7 @@ _CLEANER = nh3.Cleaner(
 _ATTRIBUTE = re.compile("[a-z-]+")
 _URL = re.compile(r"(https?://[^\s<>\"\[\]\\|]*[^\s<>\"\[\]\\|.,:;!?')])")
 _BETWEEN_MARKS = re.compile("[^\u061c\u200e\u200f]+")
-"""Matches the text between direction marks. The marks are harmless, and are kept because right-to-left text needs them."""
+"""Matches the text between Unicode direction marks. These harmless marks are kept, because right-to-left text needs them."""
 
 
 def sanitized(html: str, targets: Targets) -> Markup:
@@ -65,7 +65,7 @@ class _Rewriter(HTMLParser):
         self._targets = targets
         self._open = {"a": 0, "code": 0, "pre": 0}
         self._heading: tuple[int, dict[str, str], list[str]] | None = None
-        """The position, attributes and text of the open heading."""
+        """The position, attributes and text of the heading that is being parsed."""
         self._links: list[tuple[int, dict[str, str]]] = []
         """The document's links. They are written last, after all anchors are known."""
         self._ids: set[str] = set()
@@ -137,7 +137,7 @@ class _Rewriter(HTMLParser):
 
     def _image(self, given: dict[str, str]) -> str:
         source, alt = self._targets.address(given.get("src", ""), "raw"), given.get("alt", "")
-        if given.get("src", "").endswith("#gh-dark-mode-only"):  # the dark variant of an image that is already shown
+        if given.get("src", "").endswith("#gh-dark-mode-only"):  # show only the image's light-mode variant
             return ""
         if source.startswith("/"):
             return _tag("img", given | {"src": source, "alt": alt})

@@ -15,7 +15,7 @@ FOLDERS_MAX = 64
 
 _LINES = re.compile(r"L\d+(-L\d+)?")
 _REPOSITORY_PAGE = re.compile(r"\.\./\.\./((?:blob|tree|raw|commits?|compare|archive)/.+|commits|tags|branches)")
-"""Matches a relative link to another page of the repository. Such links assume GitHub's layout, ``blob/BRANCH/PATH``."""
+"""Matches a relative link that assumes GitHub's URL layout, such as ``../../blob/BRANCH/PATH``."""
 
 
 def anchor(name: str) -> str:
