@@ -111,7 +111,7 @@ from node.telemetry.traces import Traces
 log = structlog.get_logger()
 
 DISK_WATCH_S, SHORT_WATCH_S = 5.0, 1.0
-"""The intervals between checks of free space: normally, and while space is low. Each write also triggers a check."""
+"""Free space is checked every ``DISK_WATCH_S``, or every ``SHORT_WATCH_S`` while it is low. Each write also checks it."""
 JOURNAL_WATCH_S = 2.0
 """The interval between checks that the journal's files still exist. Each transaction also checks this."""
 
@@ -153,9 +153,9 @@ class Runtime:
         self._tasks = tasks = Tasks()
         self._supervisor = supervisor = Supervisor(clock)
         self.journal_abandoned = asyncio.Event()
-        """Set when the journal has vanished and is no longer in use. ``serve.py`` then starts over with a new journal."""
+        """Set once the node has stopped using a journal that vanished. ``serve.py`` then starts over with a new journal."""
 
-        # The basic parts. They call higher layers only through callbacks, which never run before ``start``.
+        # The lowest layer. It reaches higher layers only through callbacks, and no callback runs before ``start``.
         self.env = env = Environment(config, clock, entropy, signer, Faults(config.fault_points))
         self.storage = storage = Storage(journal, store, Fence(), DamageSigns(), DirtySet(config.join_packs), asyncio.Event())
         self._disk = disk = Disk(config, journal, store)
@@ -330,7 +330,7 @@ class Runtime:
         self._subscribe()
 
     def _subscribe(self) -> None:
-        """Subscribes the higher-level components to the events of the basic parts. Subscribers are called in this order."""
+        """Subscribes components to changes of the fence and of the node list. They are notified in the order given here."""
         peers, registry, restorer = self.cluster.peers, self._registry, self.membership.restorer
         fenced = registry, restorer, self._reconciler, self.integrity, self, self._backfill, self.rebalancer
         self.storage.fence.subscribe(self.membership, restorer, *fenced)
@@ -338,8 +338,8 @@ class Runtime:
             self.nodes.subscribe(follower.on_nodes_changed)
 
     async def start(self) -> None:
-        """Replay the journal, remove leftovers, connect, and contact the peers. Earlier doubts are then settled. A rejoining
-        node replays its journal only after restoring it. Raises ``StorageError``."""
+        """Replay the journal, remove leftover files, and connect to the peers. Then settle the changes that are in doubt.
+        A rejoining node restores its journal before it replays it. Raises ``StorageError``."""
         if self.storage.journal.epochs.member_record.state is not MemberState.REJOINING:
             await self._registry.replay_once()
         peers, spawn, supervisor = self.cluster.peers, self._tasks.spawn, self._supervisor.run

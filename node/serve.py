@@ -1,7 +1,7 @@
-"""``gitquorum serve``: one node in the foreground. The composition root: the only place where all adapters meet.
+"""``gitquorum serve`` runs one node in the foreground. This is the composition root, which connects all the adapters.
 
-Order matters: the data directory is locked and the journal opened first (a second process is refused before it touches
-anything), then replay and the protocol, then the front end. Shutdown is in reverse order.
+The order of startup matters. The node first locks the data directory and opens the journal, so a second process is refused
+before it touches anything. It then replays, starts the protocol, and starts the front end. Shutdown is in reverse order.
 
 If the journal vanishes, the node repeats these steps with a new journal (``reopen.py``). The old front end keeps running until
 that journal is open, to report what the node is waiting for. Then all clients are disconnected, as in a crash.
@@ -293,8 +293,8 @@ async def _run(runtime: Runtime, front: Callable[[], Awaitable[bool]], metrics: 
 
 
 async def _learn_access(runtime: Runtime) -> None:
-    """If the other nodes are up, waits briefly for the access records, so that the port opens only when requests can be
-    authorized. After a quick restart, a load balancer may send requests immediately."""
+    """Waits briefly for the access records before the port opens, provided that the other nodes are up. After a quick restart,
+    a load balancer may send requests immediately, and the node needs the records to authorize them."""
     give_up_at = asyncio.get_running_loop().time() + LEARN_ACCESS_S
     while runtime.status.ready("write") and asyncio.get_running_loop().time() < give_up_at:
         if await runtime.service.access.try_refresh():
@@ -363,7 +363,6 @@ def _bucket(config: Config) -> Bucket | None:
 
 
 def _transports(config: Config, nodes: Nodes, codec: Codec, over_http: Transport) -> tuple[Transport, Transport | None]:
-    """The configured transport, and its fallback."""
     if config.transport == "amqp":
         assert config.amqp_url is not None, "checked by Config"
         broker = AmqpTransport(

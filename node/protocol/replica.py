@@ -51,7 +51,7 @@ class Machine(Protocol):
 
 
 class Replica:
-    """Routes events to a voter and a coordinator. ``register`` is the committed value, and ``aside`` any set-aside reason."""
+    """Routes events to a voter and a coordinator. ``register`` is the committed value. ``aside`` says why voting stopped."""
 
     def __init__(
         self,
@@ -61,19 +61,19 @@ class Replica:
         aside: SetAside | None = None,
         applied: Callable[[Register, Change], Register] = Register.applied,
     ) -> None:
-        """The ``applied`` function is allowed to cache its results."""
+        """The caller may pass a caching function as ``applied``."""
         self.register = register
         self.aside = aside
         self._halves = (_Half(voter), _Half(coordinator))
         self._applied = applied
         self._out: list[Effect] = []
         self._decisions: list[Decided] = []
-        """Decided changes that the voter has reported. They take effect after the coordinator has also handled the event."""
+        """The decisions that the voter has reported. They take effect once the coordinator has handled the current event."""
         self._wakes_at = -math.inf
         """The time of the last wake-up requested from the host. The host sends the first tick without being asked."""
 
     def handle(self, event: Event, now: float) -> list[Effect]:
-        """Handle one event and return the effects, in order. They include at most one wake-up, which replaces any other."""
+        """Handle one event and return its effects in order. At most one effect is a wake-up, which replaces the earlier one."""
         self._out = []
         voter, coordinator = self._halves
         match event:
@@ -123,7 +123,7 @@ class Replica:
 
     def _commit(self, change: Change, certificate: Certificate | None, now: float) -> None:
         self.register = self._applied(self.register, change)
-        if change.value and change.value != self.register.value and self.aside is None:  # this node differs from a quorum (K6)
+        if change.value and change.value != self.register.value and self.aside is None:  # a quorum computed another value (K6)
             self._alarm(SetAside(Cause.INTERNAL_ERROR, f"its value is not that of version {change.position.version}"), now)
         self._out.append(Apply(change, self.register, certificate))
         self._deliver_to_both(Committed(change, self.register, certificate), now)
@@ -195,8 +195,8 @@ def machines(
     incarnations: Incarnations = (),
     departed: int = 0,
 ) -> tuple[Voter, Coordinator]:
-    """Build a replica's voter and coordinator from its journal state. ``spread``, in [0, 1), staggers their pauses relative to
-    other nodes. For ``departed``, see ``handover.abstention``."""
+    """Build a replica's voter and coordinator from its journal state. ``spread`` is a number in [0, 1) that adds jitter to
+    their pauses. ``handover.abstention`` explains the ``departed`` argument."""
     voter = Voter(me, incarnation, record, register, timing, now=now, spread=spread, aside=aside, departed=departed)
     coordinator = Coordinator(
         me,

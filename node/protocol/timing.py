@@ -16,9 +16,9 @@ class Timing:
     hold_s: float = 0.3
     """How long a voter that has just accepted a change may delay another node's claim (C7)."""
     turn_s: float = 0.3
-    """The extra time given to a rival that has claimed a round but not yet proposed a change (C7). 0 disables this pause."""
+    """How much longer a node waits for a rival that has claimed a round but proposed nothing yet (C7). 0 disables the wait."""
     busy_s: float = 1.0
-    """How long a node keeps handing its requests to the round's owner after contending with another node's change (C9)."""
+    """After contention with another node, a node forwards its requests to the round's owner for this long (C9)."""
     recall_s: float = 0.3
     """Handed-off requests are recalled if the round's owner proposes nothing for this long (C11)."""
     doubt_jitter_s: float = 0.4
@@ -36,6 +36,6 @@ class Timing:
     """Timeouts are scaled up for a change that has more ref updates than this."""
 
     def of(self, work: Change | Request | None) -> "Timing":
-        """Scale the times to the size of a large change, since every voter reads, checks and stores each update (C1)."""
+        """Return longer timeouts for a large change, because every voter must read, check and store each ref update (C1)."""
         factor = work.update_count / self.updates_in_time if work else 0
         return self if factor <= 1 else replace(self, prepare_s=factor * self.prepare_s, resend_s=factor * self.resend_s)

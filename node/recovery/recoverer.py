@@ -65,7 +65,7 @@ class _Job:
     stored: Stored
     listing: Listing
     source: Register
-    """The copy to keep. If no copy is left, this is an empty register whose ``exists`` is false."""
+    """The copy to keep. If no copy is left, this is an empty register with ``exists=False``."""
     missing: frozenset[LargeFile]
     report: RecoveryReport
     """The initial report, which describes a recovery that keeps no data."""
@@ -100,7 +100,7 @@ class RecoveryService:
         self.stranded, self.stored = self._survey.stranded, self._survey.stored
 
     async def recover(self, actor: str, name: RepositoryName, *, accept_loss: bool, by_id: bool = False) -> RecoveryReport:
-        """Runs the next recovery steps on this node's copy. Call it until done. Without ``accept_loss``, this is a dry run.
+        """Runs the next recovery steps. Repeat the call until it reports "done". Without ``accept_loss``, it is a dry run.
 
         Raises:
             RecoveryRefused, RepositoryAbsent, ReadUnavailable.
@@ -129,7 +129,7 @@ class RecoveryService:
             return await self._continue(job, successor.id)
         if listing.state == "outpost" and not successor and (report := await self._salvage(job)):
             return report
-        if not (job.source.exists or listing.outposts):  # outposts need a home for their refs, even an empty one (H11)
+        if not (job.source.exists or listing.outposts):  # outposts need a home repository, even if it is empty (H11)
             self._check_drained(stored)
             return await self._give_up(job)
         return await self._continue(job, None)
@@ -152,15 +152,15 @@ class RecoveryService:
         return repository, listing
 
     def _check_drained(self, stored: Stored) -> None:
-        """Refuses the recovery if an unresponsive voter is not drained: it may just be restarting, and have the last copy."""
+        """Refuses the recovery if an unresponsive voter is not drained. That voter may just be rebooting with the last copy."""
         silent = self._cluster.peers.heartbeats.unanswering.intersection(stored.voters)
         if active := ", ".join(sorted(node for node in silent if self._cluster.nodes.state(node) == "active")):
             raise RecoveryRefused(f"no copy is reachable: start {active}, or first run 'gitquorum node drain' for each node")
 
     async def _frozen(self, actor: str, stored: Stored, listing: Listing, accept_loss: bool) -> Stored:
-        """Ensures that a repository with a majority accepts no more pushes, and that this node has all pushes accepted so far.
+        """Stops all pushes to a repository that still has a majority, and waits until this node has the earlier pushes.
 
-        Writing a label forces every node to check later pushes against access records that include the archived flag (N5).
+        This method writes a label. The label forces every node to load the archived flag before it checks another push (N5).
         """
         name = RepositoryName.parse(stored.id)
         if not self._is_frozen(self._access.snapshot, listing):
@@ -193,7 +193,7 @@ class RecoveryService:
         return f"; its name was used before by {', '.join(found)}" if found else ""
 
     async def _job(self, actor: str, accept_loss: bool, stored: Stored, listing: Listing, successor: Stored | None) -> _Job:
-        """Refuses the recovery unless this node has the best copy. If no copy is left, ``successor`` is used instead."""
+        """Builds the job. Refuses unless this node has the best copy of ``successor`` (if given) or of ``stored``."""
         holder, report = successor or stored, _empty_report(stored)
         if holder.source is None or (successor and successor.has_majority):
             return _Job(actor, accept_loss, stored, listing, Register(stored.id, VoterSet(stored.voters)), frozenset(), report)
@@ -215,7 +215,7 @@ class RecoveryService:
         return await self._finish(job, job.report, lambda lists: edits.abandoned(lists, [job.stored.id]))
 
     async def _continue(self, job: _Job, made: RepoId | None) -> RecoveryReport:
-        """Continues the repository under a new ID. If an earlier recovery already created the new copy, ``made`` is its ID."""
+        """Moves the repository to a new ID. ``made`` is the ID of a copy that an earlier recovery attempt created, if any."""
         stored, old_id = job.stored, job.stored.id
         if dead := self._survey.undrained(stored):
             raise RecoveryRefused(
@@ -267,7 +267,7 @@ class RecoveryService:
         return None
 
     async def _finish(self, job: _Job, report: RecoveryReport, edit: Callable[[Lists], Tags]) -> RecoveryReport:
-        """Updates the repository list if the operator has accepted the loss. Copies from other attempts are abandoned."""
+        """Updates the repository list if the operator has accepted the loss. Abandons copies from other recovery attempts."""
         if not job.accept_loss:
             return report
         old_id = job.stored.id

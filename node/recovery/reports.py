@@ -26,14 +26,14 @@ class StoredCopy:
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """A repository in any state, as reported by the nodes that answered."""
+    """A repository's voters and copies, as reported by the nodes that answered. The repository may be in any state."""
 
     id: RepoId
     name: str
     """The repository's current or last name. An outpost has the name of its home."""
     state: State
     reference: str
-    """How messages refer to the repository."""
+    """The name to use for the repository in messages."""
     voters: tuple[NodeId, ...]
     answering: tuple[NodeId, ...]
     """The voters that count towards the repository's majority."""
@@ -50,7 +50,7 @@ class Stored:
     """The ID of the home repository. Like ``region``, it is set only for an outpost."""
     region: str = ""
     rolled_back: NodeId | None = None
-    """A rolled-back voter that should rejoin first, because its copy is the newest and is ahead of all usable copies."""
+    """A rolled-back voter that has the newest copy, if no usable copy is as new. This voter should rejoin first."""
     commands: tuple[str, ...] = ()
     """The recovery commands to run, in order, if there is no majority. Data stored only on unreachable nodes is discarded."""
 
@@ -83,4 +83,4 @@ class RecoveryReport:
     old_copies: tuple[NodeId, ...]
     """The reachable nodes that still have files of the old repository on disk."""
     unusable_copies: tuple[NodeId, ...]
-    """The nodes with a newer copy that is set aside."""
+    """The nodes whose copy is newer, but is set aside and cannot be used."""

@@ -1,7 +1,7 @@
 """Duplicates this node's copy of a repository under a new ID, for a recovery. Every step can be repeated.
 
-The new ID is listed as ``abandoned`` with this node as its only voter, and is filled like a fork. It then becomes
-``recovering``, and the rebalancer adds the other voters. Until the recovery ends, its ``follows`` field names the original.
+The new repository is first listed as ``abandoned``, with this node as its only voter, and is filled like a fork. Its state then
+becomes ``recovering``, and the rebalancer adds the other voters. Its ``follows`` field names the original until recovery ends.
 """
 
 from collections.abc import Collection
@@ -65,7 +65,7 @@ class Successors:
         return len((await self._locator.find(new_id)).voters.nodes) >= len(self._catalog.wanted(new_id))
 
     async def _fill(self, actor: str, old: Register, new_id: RepoId, missing: Collection[LargeFile]) -> None:
-        """Copies everything except the outpost refs. An outpost learns of the recovery by finding its receipt ref missing."""
+        """Copies everything except the outpost refs. An outpost detects the recovery because its receipt ref is missing."""
 
         async def submit(kind: ChangeKind, **parts: Any) -> None:
             txn, at_ms = self._env.entropy.txn_id(), self._env.clock.wall_ms()

@@ -34,7 +34,7 @@ EXAMINED_MAX = 512
 
 
 class Survey:
-    """Finds the repositories without a majority, and their remaining copies."""
+    """Finds the repositories that have lost their majority, and locates the copies that remain."""
 
     def __init__(self, config: Config, storage: Storage, cluster: ClusterView, registry: Registry) -> None:
         self._config, self._storage, self._cluster = config, storage, cluster
@@ -76,7 +76,7 @@ class Survey:
     # ------------------------------------------------------------ screening
 
     async def _screen(self, repositories: Sequence[RepoId], voter: NodeId | None) -> list[RepoId]:
-        """Returns the repositories to examine: those without a confirmed majority, and those with ``voter`` as a voter."""
+        """Selects the repositories to examine. These have no confirmed majority, or list ``voter`` among their voters."""
         found = await self._cluster.locator.find_all(repositories)
         asked = defaultdict[NodeId, list[RepoId]](list)
         for repository, location in found.items():
@@ -104,7 +104,7 @@ class Survey:
     # ------------------------------------------------------------ one repository
 
     async def examine(self, repository: RepoId, *, silent_too: bool = False) -> Stored:
-        """Queries every node that answers heartbeats, or all nodes if ``silent_too`` is set. Leaves ``commands`` empty."""
+        """Asks the responsive nodes about a repository (all nodes with ``silent_too``). The result has no ``commands``."""
         lists, statuses = self._catalog.lists, await self._statuses(repository, silent_too)
         listing = lists.get(repository)
         known = [status.in_force for status in statuses.values() if isinstance(status.in_force, VoterSet)]
@@ -156,7 +156,7 @@ class Survey:
         return [key for key, each in listings if each and (each.state, each.follows) == ("recovering", repository)]
 
     async def best_successor(self, repository: RepoId) -> Stored | None:
-        """Returns a successor that has a majority. If there is none, returns a successor that has a usable copy."""
+        """Returns the best copy made by an unfinished recovery. The copy must be usable, and preferably has a majority."""
         found = [await self.examine(each) for each in self.successors(repository)]
         return max((each for each in found if each.source), key=lambda each: each.has_majority, default=None)
 
@@ -206,7 +206,7 @@ def recover_command(stored: Stored) -> str:
 
 
 def _copies(statuses: Mapping[NodeId, Status]) -> tuple[StoredCopy, ...]:
-    """Lists the copies, newest first. After deleting its copy, a node reports a committed version (P7) but no applied one."""
+    """Lists the copies, newest first. A node that deleted its copy (P7) reports no applied version, and is skipped."""
     found = (
         StoredCopy(node, each.committed.version, each.committed.digest, each.applied, each.set_aside)
         for node, each in statuses.items()

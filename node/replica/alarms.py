@@ -23,7 +23,7 @@ class Alarms:
             self._reasons.pop(repository, None)
 
     def withdraw(self, repository: RepoId, reason: str) -> None:
-        """Clears the alarm unless another one has replaced it."""
+        """Clears the repository's alarm only if the alarm still has this reason."""
         if self._reasons.get(repository) == reason:
             del self._reasons[repository]
 

@@ -1,8 +1,8 @@
 """Writes committed changes to the repository on disk, in order. A change is *applied*, *written out*, then *synced* (V6).
 
-    applied      reads see its refs, from memory. This happens at once
-    written out  its files exist. Writes are batched for one second, or less if git needs the files (F2)
-    synced       its files are durable. Until then the journal keeps its small packs (F3)
+    applied      Reads see the change's refs, which are served from memory. This happens at once.
+    written out  The change's files exist. Writes are batched for one second, or less if git needs the files (F2).
+    synced       The change's files are durable. Until then, the journal keeps its small packs (F3).
 
 The journal is authoritative, and the repository on disk follows it. Only objects may be written before their commit is in the
 journal (F1). As long as a change cannot be written, reads see the value on disk, which git can serve.
@@ -42,7 +42,7 @@ RUN_MAX = 128
 """The maximum number of changes that are written out together."""
 
 SYNC_DELAY_S, SYNC_PAUSE_S_MAX = 1.0, 60.0
-"""Changes are written out and synced after this delay. It doubles while syncs fail."""
+"""The delay before changes are written out and synced. The delay doubles after each failed sync."""
 
 APPLY_TRIES = 5
 APPLY_PAUSE_S, APPLY_PAUSE_S_MAX = 0.2, 5.0
@@ -54,7 +54,7 @@ Writing = asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]
 
 
 def unwritten(commit: Writing) -> str:
-    """Return why a commit's journal write failed, or "" if it succeeded. The write must have finished."""
+    """Given the finished journal write of a commit, return its error message, or "" if it succeeded."""
     if (error := commit.exception()) is not None:
         return str(error) or type(error).__name__
     verdict, _ = commit.result()
@@ -66,7 +66,7 @@ class NotReady(NodeError):
 
 
 class Owner(Protocol):
-    """The replica whose changes are applied: ``host.py``."""
+    """What this module needs of ``ReplicaHost``."""
 
     repository: RepoId
 
@@ -78,11 +78,11 @@ class Applier:
 
     def __init__(self, storage: Storage, alarms: Alarms, replica: Owner, loaded: Loaded, packs: Packs, tasks: Tasks) -> None:
         self.register = self.disk_register = loaded.register
-        """The value visible to reads, and the value written to disk."""
+        """``register`` is the value that reads see. ``disk_register`` is the value that is written to disk."""
         self.applied = self._disk_version = loaded.synced
         """The versions of ``register`` and ``disk_register``. While there is a gap, they are lower than the registers' own."""
         self._gap = loaded.synced < loaded.register.position.version and not loaded.aside
-        """Whether part of the loaded value may not be on stable storage. A replica that is set aside is repaired instead."""
+        """Whether part of the loaded value may not be durable. This is false for a set-aside replica, which needs a repair."""
         self.deleted_at_version = 0
         """The version of the last known deletion. The packs of all changes up to it are gone everywhere, and are not needed."""
         self._storage, self._alarms = storage, alarms
@@ -98,9 +98,9 @@ class Applier:
         self._wanted = 0
         """The version up to which changes must be written out without further delay."""
         self._objects = 0
-        """The version up to which the packs of waiting changes are already written out."""
+        """The packs of all waiting changes up to this version are already on disk."""
         self._pending_commits: deque[tuple[int, Writing]] = deque()
-        """A (version, pending journal write) pair for each change that took effect before its commit was written (J1)."""
+        """The pending journal writes of commits, with their versions. These changes have already taken effect (J1)."""
         self._changed: asyncio.Event | None = None
         self._disk = asyncio.Lock()
         """Held while the repository on disk is changed, or compared with ``disk_register``."""
@@ -132,12 +132,12 @@ class Applier:
         return None if self._gap else {*self.disk_register.packs, *waiting}
 
     def unwritten(self, version: int, commit: Writing) -> None:
-        """Record the pending journal write of a commit. Call this before passing the commit's change to ``add``."""
+        """Record that a commit is still being written to the journal. Call this before calling ``add`` for the same change."""
         self._pending_commits.append((version, commit))
 
     def add(self, change: Change, after: Register) -> None:
-        """Queue a committed change and its result, ``after``. Calls must be in order. Writes are delayed for batching, except
-        for history from another node, deletions, and large changes (a large pack or many refs)."""
+        """Queue a committed change and the value that it produces. Call this in version order. Most writes are delayed for
+        batching. Deletions, history from other nodes, and changes with a large pack or many refs are written at once."""
         self._waiting.append((change, after))
         version = after.position.version
         accepted_here = self._pending_commits and self._pending_commits[-1][0] == version
@@ -191,8 +191,8 @@ class Applier:
         self._want(self.applied)
 
     async def write_out_objects(self, timeout_s: float) -> int:
-        """Write out the objects of all waiting changes, for git (F2). The changes are decided, so their commits need not be in
-        the journal yet (F1). Return the version up to which objects are written out."""
+        """Write the objects of all waiting changes to disk, so that git can read them (F2). This need not wait for the journal,
+        because the changes are already decided (F1). Return the last version whose objects are on disk."""
         if self._waiting and self._objects < (version := self._waiting[-1][1].position.version):
             with suppress(TimeoutError):
                 async with asyncio.timeout(timeout_s if self._disk.locked() else None):
@@ -202,7 +202,7 @@ class Applier:
         return max(self._objects, self._disk_version)
 
     async def _write_small_packs(self) -> bool:
-        """Write out the waiting changes' small packs from memory. Return False if a full write is needed, or on failure."""
+        """Write the small packs of waiting changes to disk. Return False if that fails, or if the changes need a full write."""
         store = self._storage.store
         async with self._disk:
             changes = [change for change, after in self._waiting if after.position.version > self._objects]
@@ -251,8 +251,8 @@ class Applier:
         return self._gap or (bool(self._waiting) and self._waiting[0][1].position.version <= self._wanted)
 
     async def _write_due(self) -> None:
-        """Write the due changes in order (V6). After a failure, retry them one at a time. If writes keep failing, the replica
-        is set aside until the node restarts and replays, since the fault is in the disk and not in the journal."""
+        """Write the due changes in order (V6). After a failure, retry them one at a time. Repeated failures set the replica
+        aside. The journal is still intact, so the replay at the next start can restore the replica."""
         try:
             while self._due:
                 try:
@@ -287,7 +287,7 @@ class Applier:
         if any(version <= self._wanted and not commit.done() for version, commit in self._pending_commits):
             try:
                 await self._storage.journal.flush()
-            except StorageError as error:  # unless the journal has failed, the commit stays in its queue (J2)
+            except StorageError as error:  # the journal keeps the commit queued, unless it has failed for good (J2)
                 raise NotReady(f"the commit is not in the journal: {error}") from error
         while self._pending_commits and self._pending_commits[0][1].done() and not unwritten(self._pending_commits[0][1]):
             self._pending_commits.popleft()
@@ -312,7 +312,7 @@ class Applier:
         return run
 
     def _gone(self, after: Register) -> bool:
-        """Whether a later deletion removed the packs of the value ``after``."""
+        """Whether the repository was deleted at or after this version, so that the version's packs are gone."""
         return after.position.version <= self.deleted_at_version
 
     async def _refused(self, error: Exception, tries: int) -> bool:
@@ -336,7 +336,7 @@ class Applier:
         return False
 
     def _report_denied(self, error: PermissionDenied) -> None:
-        """Reports an alarm until the next sync. A repair can chmod files owned by the node; other files need an operator."""
+        """Records an alarm that lasts until the next sync. A repair can fix permissions only on files that the node owns."""
         self._denied = str(error)
         self._alarms.record(self._repository, self._denied)
         self._storage.damage_signs.add(self.disk_register, f"a change cannot be applied: {error}")
@@ -359,7 +359,7 @@ class Applier:
         return bool(deletions)
 
     def _skip_replaced(self) -> None:
-        """After a failure, skip ahead to a queued repack or sweep, because the replaced packs may be gone from all nodes."""
+        """Skip to a queued repack or sweep after a failed write. The packs that it replaces may be gone from every node."""
         written = min(
             (version for version, commit in self._pending_commits if not commit.done() or unwritten(commit)), default=inf
         )
@@ -368,7 +368,7 @@ class Applier:
                 self._gap, self._loaded = True, after
 
     async def _close_gap(self) -> None:
-        """Write the value at the end of the gap to disk, as at startup. A later committed deletion makes that unnecessary.
+        """Close the gap by writing the loaded value to disk, as at startup. Skip the write if the repository was deleted later.
 
         Raises:
             NotReady: no reachable node has the missing objects; the caller tries again.
@@ -392,7 +392,7 @@ class Applier:
         changes, after = [change for change, _ in run], run[-1][1]
         always = (ChangeKind.CREATE, ChangeKind.DELETE)
         wanted = [change for change in changes if change.kind in always or not self._gone(after)]
-        if not after.exists:  # a handover or a label must not recreate the folder
+        if not after.exists:  # the repository has no folder, and a handover or a label must not create one
             wanted = [change for change in wanted if change.kind not in ADMINISTRATIVE]
         if wanted:
             packs = [pack for change in wanted for pack in (await self._packs.small(change)).values()]
@@ -452,7 +452,7 @@ class Applier:
                 return
 
     async def _rewrite(self) -> bool:
-        """Rewrite everything since the last sync, into new files. Return False if changes are being written out right now."""
+        """Write all unsynced changes again, into new files. Return False if another write is in progress."""
         if self._writing:
             return False
         self._writing = True

@@ -1,9 +1,9 @@
 """Catch-up (R2): downloads missing history from peers page by page, fetching each change's objects before committing it.
 
-The chain and certificates prove history (``recovery/catch_up.py``), so any peer may supply it. Small packs come with the page;
-others are downloaded, a few at once. Many changes are committed together and share the journal's fsyncs, so a node that was
-down catches up faster than new pushes arrive. A node downloads a snapshot instead (``snapshots.py``) if it is far behind, or if
-the missed history refers to packs that are gone.
+Any peer may supply history, because the chain and the certificates prove it correct (``recovery/catch_up.py``). Small packs
+come with the page. Larger packs are downloaded a few at a time. Many changes are committed together and share the journal's
+fsyncs, so a node that was down catches up faster than new pushes arrive. A node downloads a snapshot instead (``snapshots.py``)
+if it is far behind, or if the missed history refers to packs that are gone.
 """
 
 import asyncio
@@ -59,7 +59,7 @@ CATCH_UP_PAUSE_S_MAX = 5.0
 """The longest pause between retries while no peer can supply the missing changes. A lagging replica never gives up."""
 
 BUDGET_PAUSE_S = 1.0
-"""The pause while the retry budget is exhausted. Thousands of repositories may be behind at once."""
+"""The pause while the retry budget is exhausted. It is long because thousands of repositories may be catching up at once."""
 
 KNOWN_COMMITTED_MAX = 256
 """How many committed positions reported by peers are remembered during a catch-up."""
@@ -83,7 +83,7 @@ class Learned:
 
 
 class Learner(Protocol):
-    """The replica that catches up: ``host.py``."""
+    """What this module needs of ``ReplicaHost``."""
 
     @property
     def register(self) -> Register: ...
@@ -123,7 +123,7 @@ class CatchingUp:
         self._running = False
 
     def to(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None = None) -> None:
-        """Catch up to ``version`` in the background. ``known_committed`` is a committed position from a verified message."""
+        """Catch up to ``version`` in the background. Pass ``known_committed`` only if it comes from a verified message."""
         if version <= self._here:
             return
         if known_committed is not None and len(self._known_committed) < KNOWN_COMMITTED_MAX:
@@ -162,7 +162,7 @@ class CatchingUp:
             self._known_committed.clear()
 
     async def _once(self, *, anywhere: bool) -> None:
-        """Makes one attempt. With ``anywhere``, queries all members, since the known holders may have deleted their copies."""
+        """Tries to catch up once. ``anywhere`` queries all members, in case the known holders have deleted their copies."""
         replica, suspected = self._replica, self._cluster.peers.suspected
         members = self._cluster.peers.others
         peers = (*replica.peers, *(sorted(members) if anywhere else ()))
@@ -228,7 +228,7 @@ async def staged_history(
     *,
     lossy: bool = False,
 ) -> AsyncGenerator[Learned, None]:
-    """Yields one page of history after ``here``, from the first holder that has any. Stops at the first unavailable pack.
+    """Yields the next page of history from the first holder that has one. Stops at the first unavailable pack.
 
     ``lossy`` means that an operator has accepted the loss of objects that no node has.
 
@@ -245,7 +245,7 @@ async def staged_history(
             failed = SnapshotNeeded
             try:
                 if page.snapshot_is_shorter:
-                    steps(here.position, page, lambda *_: None)  # only checks that the histories match
+                    steps(here.position, page, lambda *_: None)  # this call only checks that the two histories match
                     failures.append(f"{holder} is {page.committed.version - question.since} versions ahead")
                     break
                 proved = _proved(signer, here, page, known_committed)
@@ -305,8 +305,8 @@ def _proved(signer: Signer, here: Register, page: HistoryPage, known_committed: 
 async def _staged(
     packs: Packs, proved: Sequence[Step], deleted_at_version: int, holders: tuple[NodeId, ...], lossy: bool
 ) -> AsyncGenerator[Learned, None]:
-    """Yields changes after staging their packs. Stops at the first change with unavailable packs, and raises
-    ``CatchUpFailed`` if nothing was yielded before it."""
+    """Stages the packs of the changes, and yields the changes that are ready. Stops at the first change whose packs are
+    unavailable. If that is the very first change, raises ``CatchUpFailed``."""
     found = False
     for some in _batches(proved):
         problems = await _stage_all(packs, some, deleted_at_version, holders, lossy)

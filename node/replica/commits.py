@@ -85,7 +85,7 @@ class Commits:
                 break
 
     async def check_history(self, certificate: Certificate) -> None:
-        """Check a commit at or below this node's version. Store a missing certificate. Raise an alarm on a mismatch (V3)."""
+        """Compare an old commit with this node's history. Raise an alarm if they differ (V3). Store a missing certificate."""
         version = certificate.position.version
         try:
             entries = await self._storage.journal.history(self._host.repository, version - 1, 1)
@@ -101,7 +101,7 @@ class Commits:
             await self._storage.journal.add_certificate(certificate)
 
     async def check_handover(self, certificate: Certificate) -> None:
-        """Store a handover's certificate, if this node first learned of the handover from a new voter's claim (P12)."""
+        """Store a handover's missing certificate. It is missing if a new voter's claim told this node of the handover (P12)."""
         with suppress(NodeError):
             for entry in await self._storage.journal.history(self._host.repository, certificate.position.version - 1, 1):
                 handover = entry.change.handover if entry.certificate is None else None
@@ -112,7 +112,7 @@ class Commits:
         try:
             return self._cluster.catalog.read_replicas(repository)
         except ListUnreadable:
-            return ()  # the commit must still be applied, and the read replicas learn of it from a heartbeat
+            return ()  # this must not block the commit; a heartbeat will inform the read replicas
 
     def _send_to_followers(self, followers: frozenset[NodeId], certificate: Certificate, voters: VoterSet) -> None:
         """Send the commit to non-voters, so they need not wait for a heartbeat. All nodes follow ``gitquorum/access``."""

@@ -1,10 +1,10 @@
 """Passes a validated request to another node, which coordinates it. ``service/cluster/delegated.py`` is the receiving side.
 
-``delegate`` is for nodes that do not vote on the repository (P15). A push thus survives if a handover replaces the receiving
-node, and every node can write to ``gitquorum/access``. A request that may have reached one voter is never sent to another. If
-that voter does not answer, the outcome is unknown.
+A node calls ``delegate`` if it does not vote on the repository (P15). This lets a push succeed even if a handover replaces the
+node that received it. It also lets every node write to ``gitquorum/access``. A request that may have reached one voter is never
+sent to another. If that voter does not answer, the outcome is unknown.
 
-``hand_off`` is for a voter of a busy repository (C9). Its coordinator recalls the request if the owner does not answer.
+A voter calls ``hand_off`` if the repository is busy (C9). The voter recalls the request if the round's owner does not answer.
 """
 
 import asyncio
@@ -50,7 +50,7 @@ def may_hand_off(storage: Storage, repository: RepoId, submitted: Submitted) -> 
 
 
 async def hand_off(config: Config, store: ObjectStore, peers: Peers, register: Register, effect: HandOff) -> Delegated:
-    """Send the request to the owner of the round. The reply lacks an outcome if the owner's coordinator reported none."""
+    """Send the request to the owner of the round. The outcome in the reply may be ``None``."""
     message = replace(_message(store, register, effect.submitted), in_round=effect.in_round)
     try:
         return await peers.request(effect.owner, message, timeout_s=2 * config.prepare_timeout_s + config.abort_timeout_s)
@@ -61,7 +61,7 @@ async def hand_off(config: Config, store: ObjectStore, peers: Peers, register: R
 async def delegate(
     config: Config, store: ObjectStore, cluster: ClusterView, register: Register, submitted: Submitted, refusal: Outcome
 ) -> Outcome:
-    """Pass the request to a voter. ``refusal`` is the local coordinator's outcome, whose transaction ID was never proposed."""
+    """Pass the request to a voter. The local coordinator answered with ``refusal``, and never proposed that transaction ID."""
     repository = register.repository
     message = _message(store, register, replace(submitted, tries=int(refusal.txn.partition(".")[2] or 1)))
     voters, problems = register.voters, dict[NodeId, str]()

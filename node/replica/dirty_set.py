@@ -8,7 +8,7 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 
 MOVES_MAX = 4096
-"""The queue limit; each entry stays for a second. If it is full, a repository waits until its next change or scrub."""
+"""The queue limit. Each entry stays for a second. If the queue is full, a repository waits until its next change or scrub."""
 
 
 @dataclass(slots=True)
@@ -21,7 +21,7 @@ class DirtyEntry:
     walked: bool = False
     """Whether git has verified, during a scrub, that every object is present."""
     marked: bool | None = None
-    """Whether this node coordinated the mark that began a sweep, or ``None`` if there was no mark."""
+    """Whether this node coordinated the start of a sweep. The value is ``None`` if no sweep has started."""
     swept: bool = False
     """A sweep may have ended."""
     replaced: bool = False
@@ -29,7 +29,7 @@ class DirtyEntry:
     mine: bool = False
     """Whether this node coordinated the last change, and therefore owns the current round."""
     filled: bool | None = None
-    """Whether this node coordinated the change that filled the pack list (``packs_full``), or ``None`` if it is not full."""
+    """Whether this node coordinated the change that filled the pack list. The value is ``None`` if the list is not full."""
 
 
 class DirtySet:
@@ -56,7 +56,7 @@ class DirtySet:
             move.filled = mine
 
     def checked(self, register: Register) -> None:
-        """Request a check for obsolete packs. Called after a scrub, after a rejoin, and when git first runs after startup."""
+        """Request a check for obsolete packs. A scrub, a rejoin and the first git process after startup all trigger this."""
         (self._moves.get(register.repository) or self._new(register)).checked = True
 
     def walked(self, register: Register) -> None:

@@ -1,12 +1,12 @@
 """One repository on this node: feeds events to its machine (``protocol/replica.py``) and dispatches the effects.
 
-Everything runs on the event loop. The results of writes, staging and catch-up are fed back as events, and a small push needs no
-task. A caller that needs a version waits until it is applied, but git must wait until it is written out (``applier.py``).
+Everything runs on the event loop. The results of writes, staging and catch-up are fed back as events. A small push needs no
+task. Most callers can use a version once it is applied, but git must wait until it is written out (``applier.py``).
 
-    messaging.py         requests and replies of voters     journal_writer.py   writes to the journal
-    staging.py         objects for a vote                 commits.py          what follows a commit
-    catch_up.py        missed changes                     waiting_clients.py  clients that wait for an outcome
-    readiness.py       whether new voters are complete    delegation.py       requests that another node coordinates
+    messaging.py   requests and replies of voters     journal_writer.py   writes to the journal
+    staging.py     objects for a vote                 commits.py          what follows a commit
+    catch_up.py    missed changes                     waiting_clients.py  clients that wait for an outcome
+    readiness.py   whether new voters are complete    delegation.py       requests that another node coordinates
 """
 
 import asyncio
@@ -107,7 +107,7 @@ class ReplicaHost:
     ) -> None:
         self.repository = repository
         self.readers = 0
-        """The number of reads in progress that wait for this object."""
+        """The number of reads that are waiting on this replica."""
         self.confirmation = Confirmation()
         """When a majority last confirmed this copy. Bounded reads use it to compute staleness."""
         self.rounds_ended: RoundsEnded | None = None
@@ -179,18 +179,18 @@ class ReplicaHost:
         return bool(self._answers or self.readers or self._messaging.owed or self.in_doubt or self.lags)
 
     def departed_after(self, version: int) -> bool:
-        """Whether this node has deleted its copy of ``version``. If so, a peer offering that version missed a handover (P7)."""
+        """Whether this node has deleted its copy of ``version``. A peer that still offers it has missed a handover (P7)."""
         departure, copying = self._departure, self.repository in self._activity.transfers.incoming
         return departure is not None and version <= departure.committed.version and not (self.has_copy or copying)
 
     @property
     def aside(self) -> SetAside | None:
-        """Why this replica is set aside, or closed."""
+        """The reason why this replica is set aside or closed, if there is one."""
         return self._machine.aside or self._closed
 
     @property
     def busy(self) -> bool:
-        """Whether this object must stay in memory, for example because an alarm is not in the journal yet."""
+        """Whether this replica must stay in memory. For example, it may have an alarm that is not in the journal yet."""
         waiting = self._messaging.owed or self._answers or self._writer.pending or self._tasks or self.readers or self.aside
         return bool(waiting) or self._applier.busy or self.coordinator.busy or self.voter.record.in_doubt is not None
 
@@ -227,8 +227,8 @@ class ReplicaHost:
                 self._messaging.reply(request, refused(message, str(error)))
 
     def _flaw(self, commit: Commit) -> str | None:
-        """Returns why the commit's certificate is invalid, or ``None``. A certificate from another voter set is checked against
-        history instead, and can only trigger a catch-up (P12)."""
+        """Returns why the commit's certificate is invalid, or ``None``. If a different voter set signed the certificate, it is
+        compared with history instead. Such a certificate can only trigger a catch-up (P12)."""
         voters = self._machine.register.voters
         if commit.voters == voters.digest:
             return commit.certificate.flaw(voters, self._env.signer.verify_history)
@@ -253,7 +253,7 @@ class ReplicaHost:
             NotAMember: this object is already closed, so nothing was submitted.
             Busy: another node already forwarded the same request to this node, and that request is still pending.
         """
-        if self._closed:  # a closed machine gets no events, so the request would wait forever
+        if self._closed:  # a closed replica handles no events, so the request would wait forever
             raise NotAMember(str(self.aside))
         txn = submitted.request.txn
         if txn in self._answers:
@@ -269,7 +269,7 @@ class ReplicaHost:
         return await answer
 
     def set_aside(self, aside: SetAside) -> None:
-        """Stop voting and serving reads. The reason is not persisted: the caller persists it, or relies on the next replay."""
+        """Stop voting and serving reads. The caller must persist the reason, unless the next replay will fix the problem."""
         self._report_alarm(str(aside), set_aside=True)
         self.feed(aside)
         self._applier.set_aside()
@@ -287,7 +287,7 @@ class ReplicaHost:
             self._report_alarm(reason, set_aside=False)
 
     def _keep_aside(self, aside: SetAside) -> None:
-        """Persists the reason even if the replica is already set aside, so a running repair cannot clear the new reason."""
+        """Persists the reason, even if the replica is already set aside. This stops a running repair from clearing it."""
         self._report_alarm(str(aside), set_aside=True)
         self._alarms.spawn(self._storage.journal.set_aside(self.repository, aside))
         self._applier.set_aside()
@@ -313,11 +313,11 @@ class ReplicaHost:
         self.feed(SettleNow(version))
 
     def end_rounds(self) -> None:
-        """Asks the coordinator to end all rounds, so that history shows the final outcome of each handed-off request (C12)."""
+        """Asks the coordinator to end all rounds. History then shows which handed-off requests were committed (C12)."""
         self.feed(EndRounds())
 
     def catch_up(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None = None) -> None:
-        """Learn history up to ``version`` in the background; calls are merged. See ``effects.CatchUp``."""
+        """Fetch history up to ``version`` in the background. Concurrent calls share one catch-up. See ``effects.CatchUp``."""
         if not self._closed and not (self._departure and self.departed_after(version)):
             self._catching_up.to(version, holders, known_committed)
 
@@ -423,8 +423,8 @@ class ReplicaHost:
             self.feed(self._next.popleft())
 
     def _on_crash(self, error: Exception) -> None:
-        """Answers the waiting requests, because the machine's effects are lost. Peers get the usual refusal of a set-aside
-        replica. A client receives the machine's answer if that arrives in time, and the outcome ``unknown`` otherwise."""
+        """Answers all waiting requests after the state machine has crashed and lost its effects. Peers are told that the
+        replica is set aside. A client receives ``unknown``, unless the machine still answers in time."""
         log.error("machine failed", repository=self.repository, exc_info=error)
         reason = str(self.aside)
         self._messaging.refuse_all(reason)
@@ -501,15 +501,15 @@ class ReplicaHost:
             self._answers.answer(txn, outcome)
 
     async def _hand_off(self, effect: HandOff) -> None:
-        """Passes a request to the owner of the round (C9). Before reporting a rejection, waits briefly to apply the owner's
-        version, so that the caller's next attempt is based on current refs."""
+        """Passes a request to the owner of the round (C9). If the owner rejects it, this node waits briefly to catch up with
+        the owner. The caller's next attempt can then use current refs."""
         reply = await hand_off(self._env.config, self._storage.store, self._cluster.peers, self.register, effect)
         if reply.version and reply.outcome and reply.outcome.kind is OutcomeKind.REJECTED:
             await self.wait_applied(reply.version, self._env.config.timing.recall_s)
         self.feed(Returned(effect.txn, reply.outcome))
 
     def _wake(self, at: float) -> None:
-        """Sets the timer, unless it is already set for an earlier time. When it fires, the machine requests a new wake-up."""
+        """Sets the timer, unless it is already set for an earlier time. After each tick, the machine requests the next one."""
         if at < self._timer_at:
             if self._timer is not None:
                 self._timer.cancel()
@@ -532,7 +532,7 @@ class ReplicaHost:
             self._tasks.spawn(self._settle_doubt())
 
     async def _settle_doubt(self) -> None:
-        """Queries a majority and catches up. If no node is ahead, the coordinator claims a round and settles the doubt (R1)."""
+        """Catches up with a majority. If the change is still in doubt, the coordinator claims a round to settle it (R1)."""
         try:
             answers = await self._cluster.majority.answers(self.register.voters, self.status())
             holder, highest = max(answers.items(), key=lambda answer: answer[1].committed.version)

@@ -100,8 +100,8 @@ class JournalWriter:
 
     async def learn(self, proved: Sequence[Step]) -> None:
         """Commit proven changes in order (R2). Their objects must be staged. The journal performs writes in call order, and
-        writes queued together share one fsync. If another commit arrives in the meantime, the journal refuses the first write
-        with an outdated base and all later writes."""
+        writes queued together share one fsync. Another commit may arrive meanwhile and make the base of a write outdated. The
+        journal then refuses that write and all later writes."""
         store = self._storage.store
         writes = []
         for step in proved:
@@ -139,7 +139,7 @@ class JournalWriter:
             self._write_with(op, None, store.inline(change.packs))
 
     async def _accept_files(self, op: Op, change: Change) -> None:
-        """Accept an upload. Its files are protected from deletion from the check until the journal lists them (L1)."""
+        """Accept an upload. Check that its files exist, and protect them from deletion until the journal lists them (L1)."""
         files = self._storage.store.files
         with ExitStack() as stack:
             stack.enter_context(files.kept(change.files))
@@ -179,7 +179,7 @@ class JournalWriter:
             self._messaging.accepted(op.ballot, now - began_at)
 
     def _not_written(self, op: Op, error: BaseException) -> None:
-        """Report a failed write to the machine as a refusal, so that this node never sends a promise or vote for it."""
+        """Tell the machine that a write was refused. This node must not send a promise or vote that it failed to store."""
         ours = not isinstance(error, StorageError)
         said = repr(error) if ours else str(error)
         log.error(
@@ -194,7 +194,7 @@ class JournalWriter:
         self._host.feed(Written(op, WriteVerdict.REFUSED, self._host.voter.record))
 
     def _written_later(self, position: Position, writing: Writing) -> None:
-        """If the write failed, set the replica aside: memory is ahead of the journal (J2). A journal failure stops voting."""
+        """Set the replica aside if its commit was not written (J2). If the whole journal has failed, voting stops anyway."""
         self.pending -= 1
         if problem := unwritten(writing):
             log.error("journal refused a write", repository=self._host.repository, op="CommitOp", error=problem)

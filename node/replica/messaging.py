@@ -47,7 +47,7 @@ class _PeerRequest:
     number: str
     message: Claim | Prepare | Abort
     disk_s: float = 0.0
-    """How long the journal write took when this request was accepted."""
+    """How long it took to write the accepted proposal to the journal."""
 
 
 class Messaging:
@@ -74,7 +74,7 @@ class Messaging:
     # ------------------------------------------------------------ requests from this node
 
     def send(self, to: NodeId, message: TransportRequest) -> None:
-        """Send a request. The machine resends it if no reply arrives, except for a commit, which has no reply."""
+        """Send a request. The machine resends unanswered requests. A commit has no reply, so it is not resent."""
         if isinstance(message, Commit):
             self._peers.outbox.send_commit(to, message)
             return
@@ -129,7 +129,7 @@ class Messaging:
         self._post(request, message)
 
     def with_epochs(self, promise: Promise, peers: tuple[NodeId, ...]) -> Promise:
-        """Add the voters' epochs to a promise: this node may be the only one that knows of another voter's rollback (R4)."""
+        """Add the voters' epochs to a promise, in case no other node knows that a voter was rolled back (R4)."""
         if self._storage.journal.levels.current.active == LOWEST:
             return promise
         return replace(
@@ -137,7 +137,7 @@ class Messaging:
         )
 
     def accepted(self, ballot: Ballot, disk_s: float) -> None:
-        """Record how long the journal took to write the acceptance of a peer's proposal."""
+        """Record how long it took to write a peer's proposal to the journal."""
         for request in self._requests.values():
             if request.message.ballot == ballot:
                 request.disk_s = disk_s
@@ -160,7 +160,7 @@ class Messaging:
             missing = [pack for pack in await self._storage.store.missing(change) if pack.sha256 not in packs]
         except NodeError as error:
             log.error("objects of an accepted change unreadable", repository=self._repository, error=str(error))
-            self._post(request, message)  # the promise is still valid; another node may have the objects
+            self._post(request, message)  # send the promise anyway, because another node may have the objects
             return
         along = () if change.requests[0].parent else for_one_message(packs.values())
         self._post(request, replace(message, staged=not missing, packs=along))

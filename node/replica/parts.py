@@ -40,7 +40,7 @@ class Environment:
 
 @dataclass(frozen=True, slots=True)
 class Storage:
-    """This node's stored data, the state that permits or forbids serving it, and the repositories due for maintenance."""
+    """This node's journal and object store, and the state needed to serve and maintain them."""
 
     journal: Journal
     store: ObjectStore
@@ -65,7 +65,7 @@ class ClusterView:
 
 @dataclass(frozen=True, slots=True)
 class NodeActivity:
-    """The work under way on this node, and the counts and alarms that it produces."""
+    """This node's running transactions and transfers, with their metrics and alarms."""
 
     transactions: Transactions
     transfers: Transfers

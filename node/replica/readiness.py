@@ -50,7 +50,7 @@ async def shortfall(storage: Storage, copy: Copy, version: int, lost: Lost) -> s
 
 
 async def lost_here(storage: Storage, activity: NodeActivity, register: Register) -> Lost:
-    """Return the data that is missing on this node and could not be fetched. A move can proceed without that data."""
+    """Return the missing data that this node has failed to fetch. The repository can be moved without that data."""
     repository = register.repository
     skipped = await storage.journal.skipped(repository) if repository in activity.transfers.unfilled else range(0)
     files = await storage.store.files.lacking([file for file in activity.files.lost if file.sha256 in register.files])

@@ -140,7 +140,7 @@ class _Read:
             raise changed
 
     def _beyond(self, wall: Barrier) -> bool:
-        """Whether the requested version is known not to exist. During an undecided handover, new voters may be ahead (P4)."""
+        """Whether the requested version is known not to exist. While a handover is in doubt, new voters may have it (P4)."""
         return wall.applied < self._at_least and not (wall.doubtful and self._reader._nodes.listed)
 
     def _unknown(self, wall: Barrier) -> VersionNotReached:

@@ -98,7 +98,7 @@ class Registry:
         self._tasks.spawn(self._name_set_aside())
 
     async def _name_set_aside(self) -> None:
-        """Make /health show the alarms raised before the restart. Damaged repositories are left to the scrub."""
+        """Reload the alarms from before the restart, for /health. Skip damaged repositories, which the scrub handles."""
         for repository in await self._journal.integrity.aside():
             with suppress(StorageError):
                 aside = (await self._journal.load(repository, self._members)).aside
@@ -144,7 +144,7 @@ class Registry:
         return await asyncio.shield(self._load_by(repository, work))
 
     async def drop(self, repository: RepoId, moved: Moved) -> bool:
-        """Delete this node's copy unless its voter set is newer than ``moved.voters`` (P7, P13). Raises like ``get``."""
+        """Delete this node's copy, unless its voters are newer than ``moved.voters`` (P7, P13). See ``get`` for the errors."""
         old = self._replicas.get(repository)
         if old is None or old.voters != moved.voters or self._env.config.me in moved.voters.nodes:
             return False
@@ -180,7 +180,7 @@ class Registry:
         for loading in list(self._loading.values()):
             loading.cancel()
         await asyncio.gather(*self._loading.values(), *self._closing, return_exceptions=True)
-        await asyncio.gather(*(replica.write_out() for replica in self._replicas.values() if replica.busy))  # for plain git
+        await asyncio.gather(*(replica.write_out() for replica in self._replicas.values() if replica.busy))  # git reads files
         for replica in list(self._replicas.values()):
             await replica.close()
 
@@ -226,7 +226,7 @@ class Registry:
         return replica
 
     async def _without_copy(self, loaded: Loaded) -> Loaded:
-        """Read the initial voters from the repository list (N2). Delete any folder left by a crash while dropping the copy."""
+        """If this node dropped its copy, delete any leftover folder. Otherwise look up the repository's initial voters (N2)."""
         repository, catalog, store = loaded.register.repository, self._cluster.catalog, self._storage.store
         if loaded.departure:
             for name in await store.cleanup.namesakes(repository):

@@ -78,7 +78,7 @@ async def _aside_if_damaged(journal: Journal, repository: RepoId) -> AsyncIterat
 
 
 async def _rewrite_early_packs(config: Config, journal: Journal, store: ObjectStore, repository: RepoId) -> None:
-    """Rewrite torn packs of the change in doubt. If the change was decided, they may have been written but not synced (F4)."""
+    """Rewrite torn packs of the change in doubt. A crash can tear them, since packs may be written before the commit (F4)."""
     loaded = await journal.load(repository, config.voters)
     if (change := loaded.record.in_doubt) is not None and loaded.register.exists:
         small = [(pack, inline) for pack in change.packs if (inline := await journal.inline_pack(pack)) is not None]
@@ -87,12 +87,12 @@ async def _rewrite_early_packs(config: Config, journal: Journal, store: ObjectSt
 
 async def set_aside(journal: Journal, repository: RepoId, error: Exception | str) -> None:
     """Set the repository aside, for the scrub to repair."""
-    with suppress(JournalDamaged):  # in that case, loading the row reports the damage
+    with suppress(JournalDamaged):  # a damaged row is reported later, when it is loaded
         await journal.set_aside(repository, SetAside(Cause.DAMAGED, str(error)))
 
 
 async def _sweep_one(store: ObjectStore, loaded: Loaded) -> Counter[str]:
-    """Remove one repository's leftovers. An unsynced deletion may have left folders whose names differ only in case."""
+    """Remove one repository's leftovers. After an unsynced deletion, these include folders whose names differ only in case."""
     register, swept = loaded.register, Counter[str]()
     if register.deleted_at_version > loaded.synced:
         for name in await store.cleanup.namesakes(register.repository):

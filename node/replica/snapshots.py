@@ -52,7 +52,7 @@ async def staged_snapshot(
     *,
     lossy: bool = False,
 ) -> Snapshot:
-    """Fetch and verify a snapshot newer than ``here``, and stage its packs. For ``lossy``, see ``catch_up.staged_history``.
+    """Fetch and verify a newer snapshot, and stage its packs. ``catch_up.staged_history`` explains the ``lossy`` option.
 
     Raises:
         NoSnapshot, StorageError, Busy

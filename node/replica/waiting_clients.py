@@ -45,8 +45,8 @@ class WaitingClients:
         self._waiting.pop(txn, None)
 
     def answer_when_visible(self, txn: TxnId, outcome: Outcome) -> None:
-        """Answer a client, once its committed change is visible to reads. The wait for that is limited, because a failing
-        disk must not delay a decision."""
+        """Answer a client once its committed change is visible to reads. The wait has a timeout, so that a failing disk cannot
+        hold back the answer."""
         if outcome.position is not None and self._applier.applied < outcome.position.version:
             self._tasks.spawn(self._answer_later(txn, outcome, outcome.position.version))
         else:
@@ -68,7 +68,7 @@ class WaitingClients:
             self._tasks.spawn(self._transactions.end_again(txn, outcome))
 
     async def give_up(self, reason: str, voters: VoterSet) -> None:
-        """Answer each waiting client with ``unknown`` after its deadline, because the machine may have lost its request."""
+        """Wait for the deadline, then answer the remaining clients with ``unknown``. Their requests may have been lost."""
         txns, config = list(self._waiting), self._config
         await asyncio.sleep(config.prepare_timeout_s + config.abort_timeout_s)
         for txn in txns:
@@ -83,8 +83,8 @@ class WaitingClients:
                 answer.set_result(outcome)
 
     def _with_base(self, submitted: TxnId, outcome: Outcome) -> Outcome:
-        """Add the last attempt's ID and base, so that any node can determine the outcome (``settling.py``). A request is never
-        proposed after an ``unknown`` outcome. If it was never proposed at all, a lookup with any base reports "aborted"."""
+        """Add the last attempt's ID and base to an ``unknown`` outcome, so that any node can look up the real outcome later
+        (``settling.py``). The request will not be proposed again. If it was never proposed, every lookup reports "aborted"."""
         if (last_try := self._transactions.last_try(submitted)) is None:
             return outcome
         (txn, version), applied = last_try, self._applier.register

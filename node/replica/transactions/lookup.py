@@ -28,7 +28,7 @@ _FORGOTTEN: Mapping[str, Any] = {
     "outcome": OutcomeKind.UNKNOWN,
     "reason": "its node stopped before it was decided; if it reached a voter it will be settled, otherwise it was never sent",
 }
-"""Field overrides for a transaction undecided at shutdown. A peer may have accepted it, so its outcome is unknown (C6)."""
+"""Marks a transaction that was undecided at shutdown. Its outcome is unknown, because a peer may have accepted it (C6)."""
 
 
 async def _any(record: TransactionRecord) -> bool:
@@ -49,10 +49,10 @@ class Records:
         return msgspec.json.encode(record).decode() if record else ""
 
     async def find(self, txn: TxnId, shown: Shown = _any) -> TransactionRecord | None:
-        """Return the most complete record, preferring one with a final outcome. The node that received the request has the best
-        record, with all votes and phases. If that record is unavailable, one is built from history.
+        """Return the most complete record of a transaction. A record with a final outcome is preferred. Only the node that
+        received the request has all votes and phases. If that node's record is unavailable, a record is built from history.
 
-        Hidden and missing records must be indistinguishable by their lookup steps, so ``shown`` must not query peers."""
+        ``shown`` must not query peers, because the extra query would reveal that a hidden record exists."""
         own = await self._own(txn)
         if own is not None and own.phases_ms and certain(own) and await shown(own):
             return own
@@ -74,7 +74,7 @@ class Records:
         """Whether the transaction is the deletion at version ``deleted_at``, or came after it."""
         if not deleted_at:
             return True
-        if record.position is None:  # no version, so compare times: the record may belong to a deleted repository
+        if record.position is None:  # the record has no version, so use its time to tell whether it predates the deletion
             (deletion,) = await self._journal.history(record.repository, deleted_at - 1, 1)
             return record.submitted_at_ms > deletion.committed_at_ms
         return record.position.version >= deleted_at

@@ -42,9 +42,9 @@ class _Running:
     """The transaction ID used in the last ballot or hand-off, and that attempt's ``Base`` version."""
     delegated: bool = False
     handed_off: bool = False
-    """Whether the current attempt was handed to the round's owner, which may propose it on any base version (C9)."""
+    """Whether the current attempt was handed to the round's owner. The owner may propose it on any base version (C9)."""
     handed_in: bool = False
-    """Whether another voter has handed the request to this node. That voter records and counts the transaction."""
+    """Whether this node received the request from another voter. If so, that voter records and counts the transaction."""
 
 
 class Transactions:
@@ -73,7 +73,7 @@ class Transactions:
         return recent or any(each.record.kind not in _MAINTENANCE for each in self._running.values())
 
     def running(self, txn: TxnId) -> TransactionRecord | None:
-        """Return the record so far. Requests handed to this node are omitted, since the sender may have answered the client."""
+        """Return a running transaction's record. Ignore requests from other voters, whose clients may have an answer by now."""
         running = self._running.get(txn)
         return replace(running.record, phases_ms=dict(running.watch.phases_ms)) if running and not running.handed_in else None
 
@@ -102,12 +102,12 @@ class Transactions:
             running.watch.enter("prepare", self._clock.now())
 
     def with_vote_times(self, txn: TxnId, outcome: Outcome) -> Outcome:
-        """Add the vote timings to the outcome of a request handed to this node, so that the sender can record them."""
+        """Add the vote timings to an outcome, so that the voter that handed off the request can record them."""
         running = self._running.get(txn)
         return replace(outcome, votes=with_times(outcome.votes, running.times.heard)) if running and running.times else outcome
 
     def proposed(self, op: AcceptOp) -> None:
-        """Record that this node starts writing its own proposal. A "no change" proposal abandons the previous attempt."""
+        """Record that this node starts writing its own proposal. If it proposes "no change", the last attempt is abandoned."""
         ballot, now = op.ballot, self._clock.now()
         if op.change is None:
             if (given_up := self._ballots.get((op.repository, ballot.round, ballot.attempt - 1))) is not None:
@@ -126,8 +126,8 @@ class Transactions:
             times.accepted(op.ballot.node, disk_s, self._clock.now())
 
     def on_reply(self, peer: NodeId, reply: Vote | Refused) -> VoterReport | None:
-        """Record a reply to a prepare, even if the change is already decided or its transactions have ended. Return the peer's
-        report, or ``None`` for a duplicate reply and for a reply to a claim or an abort."""
+        """Record a peer's reply to a prepare, and return the peer's report. Late replies are recorded too, even after the
+        transactions have ended. Return ``None`` if the reply is a duplicate, or if it answers a claim or an abort."""
         times = self._ballots.get((reply.repository, reply.ballot.round, reply.ballot.attempt))
         if times is None or (report := times.record_reply(peer, reply, self._clock.now())) is None:
             return None
@@ -146,19 +146,19 @@ class Transactions:
         if self._running:
             for request in requests:
                 if (running := self._running.get(first_try(request.txn))) is not None:
-                    if running.handed_off:  # the round's owner decided, but the record still needs the usual phases
+                    if running.handed_off:  # add the "decide" phase to the record, although another node made the decision
                         running.watch.enter("decide", self._clock.now())
                     running.watch.enter("answer", self._clock.now())
 
     def last_try(self, submitted: TxnId) -> tuple[TxnId, int | None] | None:
-        """Return the ID and base version of the last proposal or hand-off; earlier attempts are aborted (C6). The version is
-        ``None`` if nothing was sent. The result is ``None`` if the transaction is not running or was delegated (P15)."""
+        """Return the ID and base version of the last proposal or hand-off. All earlier attempts were aborted (C6). If nothing
+        was sent, the version is ``None``. If the transaction is not running or was delegated (P15), return ``None``."""
         running = self._running.get(submitted)
         return (running.last_try or (submitted, None)) if running and not running.delegated else None
 
     def end(self, submitted: TxnId, outcome: Outcome) -> TransactionRecord | None:
-        """Finish the record with the outcome that the client receives. Every record ends here, once. Return ``None`` if the
-        transaction is no longer running; the caller must then call ``end_again``."""
+        """Finish a transaction's record with the outcome that the client receives. This happens exactly once per record.
+        Return ``None`` if the transaction is no longer running. The caller must then call ``end_again``."""
         running = self._running.pop(submitted, None)
         if running is None:
             return None
@@ -213,10 +213,10 @@ class Transactions:
         return told
 
     async def settle(self, change: Change, kind: OutcomeKind, by: str, entry: HistoryEntry | None = None) -> None:
-        """Record the outcome of transactions with no waiting client. The outcome comes from history or from a settled doubt.
+        """Record the outcome of transactions that no client is waiting for. It comes from history or from a settled doubt.
 
-        A definite abort is also recorded for other nodes' transactions, because history does not contain it, and the node that
-        received the request may be gone or may never learn of the abort.
+        Definite aborts are recorded even for other nodes' transactions. History contains no aborts, and the node that received
+        the request may be gone or may never learn of the abort.
         """
         for request in change.requests:
             submitted = first_try(request.txn)

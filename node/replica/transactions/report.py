@@ -40,7 +40,7 @@ class Report:
         self.votes: Counter[tuple[str, str]] = Counter()
         self.vote_seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
         self.joins = self.sweeps = self.packs_replaced = self.bytes_saved = self.packs_deleted = 0
-        """Totals since startup. All but ``packs_deleted`` cover every change applied here, including other nodes' changes."""
+        """Totals since startup. They include changes that other nodes coordinated, except that ``packs_deleted`` is local."""
         self.history_bytes_saved = 0
         self._packing: list[str] = []
         self._debug = debug

@@ -1,7 +1,7 @@
-"""Determines a transaction's outcome from its base alone, on any node and without any record of it (C6).
+"""Determines a transaction's outcome from its base version alone. Any node can do this, even without a record (C6).
 
-A client with an ``unknown`` outcome has the ID and the base of its last attempt. The request is never retried, so it was
-committed if the change after that base contains the ID, and aborted otherwise.
+A client that receives ``unknown`` also receives the ID and base of its last attempt. That attempt is never retried. So the
+transaction was committed if the change after that base contains the ID, and was aborted otherwise.
 
 If the base is still the last version, history proves nothing yet, because the change may survive on one voter (C3). This node's
 coordinator then proposes "no change" on that base. Such a proposal keeps the version, so an earlier "no change" proves nothing:
@@ -31,7 +31,7 @@ from node.replica.reads import Reader, refuse_if_set_aside
 from node.replica.transactions.recorder import first_try
 
 SETTLE_EVERY_S = 0.5
-"""The minimum interval between a repository's "no change" proposals triggered by lookups. Each costs an fsync per voter."""
+"""Lookups trigger at most one "no change" proposal per repository in this interval. Each proposal costs an fsync per voter."""
 REPOSITORIES_MAX = 4096
 PAUSE_S = 0.1
 """The pause between two queries of the voters."""
@@ -55,10 +55,10 @@ class Settling:
         self._settled_at: BoundedDict[RepoId, float] = BoundedDict(REPOSITORIES_MAX)
 
     async def fate(self, replica: ReplicaHost, txn: TxnId, base: int, *, may_settle: bool) -> Fate:
-        """Determine the outcome of ``txn`` within ``read_timeout_s``. Without ``may_settle``, nothing is proposed.
+        """Determine the outcome of ``txn`` within ``read_timeout_s``. Propose "no change" only if ``may_settle`` is true.
 
         Raises:
-            VersionNotReached: a majority does not know this base, so no node can have reported it to a client.
+            VersionNotReached: a majority does not know the base version, so the client cannot have received it from a node.
         """
         if handed := base >= HANDED:
             base -= HANDED
@@ -86,7 +86,7 @@ class Settling:
             try:
                 answers = await self._majority.answers(voters, replica.status())
             except VotersChanged:
-                continue  # the next read follows the handover
+                continue  # the next read will catch up with the handover
             if ballot := self._blocked(voters, answers, base, promised):
                 return Fate(OutcomeKind.ABORTED, f"no change was accepted on version {base} by a blocking set at {ballot}")
             self._throttled(replica, partial(replica.settle, base))
@@ -118,13 +118,13 @@ class Settling:
     async def _from_index(self, replica: ReplicaHost, txn: TxnId) -> Fate | None:
         """Return a ``committed`` outcome if any attempt of the transaction is in history."""
         found = await self._journal.find(first_try(txn), retries=True)
-        refuse_if_set_aside(replica)  # its history may be damaged
+        refuse_if_set_aside(replica)  # the history of a set-aside replica may be damaged
         if found is None or found[0] != replica.repository:
             return None
         return Fate(OutcomeKind.COMMITTED, "found in history", found[1].change.position)
 
     def _blocked(self, voters: VoterSet, answers: Mapping[NodeId, Status], base: int, above: Ballot) -> Ballot | None:
-        """Return the ballot at which a blocking set accepted this node's "no change" on ``base``, if it exceeds ``above``."""
+        """If a blocking set accepted this node's "no change" at a ballot higher than ``above``, return that ballot."""
         me = self._env.config.me
         own = answers.get(me)
         if own is None or own.accepted_change or own.accepted_base.version != base:
@@ -141,7 +141,7 @@ class Settling:
 
     async def _from_history(self, replica: ReplicaHost, txn: TxnId, base: int) -> Fate:
         entries = await self._journal.history(replica.repository, base, 1)
-        refuse_if_set_aside(replica)  # its history may be damaged
+        refuse_if_set_aside(replica)  # the history of a set-aside replica may be damaged
         if not entries or entries[0].change.base.version != base:
             raise ReadUnavailable(f"this node's journal does not have version {base + 1} yet")
         change = entries[0].change

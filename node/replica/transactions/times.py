@@ -36,12 +36,12 @@ class Stopwatch:
 
 @dataclass(slots=True)
 class BallotTimes:
-    """One change that this node has proposed, and when each voter answered."""
+    """The vote timings for one change that this node has proposed."""
 
     watches: list[Stopwatch]
     """The stopwatches of the change's requests."""
     asked_at: float
-    """When the prepare was first sent to the peers. Before it is sent, the time when the local write began."""
+    """When the prepare was first sent to the peers. Until then, this field is the start time of the local write."""
     open: bool = True
     """Whether votes still count, because the change has been neither decided nor abandoned."""
     heard: dict[NodeId, VoterReport] = field(default_factory=dict)
@@ -67,7 +67,7 @@ class BallotTimes:
         return report
 
     def close(self, phase: str, now: float) -> None:
-        """End the vote count, and begin ``phase`` for the change's requests."""
+        """Stop counting votes, and switch the stopwatch of each request to ``phase``."""
         if self.open:
             self.open = False
             for watch in self.watches:

@@ -1,7 +1,7 @@
 """Copies large packs to a quorum before their change is proposed, so that a slow transfer delays only its own push (O3).
 
 The peers download from this node, so this node sees the progress of every transfer. A transfer never times out while it makes
-progress. Checking a replacement pack (K2) shows no progress, so a peer that answers heartbeats gets extra time for the check.
+progress. No progress is visible while a peer checks a replacement pack (K2), so it gets extra time if it answers heartbeats.
 """
 
 import asyncio
@@ -64,8 +64,8 @@ class Distributor:
         part: Literal["piece", "rest"] | Unset = UNSET,
         copied: Callable[[int], None] = lambda size_bytes: None,
     ) -> str:
-        """Copy large packs to a quorum before the vote (O3). Return "" or an error message. See ``Stage`` for the options;
-        ``copied`` receives each peer's ``Staged.copied_bytes``."""
+        """Copy large packs to a quorum before the vote (O3). Return "" or an error message. ``Stage`` explains the options.
+        The ``copied`` callback is called with the number of bytes that each peer has copied."""
         message = Stage(register.repository, packs, (self._config.me,), replaces, version, marked, parent, part)
         voters, quorum = register.voters, self._nodes.quorum(register.repository, register.voters)
         suspected = self._peers.suspected.intersection(voters.nodes)

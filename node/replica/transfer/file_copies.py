@@ -22,7 +22,7 @@ from node.protocol.model.lfs import LargeFile
 from node.replica.transfer.moves import Transfers
 
 VOTE_S = 0.5
-"""How long a voter waits for a missing file before voting no. It is asked again if its vote is needed (C3)."""
+"""How long a voter waits for a missing file before it votes no. The coordinator asks again if it needs the vote (C3)."""
 STAGED_S = 600.0
 """How long a copy of an uploaded file is kept while the upload is uncommitted."""
 FETCHES_MAX = 16
@@ -42,7 +42,7 @@ class FileCopies:
         self.lost: set[LargeFile] = set()
         """The files in ``wanted`` that could not be fetched from any node at the last attempt."""
         self.came, self.activity = asyncio.Event(), asyncio.Event()
-        """Both events wake the reconciler. ``came`` is set when a file is wanted or arrives, ``activity`` on any change."""
+        """Both events wake the reconciler. ``came`` is set when a file is wanted or arrives. Any change sets ``activity``."""
         self._config = config
         self._peers = peers
         self._store = store
@@ -59,7 +59,7 @@ class FileCopies:
     # ------------------------------------------------------------ for changes
 
     async def follow(self, holder: NodeId, message: StageFile) -> str:
-        """Copy an upload as it arrives, even if the holder stops waiting (L2). Return "" once it is durable, or an error."""
+        """Copy an upload as it arrives (L2). Return "" once it is durable, or an error. Cancellation does not stop the copy."""
         if (task := self._following.get(message.upload)) is None:
             if message.upload not in self._keeping:
                 keeping = self._keeping[message.upload] = self._tasks.spawn(self._keep(message))
@@ -102,7 +102,7 @@ class FileCopies:
         self.want(change.files)
 
     def _rely_on_uploads(self, change: Change) -> None:
-        """Let fetches share this change's running transfers, as those uploads are complete and valid. Others may be slow."""
+        """Let fetches wait for this change's uploads, which are complete and valid. Uploads of other changes may be slow."""
         for request in change.requests:
             task = self._following.get(_upload_of(request))
             if task is not None and request.lfs and (file := request.lfs.adds[0]) not in self._fetches:
@@ -134,7 +134,7 @@ class FileCopies:
     async def _from_any_peer(
         self, file: LargeFile, uploader: NodeId | None = None, upload: str = "", first: tuple[NodeId, ...] = ()
     ) -> str:
-        """Download a file. If a peer fails, resume from another. If the file is corrupt, retry the last peer from byte 0."""
+        """Download a file. If a peer fails, resume from another peer. If a resumed download is corrupt, start over."""
         first += incoming.holders if (incoming := self._transfers.bringing(file)) else ()
         others = sorted(self._holders, key=lambda node: node not in first)
         holders, failures = list(dict.fromkeys(filter(None, (uploader, *others)))), dict[NodeId, str]()
@@ -166,7 +166,7 @@ class FileCopies:
         return sorted(self._peers.others - self._peers.silent)
 
     async def _download(self, arriving: IncomingFile, holder: NodeId, question: DownloadFile) -> None:
-        """Download from one holder. A stall may be caused by a slow client, so heartbeats decide whether the holder is down."""
+        """Download from one holder. Heartbeats detect a dead holder, because a stall may only mean that the client is slow."""
         stall_s = self._config.stage_stall_timeout_s
         stall_s += self._config.body_timeout_s + stall_s if question.upload else 0
         pieces = self._peers.download(holder, question, stall_s=stall_s)
@@ -232,7 +232,7 @@ class FileCopies:
 
 
 def _upload_of(request: Request) -> str:
-    """Return the request's upload ID, which is its transaction ID without the suffix of a retry."""
+    """Return the request's upload ID: its transaction ID without the retry suffix."""
     return request.txn.partition(".")[0]
 
 

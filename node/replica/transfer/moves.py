@@ -33,7 +33,7 @@ class Transfers:
     def __init__(self, bytes_per_s: float, clock: Clock, transactions: Transactions) -> None:
         self.incoming: dict[RepoId, Incoming] = {}
         self.needed_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
-        """When each copy last took part in a handover. A copy is not deleted right after a handover."""
+        """When each copy was last needed for a handover. A copy that was needed recently is not deleted."""
         self.unfilled = BoundedDict[RepoId, None](REMEMBERED_MAX)
         """Repositories whose skipped history could not be fetched from any node at the last attempt."""
         self.progress = Progress()

@@ -32,12 +32,12 @@ class Packs:
         repository: RepoId,
         voters: Callable[[], Iterable[NodeId]] | None = None,
     ) -> None:
-        """A pack unavailable from its listed holders is requested from ``voters``, which defaults to all nodes."""
+        """If the listed holders cannot provide a pack, the ``voters`` are asked. By default, all other nodes are asked."""
         self._voters = voters or (lambda: cluster.nodes.others)
         self._config, self._storage, self._cluster, self._transfers = config, storage, cluster, transfers
         self._repository = repository
         self._swept = 0
-        """The version of the latest mark whose swept packs are known to be gone from the folder."""
+        """The start version of the last sweep whose packs are known to be gone from the folder."""
 
     async def is_swept(self, on_disk: Register, committed: Callable[[], Register]) -> bool:
         """Whether all swept objects are now invisible to new git processes (K3). Raises ``StorageError``."""
@@ -49,7 +49,8 @@ class Packs:
         return committed().marked == marked and marked in (0, self._swept)
 
     async def link(self, packs: tuple[PackRef, ...], parent: RepoId) -> tuple[PackRef, ...]:
-        """Stage a fork's packs by linking to the files of ``parent``. Return the packs not linked. Raises ``StorageError``."""
+        """Stage a fork's packs as links to its parent's files. Return the packs that still need to be staged.
+        Raises ``StorageError``."""
         store = self._storage.store
         for name in await store.cleanup.namesakes(parent):
             packs = tuple([pack for pack in packs if not await store.stage_linked(name, pack)])
@@ -95,7 +96,7 @@ class Packs:
         return f"{missing[0].name} was staged and is gone" if missing else ""
 
     def _parent(self, change: Change | Needs) -> str:
-        """The parent repository that a fork may share packs with. For a snapshot, it is looked up in the repository list."""
+        """The repository that a fork may share packs with. A snapshot names no parent, so the repository list is consulted."""
         if isinstance(change, Change):
             return change.requests[0].parent
         family = self._cluster.catalog.placement_id(self._repository)
@@ -121,7 +122,7 @@ class Packs:
         return packs
 
     async def _download(self, packs: tuple[PackRef, ...], holders: tuple[NodeId, ...], source: RepoId) -> None:
-        """Raises ``PackUnavailable``, ``PackRefused`` if a pack is invalid, or ``StorageError`` if it cannot be stored."""
+        """Raises ``PackUnavailable`` if no holder provides a valid pack, and ``StorageError`` if storing a pack fails."""
         others = [node for node in holders if node in self._cluster.peers.others]
         for pack in packs:
             await self._download_one(pack, others, source)

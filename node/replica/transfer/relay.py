@@ -22,7 +22,7 @@ from node.replica.transfer.distribute import CHECKED_BYTES_PER_S, STRAGGLERS_S
 from node.replica.transfer.file_copies import FileCopies, gathered
 
 UPLOAD_S_MAX = 7 * 86_400.0
-"""An upper bound only. The timeouts on the client's pace and on the peers' progress end a transfer much sooner."""
+"""The maximum duration of an upload. If the client or a peer stalls, other timeouts end the transfer much sooner."""
 
 
 class NoQuorum(NodeError):
@@ -111,7 +111,7 @@ class Relays:
                 await relay.until(lambda: len(relay.staged) == len(relay.sent))
 
     async def _enough(self, relay: _Relay, holds: Callable[[NodeId], bool]) -> None:
-        """Wait until the predicate ``holds`` is true for enough peers. Raises ``NoQuorum``."""
+        """Wait until ``holds(peer)`` is true for enough peers to form a quorum. Raises ``NoQuorum``."""
         stall_s = self._config.stage_stall_timeout_s + SYNC_BYTES / CHECKED_BYTES_PER_S
         needed = relay.quorum - relay.own
         try:

@@ -50,4 +50,4 @@ class Staging:
             problem = str(error) or type(error).__name__
         finally:
             self._staging.pop(digest, None)
-            self._feed(ObjectsStaged(digest, problem))  # always sent, because the machine waits for this event
+            self._feed(ObjectsStaged(digest, problem))  # the machine waits for this event, so send it even after an error

@@ -27,7 +27,7 @@ class AccessAge:
         self._file = file if self._long else None
         self._confirmation = Confirmation()
         self._version = 0
-        """A version that includes every change acknowledged before the last confirmation."""
+        """This version includes every change that was acknowledged before the last confirmation."""
 
     @property
     def acceptable(self) -> bool:
@@ -44,12 +44,12 @@ class AccessAge:
 
     @property
     def shared(self) -> tuple[int, float] | Unset:
-        """The value for ``Pong.access``. It is unset if the age limit is long, as the confirmation may predate a restart."""
+        """The value for ``Pong.access``. With a long age limit it is unset, because the confirmation may predate a restart."""
         age_s = self._confirmation.within(self._max_s, self._clock.instant())
         return UNSET if self._long or age_s is None else (self._version, age_s)
 
     def adopt(self, version: int, age_s: float, asked_at: Instant) -> None:
-        """Adopts a peer's confirmation of an already loaded version. The age is counted back from the ping's send time (B1)."""
+        """Adopts a peer's confirmation of a loaded version. ``age_s`` is the age at the time when the ping was sent (B1)."""
         if not self._long:
             self._record(Instant(asked_at.boot_s - age_s, asked_at.wall_s - age_s), version)
 
@@ -65,8 +65,8 @@ class AccessAge:
         return await self._file.load() if self._file and self._confirmation.asked_at is None else None
 
     def resume(self, stamp: Stamp) -> None:
-        """Resume from a saved stamp, whose version this node must have applied. Only wall-clock time survives a restart, so the
-        peers' clocks are consulted too, and a stamp from the future is treated as expired."""
+        """Restore the confirmation that was saved before a restart. This node must have applied its version. The age depends
+        on wall-clock time, so the peers' clocks are consulted too. A timestamp in the future counts as expired."""
         clock = self._clock
         now, median_s = clock.instant(), self._peers.heartbeats.wall_ms() / 1000
         if self._confirmation.asked_at is None and stamp.wall_s <= now.wall_s:

@@ -4,8 +4,8 @@ A decision needs no other node, except in two cases:
 
 - The records are valid for ``access_max_age_s`` from the start of the last majority read. A node that is cut off, frozen or
   rolled back therefore stops serving after that time.
-- Before a client with a credential is refused, a majority is queried, since the right may just have been granted. The query
-  starts after the request arrived, and all waiters share it. At most ten queries are sent per second, plus one per change.
+- Before the node refuses a client with a credential, it queries a majority, since the right may just have been granted. The
+  query starts after the request arrived, and all waiters share it. The limit is ten queries per second, plus one per change.
 
 If the query fails, the node answers "unknown" instead of refusing the client, because git forgets a password that was refused.
 """
@@ -55,10 +55,10 @@ QUERY_TIMEOUT_S = 1.0
 PAUSE_S = 0.1
 """The minimum interval between two queries."""
 FOLLOW_SHARE = 0.4
-"""A majority is queried again after this fraction of ``access_max_age_s``, in case this node has missed a change. If the query
-fails, there is still time to retry."""
+"""The node queries a majority again after this fraction of ``access_max_age_s``, in case it has missed a change. This leaves
+time to retry a failed query."""
 VOTER_SHARE, NON_VOTER_SHARE = 0.3, 0.6
-"""Replace ``FOLLOW_SHARE`` in a large cluster. Non-voters wait longer, so the voters' confirmations reach them first (B6)."""
+"""A large cluster uses these instead of ``FOLLOW_SHARE``. Non-voters wait longer, so they can reuse a voter's result (B6)."""
 
 NOW_S = 0.05
 
@@ -66,7 +66,7 @@ RECORDS_INLINE_MAX = 1000
 """Larger batches of records, as at startup, are parsed in a thread."""
 
 SHARED_MAX, SHARED_BYTES_MAX = 4096, 512
-"""Size limits of the cache of small list entries. Most new repositories share one blob, so caching it avoids running git."""
+"""Limits for the cache of small list entries. The cache saves git calls, because most new repositories have the same entry."""
 
 EVERYBODY = Who("anonymous", Right.OPERATOR, CLUSTER)
 
@@ -88,7 +88,7 @@ class Access:
     ) -> None:
         self.snapshot = Snapshot()
         self.stored = self.snapshot
-        """Like ``snapshot``, but includes the rights that an open cluster ignores, because a rename must still move them."""
+        """Like ``snapshot``, but includes the rights even in an open cluster. A rename must still update those rights."""
         self.refs = EMPTY
         """The Git tags in which the loaded access records are stored."""
         self.changed = asyncio.Event()
@@ -116,7 +116,7 @@ class Access:
         self._catalog = cluster.catalog
         self._follower = ListFollower(env, storage, registry, index_folder, self.load) if index_folder else None
         self._on_disk = False
-        """Whether the loaded list of repositories is read from disk (N7)."""
+        """Whether the list of repositories is kept on disk instead of in memory (N7)."""
 
     async def close(self) -> None:
         await self._tasks.end()
@@ -167,7 +167,7 @@ class Access:
         return Credential() if by.login and all(each.name != by.login.issuer for each in config.issuers) else by
 
     def seal(self, form: Form, words: Sequence[str], lifetime_s: int) -> str:
-        """Returns a cookie with these words, which every node can read with ``unseal`` until the lifetime ends."""
+        """Returns a signed cookie that contains ``words``. Any node can read it with ``unseal`` until it expires."""
         config, ends_s = self._env.config, self._wall_ms // 1000 + lifetime_s
         return form.seal([quote(word) for word in words], config.cluster, config.me, ends_s, self._env.signer.sign)
 
@@ -176,11 +176,11 @@ class Access:
         return words and [unquote(word) for word in words]
 
     async def resolve(self, name: RepositoryName, by: Credential) -> RepositoryName:
-        """Resolves a requested name to the repository's current name, with its ID as ``key``. Every entry point must call this
-        first, because the services treat an unresolved name as an ID. It checks no rights: pass the result to ``require``.
+        """Returns the repository's current name, with its ID as ``key``. Every entry point must call this method first, because
+        the services treat an unresolved name as an ID. The method checks no rights, so pass its result to ``require``.
 
-        A name in use rarely needs a majority query, because labels record renames (N5). An unused name needs one, as it may
-        just have been taken. Only a caller with read access to the name triggers the query, so the delay reveals nothing.
+        A known name rarely needs a majority query, because labels record renames (N5). An unknown name needs a query, because
+        it may be new. The query runs only if the caller has read access to the name, so the delay leaks no information.
         """
         catalog = self._catalog
         if not catalog.loaded:
@@ -192,7 +192,7 @@ class Access:
             return name
         allowed = (await self.decide(by, Right.FETCH, catalog.lists.id_of(name.key))).answer is Ruling.ALLOWED
         if allowed and (holder := catalog.lists.holder(name.key)) and self._may_be_recovered(holder):
-            await self._refresh_briefly()  # a recovery writes no label; on failure, local reads keep using the old id
+            await self._refresh_briefly()  # no label announces a recovery; if the refresh fails, local reads use the old ID
         confirmed = not allowed or catalog.lists.holder(name.key) or await self._refresh_briefly()
         found = catalog.lists.resolve(name)
         return found if confirmed else Resolved(found.owner, found.name, found.key, name, unconfirmed=True)
@@ -264,7 +264,7 @@ class Access:
 
     @property
     def voters(self) -> VoterSet | None:
-        """The voters of the access register, if it is loaded."""
+        """The voters of ``gitquorum/access``, or ``None`` if its replica is not in memory."""
         replica = self._registry.peek(REGISTER.key)
         return None if replica is None else replica.voters
 
@@ -290,19 +290,19 @@ class Access:
 
     @property
     def _wall_ms(self) -> int:
-        """The median of the members' clocks. One wrong clock must not reject a login, since git then forgets the password."""
+        """The median of the members' clocks. A single wrong clock could reject a login, and git would forget the password."""
         return self._cluster.peers.heartbeats.wall_ms()
 
     # ------------------------------------------------------------ the records
 
     @property
     def _version(self) -> int:
-        """The version of the loaded records. Versions loaded before a rejoin are ignored, as a rejoin may replace history."""
+        """The version of the loaded records. It is 0 if they were loaded before a rejoin, which may have replaced history."""
         incarnation, version = self._loaded
         return version if incarnation == self._storage.journal.identity.incarnation else 0
 
     async def run(self) -> None:
-        """Follow the register until cancelled."""
+        """Keep the access records up to date until this task is cancelled."""
         clock = self._env.clock
         await self._resume()
         while True:
@@ -331,18 +331,18 @@ class Access:
 
     @property
     def confirmation(self) -> tuple[int, float] | Unset:
-        """The version that a majority last confirmed, and the age of that confirmation, for the answer to a heartbeat."""
+        """The last version that a majority confirmed, and the age of that confirmation. Heartbeat replies include this pair."""
         return UNSET if self._storage.fence.refusal else self._age.shared
 
     def adopt_confirmation(self, version: int, age_s: float, asked_at: Instant) -> None:
-        """Adopts a peer's confirmation (B6). Voters never adopt one: they query a majority, and non-voters reuse the result."""
+        """Adopts a peer's confirmation (B6). Only non-voters do this. Voters always query a majority themselves."""
         replica = self._registry.peek(REGISTER.key)
         usable = replica is not None and not (replica.votes or replica.aside or self._unread or self._storage.fence.refusal)
         if usable and 0 < version <= self._version:
             self._age.adopt(version, age_s, asked_at)
 
     async def _resume(self) -> None:
-        """Resumes from the stored records, so that a node that restarts while it is cut off can keep serving."""
+        """Loads the stored access records at startup, so that a node can serve even if it restarts during a partition."""
         with suppress(NodeError):
             if stamp := await self._age.stored():
                 while self._storage.fence.refusal:  # noqa: ASYNC110 - once in a process
@@ -429,7 +429,7 @@ class Access:
                 self.changed.set()
             self._unread = frozenset(ref for ref in changed if ref in refs and refs[ref].oid not in blobs)
             if version > self._version:
-                self._queried_at = float("-inf")  # a client that was just locked out is refused without a pause
+                self._queried_at = float("-inf")  # skip the pause, so that a client who just lost access is refused at once
             self.refs, self._loaded, self._on_disk = refs, (incarnation, version), bool(followed)
             listed = [tag for tag in read if tag.startswith(LIST_PREFIXES)]
             self._catalog.advance(stored.lists, version, listed, followed.index if followed else None)
@@ -443,7 +443,7 @@ class Access:
                     self.shared[refs[tag].oid] = tag, blob
 
     def _changes(self, register: Register) -> tuple[Snapshot, set[RefName]]:
-        """Returns the base snapshot and the tags to load into it, excluding the entries of an on-disk repository list.
+        """Returns the snapshot to update and the tags to load into it. If the repository list is on disk, its tags are skipped.
         Raises ``ReadUnavailable`` if a long list is about to move to disk, to avoid loading that list into memory."""
         refs, before = register.refs, self.refs.resident if self._on_disk else self.refs
         if self._follower is not None and refs.resident is not refs:
@@ -455,7 +455,7 @@ class Access:
         return stored, refs.keys_changed_since(before) | self._unread
 
     async def _updated(self, stored: Snapshot, register: Register, read: Mapping[RefName, bytes | None]) -> Snapshot:
-        """Builds the next snapshot. An unreadable record denies access. A bad list entry raises, to prevent name reuse."""
+        """Builds the next snapshot. A bad record denies access. A bad list entry raises an error, so its name is not reused."""
         if missing := [tag for tag, blob in read.items() if blob == b"" and tag.startswith(LIST_PREFIXES)]:
             self._storage.damage_signs.add(register, f"records are missing: {min(missing)}")
             raise ReadUnavailable(f"the record {min(missing)} is missing on this node; ask another node")

@@ -21,10 +21,10 @@ from node.config import Issuer, is_protected
 from node.service.access.issuers import BadAnswer, Issuers, KeysUnknown, Metadata, client_session, read_json
 
 REDEEM_S = 10.0
-"""The timeout for redeeming a code, including the request for further claims."""
+"""The timeout for exchanging an authorization code for tokens, including the UserInfo request."""
 
 Fields = Mapping[str, Any]
-"""A query, an answer of the issuer, or a set of claims."""
+"""The fields of a URL query, of a response from the issuer, or of a token's claims."""
 
 _ERROR_CODE = re.compile(r"[a-z_]{1,40}")
 
