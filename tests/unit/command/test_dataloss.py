@@ -45,7 +45,7 @@ def test_no_loss_is_reported_for_a_disk_that_is_behind() -> None:
     assert lost(source("node-1", "answers", NEW), source("node-2", "disk", OLD), source("node-3", "disk", None)) == []
 
 
-def test_a_different_digest_at_the_same_version_counts_as_a_loss() -> None:
+def test_diverged_replicas_at_the_same_version_are_reported_as_data_loss() -> None:
     assert lost(source("node-1", "answers", OLD), source("node-2", "answers", OTHER)) == [
         ("node-2", "refs/heads/main", "9", "1")
     ]
@@ -104,9 +104,7 @@ def test_a_change_accepted_by_an_unreachable_node_is_reported_as_possibly_acknow
     assert (result["undecided"], said) == (False, ""), "version 4 is decided, whatever it is"
 
 
-async def test_all_pages_are_read_but_refs_are_fetched_only_for_repositories_at_risk(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+async def test_dataloss_reads_every_page_of_repositories(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Stopping after one page would wrongly report that nothing would be lost."""
     monkeypatch.setattr(command, "PAGE", 2)
     place = ClusterNode("node-1", 3001, tmp_path)
@@ -126,14 +124,14 @@ async def test_all_pages_are_read_but_refs_are_fetched_only_for_repositories_at_
     assert _repository("o/r4", sources)["lost"] == [{"node_id": "node-1", "ref": MAIN, "oid": oid(5), "kept": None}]
 
 
-def test_a_recreated_journal_makes_the_result_uncertain(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_report_is_uncertain_if_a_node_has_lost_its_journal(monkeypatch: pytest.MonkeyPatch) -> None:
     wiped = Source("node-2", "disk", "503", forgot="it has lost its earlier data: its journal is empty")
     result, said = run(monkeypatch, source("node-1", "answers", OLD), wiped, source("node-3", "nothing", None))
     assert not result["certain"]
     assert "only node-2, node-3 held cannot be listed" in said
 
 
-async def test_the_journal_of_an_unreachable_node_reveals_earlier_data_loss(tmp_path: Path) -> None:
+async def test_dataloss_reads_from_the_journal_whether_a_node_has_lost_data(tmp_path: Path) -> None:
     place = ClusterNode("node-1", 3001, tmp_path)
     place.data.mkdir()
     journal = SqliteJournal.open(place.data, node=ME, cluster="test")
@@ -149,7 +147,7 @@ async def test_the_journal_of_an_unreachable_node_reveals_earlier_data_loss(tmp_
     await journal.close()
 
 
-def test_a_journal_copy_is_repeated_if_the_log_is_reset_meanwhile(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_the_journal_is_copied_again_if_its_wal_was_reset_meanwhile(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     database, log, folder = tmp_path / "journal.sqlite", tmp_path / "journal.sqlite-wal", tmp_path / "copy"
     folder.mkdir()
     database.write_bytes(b"old")
@@ -172,7 +170,7 @@ def test_a_journal_copy_is_repeated_if_the_log_is_reset_meanwhile(monkeypatch: p
     ("voters", "proposed", "unrestored", "certain"),
     [("125", "", "", True), ("156", "", "", False), ("125", "156", "", False), ("125", "", "2", False)],
 )
-def test_the_result_is_certain_only_if_every_majority_includes_an_inspected_node(voters, proposed, unrestored, certain):
+def test_the_report_is_certain_only_if_every_majority_includes_an_inspected_node(voters, proposed, unrestored, certain):
     held = replace(OLD, voters=VoterSet.of(f"node-{n}" for n in voters))
     held.next_voters = held.voters.successor((f"node-{n}" for n in proposed), 1) if proposed else None
     known = [

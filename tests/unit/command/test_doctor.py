@@ -46,7 +46,7 @@ def test_a_broken_component_of_a_ready_node_is_reported(node, capsys, monkeypatc
 
 
 @pytest.mark.parametrize(("state", "expected"), [("alive", []), ("suspected", ["nodes"])])
-def test_doctor_asks_peers_about_a_member_that_it_cannot_reach_itself(node, capsys, state, expected):
+def test_doctor_asks_the_cluster_about_an_unreachable_member(node, capsys, state, expected):
     with answering(Server()) as stopped:
         peer = {"node_id": "node-2", "url": stopped.url, "state": state, "reason": ""}
     node.answer("GET /health", 200, HEALTH | {"peers": [peer]})

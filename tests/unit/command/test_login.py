@@ -1,4 +1,4 @@
-"""Logins, and how commands choose their cluster."""
+"""Tests logging in, and how commands choose which cluster to contact."""
 
 import io
 import json
@@ -50,7 +50,7 @@ def git_password(url):
     return done.stdout.partition("password=")[2].strip()
 
 
-def test_git_gets_the_token_only_for_this_cluster_and_only_until_logout(node, login, tmp_path, capsys):
+def test_git_gets_the_token_only_for_the_logged_in_cluster(node, login, tmp_path, capsys):
     settings = "[credential]\n\thelper = store\n"
     (tmp_path / ".gitconfig").write_text(settings)
     assert login(f"{node.url}/") == login(f"{node.url}/ada/web.git") == Exit.OK
@@ -107,14 +107,14 @@ def test_cluster_wide_commands_use_the_node_url_from_the_environment(node, monke
     assert "gitquorum up" not in "".join(capsys.readouterr())
 
 
-def test_lists_are_paginated_under_a_path_prefix(node, capsys):
+def test_pagination_works_if_the_node_url_has_a_path_prefix(node, capsys):
     node.answer("GET /git/repos?limit=100", 200, {"repositories": []}, Link='</git/repos?cursor=a>; rel="next"')
     node.answer("GET /git/repos?cursor=a", 200, {"repositories": [{"repo_id": "ada/web"}]})
     assert main(["repo", "list", "--node", node.url]) == Exit.OK
     assert "ada/web" in capsys.readouterr().out
 
 
-def test_urls_are_normalized_and_tokens_are_never_shared_with_a_plain_http_node():
+def test_a_token_is_never_shared_with_a_plain_http_node():
     assert node_url(" Git.Example.org:443/Code/ ") == "https://git.example.org/Code"
     assert may_share_token("https://a.example", "https://b.example")
     assert not may_share_token("https://a.example", "http://b.example")

@@ -65,7 +65,7 @@ def test_pruning_removes_nothing_if_the_temporary_folder_is_full(tmp_path, monke
         assert (folder.numbers(), list(folder.files())) == ([1, 2], [unneeded])
 
 
-def test_the_repository_list_in_a_snapshot_is_verified_but_not_loaded(monkeypatch):
+def test_verifying_a_snapshot_does_not_load_the_repository_list_into_memory(monkeypatch):
     monkeypatch.setattr("node.protocol.recovery.snapshot.REFS_PER_PAGE", 2)
     monkeypatch.setattr("node.protocol.model.certificate.Certificate.flaw", lambda *_: None)
     refs = {"refs/tags/ada": Ref("1" * 40)} | {entry_tag(f"acme/{name}"): Ref("2" * 40) for name in "abc"}
@@ -82,7 +82,7 @@ def test_the_repository_list_in_a_snapshot_is_verified_but_not_loaded(monkeypatc
             value_in(lines, REGISTER.key, SIGNERS)
 
 
-def test_a_large_backup_in_format_3_uses_table_files_that_are_verified(tmp_path, monkeypatch, capsys):
+def test_a_large_backup_uses_separate_table_files_in_format_3(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr("node.catalog.repositories.IN_MEMORY_MAX", 0)
     made = snapshot()
     with writing(tmp_path) as folder:
@@ -102,7 +102,7 @@ def test_a_large_backup_in_format_3_uses_table_files_that_are_verified(tmp_path,
     assert (damage["file"], damage["backups"], damage["repositories"]) == (tables[1], [3, 4], ["all repositories"])
 
 
-def test_dataloss_loads_only_the_list_entries_needed_for_its_report(monkeypatch):
+def test_dataloss_loads_only_the_relevant_entries_of_the_repository_list(monkeypatch):
     stays = {"same": "1", "moved": "2", "deleted": "3", "accepted": "4", "recent": "5"}
     disks = {"node-2": {**stays, "moved": "6", "new": "7"}, "node-3": {"same": "0"}}
     del disks["node-2"]["deleted"]

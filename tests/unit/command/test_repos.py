@@ -180,7 +180,7 @@ def test_the_proxy_in_the_environment_is_ignored(server: Server, monkeypatch: py
     assert client.get(server.url, "/livez").ok
 
 
-def test_the_command_filters_by_owner_itself_if_the_node_is_too_old(server: Server) -> None:
+def test_the_owner_filter_is_applied_locally_if_the_node_does_not_support_it(server: Server) -> None:
     server.answer("GET /repos?limit=1000&owner=b", 422, {"title": "Invalid request"})
     server.answer("GET /repos?limit=1000", 200, {"repositories": [{"repo_id": "a/a"}], "next": "c"})
     server.answer("GET /repos?limit=1000&cursor=c", 200, {"repositories": [{"repo_id": "B/b"}], "next": None})

@@ -188,7 +188,7 @@ def test_a_rotation_cannot_finish_until_every_node_has_the_new_key(machines, kin
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_doctor_repairs_a_node_that_missed_an_immediate_key_replacement(machines, kind):
+def test_following_the_advice_of_doctor_repairs_a_node_that_missed_a_rotation(machines, kind):
     machines.down = {1}
     assert machines.run(2, f"{kind} rotate --now --yes") == Exit.UNAVAILABLE
     machines.down, wanted = set(), machines.keys(kind)[1]
@@ -199,7 +199,7 @@ def test_doctor_repairs_a_node_that_missed_an_immediate_key_replacement(machines
     assert machines.all_trust_each_other()
 
 
-def test_a_removed_machine_gets_no_key_even_if_stored_node_lists_are_stale(machines):
+def test_a_removed_machine_never_receives_the_new_key(machines):
     machines.removed, before = {3}, machines.keys("hook")
     assert machines.run(1, "hook rotate") == Exit.OK
     assert {number for number, _, _ in machines.wire} == {1, 2}
@@ -216,7 +216,7 @@ def test_a_node_sends_no_secrets_unless_it_can_confirm_the_member_list(machines)
     assert machines.wire == []
 
 
-def test_rotating_in_a_copy_of_a_folder_changes_no_running_node(machines, monkeypatch, tmp_path):
+def test_a_rotation_run_in_a_copied_folder_does_not_affect_running_nodes(machines, monkeypatch, tmp_path):
     before, machines.folders[4] = machines.keys("ssh"), shutil.copytree(machines.folders[1], tmp_path / "staging")
     monkeypatch.setattr(Config, "from_file", FROM_FILE)
     assert machines.run(4, "ssh rotate --now --yes") == Exit.UNAVAILABLE
@@ -254,7 +254,7 @@ def test_a_machine_that_joins_during_a_rotation_gets_both_keys(machines, tmp_pat
     assert [joined[kind].fingerprints for kind in KINDS] == [machines.keys(kind)[0] for kind in KINDS]
 
 
-def test_a_read_only_folder_is_reported_and_can_then_be_updated_locally(machines, monkeypatch):
+def test_a_rotation_fails_while_the_folder_of_a_node_is_read_only(machines, monkeypatch):
     opened = os.open
 
     def refuse(path, flags, *more):
@@ -272,7 +272,7 @@ def test_a_read_only_folder_is_reported_and_can_then_be_updated_locally(machines
     assert len(set(machines.keys("hook"))) == 1
 
 
-def test_a_ca_rotation_is_refused_if_it_is_useless_or_would_disconnect_nodes(machines):
+def test_a_ca_rotation_is_refused_if_a_node_has_no_mutual_tls_or_uses_a_custom_ca(machines):
     machines.configs[2] = machines.configs[2].model_copy(update={"mutual_tls": "off"})
     assert machines.run(1, "ca rotate") == Exit.FAILED
     assert "node-2 cannot take part" in machines.said
@@ -282,7 +282,7 @@ def test_a_ca_rotation_is_refused_if_it_is_useless_or_would_disconnect_nodes(mac
     assert "your own CA" in machines.said
 
 
-def test_a_damaged_file_stops_a_rotation_until_it_is_overwritten(machines):
+def test_rotation_fails_until_a_damaged_key_file_is_replaced(machines):
     (machines.folders[2] / "ssh.key").write_text("oops")
     assert machines.run(1, "ssh rotate") == Exit.FAILED
     assert machines.run(1, "ssh rotate --copy-from 2") == Exit.FAILED

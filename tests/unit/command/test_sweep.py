@@ -8,7 +8,7 @@ from node.command.output import Output
 from node.command.repo import sweep
 
 
-def test_a_long_sweep_is_announced_and_does_not_fill_the_access_log(
+def test_the_command_polls_infrequently_during_a_long_sweep(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     pauses: list[float] = []

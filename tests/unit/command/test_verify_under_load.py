@@ -16,7 +16,7 @@ from tests.support.fakes.canned_server import Server, answering
         pytest.param(["5a - 5a", "5a 5a 5a"], True, id="busy"),
     ],
 )
-def test_verify_compares_replicas_with_the_highest_version_from_its_first_poll(answers, agree, monkeypatch):
+def test_verify_requires_replicas_to_reach_the_highest_version_seen_in_the_first_poll(answers, agree, monkeypatch):
     def answer(_):
         digests = answers[min(len(server.asked), len(answers)) - 1].split()
         versions = [(None if digest == "-" else int(digest[0]), digest) for digest in digests]

@@ -12,14 +12,14 @@ from node.command.output import CommandError
 
 
 def wait_for(left: Iterable[int]) -> Mock:
-    """Waits for a fake node until ``left`` yields 0, and returns the output. The clock advances one second per reading."""
+    """Waits for a fake node until ``left`` yields 0, and returns the mock output. Each clock call advances time by 1 s."""
     answers = (NodeAnswer(503 if number else 200, {"detail": f"it waits for {number} repositories"}) for number in left)
     with patch.multiple(waiting, get=Mock(side_effect=answers), time=Mock(monotonic=count().__next__), processes=Mock()):
         waiting.wait_serving(Mock(), output := Mock())
     return output
 
 
-def test_a_long_rejoin_does_not_fail_and_the_delay_is_explained() -> None:
+def test_a_long_rejoin_shows_progress_instead_of_timing_out() -> None:
     assert "does not serve yet: it waits for" in wait_for(reversed(range(100))).progress.call_args.args[0]
 
 

@@ -63,7 +63,7 @@ class HookCluster(InProcessCluster):
         self._tips = Counter({key: tip for key, tip in self._tips.items() if key[0] != name})
 
     async def move(self, name: str, branches: Sequence[str] = ("main",), by: Credential = ADA) -> int:
-        """Advances each branch to the next numbered test object in a single push. Returns the new version."""
+        """Moves all ``branches`` forward in one push, and returns the new version of the repository."""
         tips = self._tips
         commands = [Command(RefName(f"refs/heads/{b}"), oid(tips[name, b]), oid(tips[name, b] + 1)) for b in branches]
         outcome = _committed(await self.service.pushes.push(RepositoryName.parse(name), commands, stream(b""), by=by))
@@ -71,7 +71,7 @@ class HookCluster(InProcessCluster):
         return outcome.position.version if outcome.position else 0
 
     def spans(self) -> list[tuple[str, int, int]]:
-        """Returns (repository, from, to) for each event accepted by the receiver."""
+        """Returns (repository, old version, new version) for each event that the receiver accepted."""
         return [(event["repository"], event["from"], event["to"]) for event in self.receiver.events]
 
 

@@ -92,7 +92,7 @@ async def test_pushes_are_merged_into_one_event_while_the_receiver_is_down() -> 
 
 
 @simulated
-async def test_a_change_without_ref_updates_produces_no_event_and_leaves_no_gap() -> None:
+async def test_a_change_that_updates_no_refs_produces_no_event() -> None:
     async with HookCluster() as world:
         await world.hook("bob/*")
         await world.make("bob/web")
@@ -144,7 +144,7 @@ async def test_excess_refs_and_changes_are_omitted_and_counted(monkeypatch: pyte
 
 
 @simulated
-async def test_commit_statuses_produce_no_event_and_do_not_hide_a_later_push(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_push_is_reported_even_after_many_commit_status_updates(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(events, "CHANGES_MAX", 3)
     async with HookCluster() as world:
         await world.make("bob/web")

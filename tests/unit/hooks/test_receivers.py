@@ -46,7 +46,7 @@ async def test_requests_use_no_redirect_proxy_or_cookie(
     ],
     ids=["endless body", "no HTTP", "endless header", "hangs"],
 )
-async def test_only_the_status_of_a_response_is_read_and_reported(answer: bytes, said: str) -> None:
+async def test_a_delivery_summary_reveals_only_the_status_code_of_the_response(answer: bytes, said: str) -> None:
     writers = []
 
     def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -62,7 +62,7 @@ async def test_only_the_status_of_a_response_is_read_and_reported(answer: bytes,
     assert reception.summary == said
 
 
-async def test_a_failed_connection_is_reported_without_the_url(receivers: HttpReceivers) -> None:
+async def test_a_connection_error_does_not_reveal_the_url(receivers: HttpReceivers) -> None:
     with HttpReceiver() as receiver:
         assert (await receivers.post(f"https://127.0.0.1:{receiver.port}/s3cr3t", {}, b"")).status == 0
         receiver.leave()
@@ -92,7 +92,7 @@ async def test_nothing_is_sent_to_a_receiver_with_an_untrusted_certificate(recei
     ],
     ids=lambda value: str(value)[:30],
 )
-async def test_retry_after_accepts_seconds_or_a_date_and_uses_the_clock_of_the_receiver(receivers, monkeypatch, value, seconds):
+async def test_the_retry_after_header_may_contain_seconds_or_a_date(receivers, monkeypatch, value, seconds):
     monkeypatch.setattr("http.server.BaseHTTPRequestHandler.date_time_string", lambda _: "Sun, 06 Nov 1994 08:49:37 GMT")
     with HttpReceiver(lambda posted: (503, {"Retry-After": value})) as receiver:
         reception = await receivers.post(receiver.url, {}, b"{}")

@@ -77,7 +77,7 @@ async def test_only_a_cluster_admin_may_write_a_hook_record_directly() -> None:
 
 
 @simulated
-async def test_hooks_and_concurrent_test_deliveries_are_limited_per_account() -> None:
+async def test_each_account_has_a_limit_on_hooks_and_on_test_deliveries() -> None:
     async with HookCluster() as world:
         for number in range(MAKER_HOOKS_MAX):
             await world.hook("bob/*", name=f"h{number}")
@@ -111,7 +111,7 @@ async def test_a_hook_receives_nothing_once_its_creator_loses_read_access(patch:
 
 
 @simulated
-async def test_the_hook_of_a_removed_account_receives_nothing_from_its_old_repositories() -> None:
+async def test_a_hook_receives_no_events_after_its_creator_is_removed() -> None:
     async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/*")
@@ -122,7 +122,7 @@ async def test_the_hook_of_a_removed_account_receives_nothing_from_its_old_repos
 
 
 @simulated
-async def test_no_hook_receives_events_of_the_access_register() -> None:
+async def test_changes_to_access_records_produce_no_webhook_events() -> None:
     async with HookCluster() as world:
         await world.hook("*", by=OPERATOR)
         await world.make("bob/web")
@@ -133,7 +133,7 @@ async def test_no_hook_receives_events_of_the_access_register() -> None:
 
 
 @simulated
-async def test_a_sender_with_stale_access_records_sends_no_events_for_a_new_repository() -> None:
+async def test_stale_access_records_do_not_leak_events_of_a_recreated_repository() -> None:
     async with HookCluster() as world:
         await world.make("eve/web")
         await world.edit({"eve/web": {"grants": {"bob": "admin"}}})
@@ -152,7 +152,7 @@ async def test_a_sender_with_stale_access_records_sends_no_events_for_a_new_repo
 
 @simulated
 async def test_access_to_a_recreated_repository_does_not_expose_events_of_its_predecessor() -> None:
-    """The sender already has the new repository's access records, but still has a pending event from the deleted repository."""
+    """An event of the deleted repository is still pending when the sender loads the access records of the new repository."""
     async with HookCluster() as world:
         await world.make("eve/web")
         await world.edit({"eve/web": {"grants": {"bob": "admin"}}})

@@ -52,7 +52,7 @@ async def test_a_sender_that_lost_its_disk_resumes_sending_without_repeating_eve
 
 
 @simulated
-async def test_a_partitioned_sender_sends_nothing_and_another_node_takes_over() -> None:
+async def test_another_node_delivers_the_events_if_the_sender_is_partitioned() -> None:
     async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/*")
@@ -71,7 +71,7 @@ async def test_a_partitioned_sender_sends_nothing_and_another_node_takes_over() 
 @pytest.mark.slow
 @pytest.mark.parametrize(("lost", "repeated"), [(0, False), (1, False), (3, True)])
 @simulated
-async def test_events_are_repeated_only_if_several_nodes_lose_their_delivery_marks(
+async def test_events_are_repeated_only_if_several_nodes_forget_what_was_delivered(
     lost: int, repeated: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(marks, "PAGE", 7)
@@ -95,7 +95,7 @@ async def test_events_are_repeated_only_if_several_nodes_lose_their_delivery_mar
 @pytest.mark.slow
 @pytest.mark.parametrize(("away_s", "tries_max", "back_s"), [(60, 170, 5), (300, 340, 13)])
 @simulated
-async def test_an_unavailable_receiver_is_retried_infrequently_and_catches_up_after_recovery(
+async def test_an_unavailable_receiver_gets_all_missed_events_when_it_recovers(
     away_s: int, tries_max: int, back_s: int
 ) -> None:
     async with HookCluster() as world:
@@ -208,7 +208,7 @@ async def test_a_sender_does_no_work_unless_there_are_hooks_and_new_changes(monk
 
 
 async def pause_by(world, status):
-    """Answers one event with ``status``, and accepts later events. Then pushes, to give every sender a pending event."""
+    """Makes the receiver answer only the first event with ``status``. Then pushes, so that every sender has an event."""
     await world.make(*MANY[:9])
     assert len({world.sender(name) for name in MANY[:9]}) == 3
     await world.hook("bob/*")

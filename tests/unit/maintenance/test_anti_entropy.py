@@ -70,7 +70,7 @@ async def test_the_replica_with_the_minority_digest_is_set_aside_and_rebuilt() -
 
 
 @simulated
-async def test_heartbeats_are_answered_at_once_while_the_tree_is_built() -> None:
+async def test_building_the_hash_tree_does_not_delay_heartbeat_replies() -> None:
     async with InProcessCluster(**OFTEN) as cluster:
         await cluster.create()
         await cluster.settle(3)

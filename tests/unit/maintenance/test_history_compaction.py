@@ -1,4 +1,4 @@
-"""A node compresses old history automatically, and repairs damaged blocks from its peers (K7). Only its journal is real."""
+"""A node compresses old history, and repairs damaged blocks from its peers (K7). All parts but the journal are simulated."""
 
 from pathlib import Path
 from typing import Any
@@ -16,7 +16,7 @@ from tests.support.waiting import until
 BLOCK = 12
 
 
-async def test_a_node_compresses_a_block_and_repairs_it_in_one_request(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_damaged_history_block_is_repaired_with_one_request(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def saved_bytes() -> Any:
         return next(each.value for each in cluster[A].runtime.readings() if each.name == "history_saved_bytes_total")
 

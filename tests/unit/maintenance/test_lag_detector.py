@@ -68,7 +68,7 @@ async def test_a_reply_from_an_old_incarnation_is_not_attributed_to_the_new_inca
     peer.sequence = 5
     lag_detector.on_pong(A, peer.pong(1))
     await asyncio.sleep(0.5)
-    lag_detector.on_pong(A, peer.pong(2))  # while the first query is in flight
+    lag_detector.on_pong(A, peer.pong(2))  # arrives while the first query is still in flight
     await asyncio.sleep(10)
     assert peer.asked == [0, 0]
 
@@ -127,7 +127,7 @@ async def test_heartbeats_reveal_a_missed_push_even_if_the_disk_is_slow(read_s: 
 
 
 @simulated
-async def test_a_rolled_back_peer_gets_no_summaries_in_reply_to_its_heartbeat() -> None:
+async def test_a_heartbeat_reply_omits_changes_if_the_peer_was_rolled_back() -> None:
     async with Placed() as cluster:
         await cluster.settle(2)
         peers = cluster[cluster.second].runtime.cluster.peers
@@ -138,7 +138,7 @@ async def test_a_rolled_back_peer_gets_no_summaries_in_reply_to_its_heartbeat() 
 
 
 @simulated
-async def test_a_removed_peer_no_longer_counts_as_being_ahead() -> None:
+async def test_a_node_does_not_count_as_lagging_behind_a_removed_peer() -> None:
     async with Placed() as cluster:
         await cluster.settle(2)
         lost = cluster.lose(lambda sender, to, message: isinstance(message, Summaries) and to == cluster.leaver)
@@ -156,7 +156,7 @@ async def test_a_removed_peer_no_longer_counts_as_being_ahead() -> None:
 
 
 @simulated
-async def test_a_failed_first_query_does_not_mark_a_node_as_behind() -> None:
+async def test_a_failed_query_makes_a_node_count_as_lagging_only_until_the_next_heartbeat() -> None:
     peer, followed = Peer(), MemoryJournal(B).followed
     lag_detector = LagDetector(peer, None, None, followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     peer.sequence = 5
@@ -185,7 +185,7 @@ def test_an_unreadable_repository_does_not_block_lag_detection_for_other_reposit
                 await cluster.create(A, name)
             await cluster.settle(5)
             box = cluster[B]
-            await box.journal.flush()  # so that the next start has nothing to replay
+            await box.journal.flush()  # leaves nothing to replay at the next start
             await box.crash()
             for name in names:
                 assert (await cluster.push(A, 1, name=name)).kind is OutcomeKind.COMMITTED
@@ -210,7 +210,7 @@ def test_an_unreadable_repository_does_not_block_lag_detection_for_other_reposit
 
 
 @simulated
-async def test_a_restart_resumes_from_the_bookmark_and_loads_only_lagging_repositories() -> None:
+async def test_a_restarted_node_loads_only_the_repositories_that_are_behind() -> None:
     async with InProcessCluster(anti_entropy_interval_s=3600.0) as cluster:
         names = [RepositoryName("zoe", f"p{number}") for number in range(10)]
         for name in names:

@@ -63,7 +63,7 @@ async def test_voting_continues_while_a_fetch_waits_for_a_repair() -> None:
 
 
 @simulated
-async def test_a_push_waits_for_the_repair_and_an_undamaged_file_is_trusted_again() -> None:
+async def test_a_push_to_a_damaged_replica_waits_for_the_repair() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         damaged_pack(cluster, noticed=True)
@@ -113,7 +113,7 @@ async def test_a_slow_repair_continues_after_the_request_times_out() -> None:
 
 @pytest.mark.parametrize("damaged", [False, True])
 @simulated
-async def test_a_slow_first_check_finds_damage_without_refusing_pushes(monkeypatch, damaged) -> None:
+async def test_pushes_are_accepted_while_a_slow_damage_check_is_running(monkeypatch, damaged) -> None:
     monkeypatch.setattr("node.maintenance.repair.replica_check.PAUSED_REFS_MAX", 0)
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
@@ -343,7 +343,7 @@ async def test_a_damaged_ref_is_repaired_before_the_slow_pack_check_finishes() -
 
 
 @simulated
-async def test_repairing_a_corrupt_pack_does_not_wait_for_a_check_of_another_repository() -> None:
+async def test_checking_one_repository_does_not_delay_the_repair_of_another() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         name = damaged_pack(cluster, noticed=False)
@@ -360,7 +360,7 @@ async def test_failing_requests_do_not_postpone_the_next_repair_attempt() -> Non
         await pushed(cluster)
         damaged_pack(cluster, noticed=True)
         cluster.network.down |= {A, C}
-        for _ in range(10):  # pushes, not reads: a set-aside replica refuses reads
+        for _ in range(10):  # simulates pushes, because a set-aside replica would refuse reads
             with pytest.raises(ReadUnavailable):
                 await read_repair(cluster).ensure_intact(await applied(cluster))
         cluster.network.down.clear()
@@ -441,7 +441,7 @@ async def test_a_bug_in_a_check_does_not_cause_requests_to_be_refused() -> None:
 
 @simulated
 async def test_a_fetch_is_served_even_if_the_folder_was_just_removed() -> None:
-    """Checking thousands of files before each fetch would be too slow, but the client still must not get a 404."""
+    """Checking thousands of files before each fetch would be too slow. Even so, the client must not get a 404."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         del cluster[B].store.repositories[str(NAME)]
@@ -471,7 +471,7 @@ async def test_a_damaged_ref_is_repaired_without_checking_every_pack() -> None:
 
 
 @simulated
-async def test_a_fetch_reuses_only_file_checks_started_after_its_arrival() -> None:
+async def test_a_fetch_does_not_reuse_a_file_check_that_started_before_the_fetch() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
 

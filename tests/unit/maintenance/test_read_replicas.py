@@ -96,7 +96,7 @@ async def test_a_bounded_read_honors_the_minimum_version_of_its_client():
 
 
 @simulated
-async def test_reads_are_routed_to_the_nearest_copy_and_writes_to_the_voters():
+async def test_reads_go_to_the_nearest_copy_and_writes_go_to_the_voters():
     async with Regions() as cluster:
 
         async def first_choice(node, *, write):
@@ -130,7 +130,7 @@ async def test_read_replicas_are_added_and_removed_as_the_cluster_changes():
 
 
 @simulated
-async def test_a_node_with_a_full_disk_forwards_reads_instead_of_storing_a_replica():
+async def test_a_node_with_a_full_disk_forwards_reads_to_another_node():
     async with Regions() as cluster:
         full = cluster[cluster.neighbor]
         full.store.free_bytes = lambda: 0
@@ -209,7 +209,7 @@ async def test_a_wrong_region_is_refused_and_changes_nothing():
     ("down_s", "ahead_ms", "serves"), [(10, 0, True), (130, 0, False), (10, -1_000_000, False), (130, -80_000, False)]
 )
 @simulated
-async def test_a_node_restarted_during_a_partition_uses_its_stored_access_records_until_they_expire(down_s, ahead_ms, serves):
+async def test_a_partitioned_node_uses_only_unexpired_access_records_after_a_restart(down_s, ahead_ms, serves):
     async with Regions(access_max_age_s=120) as cluster:
         box = cluster[cluster.replica]
         await cluster.settle(60)

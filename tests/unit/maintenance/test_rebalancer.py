@@ -34,7 +34,7 @@ from tests.support.metrics import Figures
         ("abcde", "abc", "a", None, None),
     ],
 )
-def test_the_next_handover_changes_one_voter_and_never_drops_a_needed_copy(voters, wanted, down, after, urgency):
+def test_a_handover_never_drops_a_needed_copy(voters, wanted, down, after, urgency):
     states = dict.fromkeys("abcde", "active") | {"g": "gone", "r": "draining"}
     step = next_step(voters, wanted, states.keys() - set(down), states, 3)
     assert (("".join(sorted(step.nodes)), step.urgency.name) if step else (None, None)) == (after, urgency)
@@ -90,7 +90,7 @@ async def test_changing_the_replica_count_affects_repositories_but_not_access_re
 
 
 @simulated
-async def test_a_node_receives_at_most_two_copies_at_a_time_and_limits_their_rate():
+async def test_a_node_receives_at_most_two_copies_at_a_time():
     async with Placed(move_bytes_per_s=1024**2) as cluster:
         await cluster.begin_move()
         await cluster.moved()
@@ -108,7 +108,7 @@ async def test_a_node_receives_at_most_two_copies_at_a_time_and_limits_their_rat
 
 
 @simulated
-async def test_a_nearly_full_node_accepts_copies_for_a_drain_but_not_for_rebalancing():
+async def test_a_nearly_full_node_accepts_replicas_only_from_a_draining_node():
     async with Placed() as cluster:
         for box in cluster.boxes.values():
             box.store.used_share = lambda: 0.9
@@ -136,7 +136,7 @@ async def test_a_drain_also_moves_a_repository_that_is_listed_but_was_never_crea
 
 @pytest.mark.slow
 @simulated
-async def test_rebalancing_yields_to_clients_but_a_drain_does_not_wait(monkeypatch):
+async def test_client_traffic_delays_rebalancing_but_not_draining(monkeypatch):
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_SHARE", 10**6)
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_S_MAX", 1000)
     async with Placed(3) as cluster:
@@ -162,7 +162,7 @@ async def test_rebalancing_yields_to_clients_but_a_drain_does_not_wait(monkeypat
 @pytest.mark.slow
 @pytest.mark.parametrize("down", [False, True])
 @simulated
-async def test_a_move_waits_a_limited_time_for_clients_unless_a_copy_is_missing(monkeypatch, down):
+async def test_client_traffic_cannot_postpone_replica_moves_forever(monkeypatch, down):
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_SHARE", 10**6)
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_S_MAX", 1000 if down else 8)
     async with Placed(3) as cluster:

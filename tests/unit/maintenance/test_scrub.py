@@ -155,14 +155,14 @@ async def test_the_scrub_repairs_a_replica_that_failed_during_replay() -> None:
         rows(journal)[KEY].aside = SetAside(Cause.DAMAGED, "replay met a row")
         cluster[B].store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
         for node in (A, C):
-            await cluster[node].crash()  # so that no peer causes the replica to be loaded
+            await cluster[node].crash()  # otherwise a peer's message could make B load the replica
         state = await look(cluster, B, 60)
         assert (state.found, state.repaired) == (1, 1), state
         assert cluster[B].store.repositories[str(NAME)].refs[MAIN] == oid(2)
 
 
 @simulated
-async def test_an_alarm_about_history_is_not_cleared_by_a_repair() -> None:
+async def test_a_repair_does_not_clear_an_alarm_about_diverged_history() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         await cluster[B].journal.set_aside(KEY, TWO_DIGESTS)
@@ -186,7 +186,7 @@ async def test_an_alarm_raised_late_in_a_repair_is_not_cleared(
         plain = journal.flush
 
         async def flush() -> None:
-            """Raises an alarm at the last await before the replica is readmitted."""
+            """Triggers an alarm at the last moment before the replica would be readmitted."""
             await plain()
             if rows(journal)[KEY].aside and cluster[B].up and (replica := registry(cluster[B].runtime).peek(KEY)):
                 replica.alarm("version 2 has two digests", set_aside=True)
@@ -236,7 +236,7 @@ async def test_a_lost_acceptor_record_requires_a_rejoin_instead_of_a_repair() ->
 
 
 @simulated
-async def test_a_rejoin_clears_the_damage_report_for_a_lost_record() -> None:
+async def test_a_lost_acceptor_record_is_no_longer_reported_after_a_rejoin() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         damage = JournalDamaged(KEY, DamagedPart.RECORD, "a test says so")
@@ -247,7 +247,7 @@ async def test_a_rejoin_clears_the_damage_report_for_a_lost_record() -> None:
 
 
 @simulated
-async def test_a_damaged_journal_is_rebuilt_before_the_rejoin_to_avoid_a_second_rejoin() -> None:
+async def test_a_damaged_journal_is_rebuilt_before_the_node_rejoins() -> None:
     """If the node rejoined using the damaged journal, every scrub pass would trigger another rejoin until a restart."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
@@ -293,7 +293,7 @@ async def test_the_journal_is_checked_even_if_its_repository_list_is_unreadable(
 
 @simulated
 async def test_a_journal_damaged_during_a_rejoin_is_checked_again_afterwards() -> None:
-    """The retry must check the journal file. Checking a repository with an empty name instead would find no damage."""
+    """The retried check must not treat the journal as a repository with an empty name, or it would find no damage."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
@@ -391,8 +391,8 @@ async def test_a_bug_in_one_repository_does_not_stop_the_scrub_of_others() -> No
 
 
 @simulated
-async def test_an_internal_error_is_still_reported_after_a_restart_and_can_be_repaired() -> None:
-    """The replica must not stay set aside permanently, or be missing from the health report after a restart."""
+async def test_an_internal_error_is_still_reported_after_a_restart() -> None:
+    """After a restart, the health report must still list the replica, and a repair must be able to readmit it."""
     async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         handle = (await cluster[B].replica()).voter.handle
@@ -465,7 +465,7 @@ async def test_a_failing_git_check_is_retried_with_growing_delays() -> None:
 
 
 @simulated
-async def test_a_replica_set_aside_by_a_short_rejoin_is_still_repaired() -> None:
+async def test_the_scrub_repairs_a_replica_that_was_set_aside_during_a_short_rejoin() -> None:
     """The scrub polls once a second, and must also notice a rejoin that begins and ends between two polls."""
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
@@ -604,7 +604,7 @@ async def test_a_repair_is_suspended_during_a_rejoin() -> None:
 
 
 @simulated
-async def test_the_journal_is_checked_at_first_and_then_weekly_or_on_request(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_journal_is_checked_once_initially_and_then_weekly_or_on_request(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.maintenance.repair.scrub.THOROUGH_INTERVAL_S", 100.0)
     cluster = InProcessCluster(scrub_interval_s=10.0)
     integrity = cluster[A].journal.integrity
@@ -620,7 +620,7 @@ async def test_the_journal_is_checked_at_first_and_then_weekly_or_on_request(mon
 
 
 @simulated
-async def test_git_checks_are_incremental_between_thorough_scrub_passes() -> None:
+async def test_a_routine_scrub_pass_runs_fsck_only_on_changed_repositories() -> None:
     async with InProcessCluster(scrub_interval_s=10.0) as cluster:
         await pushed(cluster)
         await cluster.create(A, RepositoryName("zoe", "idle"))

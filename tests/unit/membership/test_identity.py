@@ -138,7 +138,7 @@ async def test_a_node_of_another_cluster_is_ignored_for_upgrades_and_rejoins():
 
 
 @simulated
-async def test_a_founder_is_fenced_if_its_data_predates_the_stored_node_list():
+async def test_a_founder_is_fenced_if_its_data_is_older_than_its_node_list():
     async with InProcessCluster((A,), replicas=3) as cluster:
         old, _ = await grown(cluster)
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
@@ -151,7 +151,7 @@ async def test_a_founder_is_fenced_if_its_data_predates_the_stored_node_list():
 
 
 @simulated
-async def test_an_old_journal_fences_a_founder_but_a_missing_node_list_does_not():
+async def test_a_founder_is_fenced_if_only_its_journal_is_rolled_back():
     async with InProcessCluster((A,), replicas=3) as cluster:
         (journal, store, _), _ = await grown(cluster)
         await cluster[A].crash()
@@ -163,7 +163,7 @@ async def test_an_old_journal_fences_a_founder_but_a_missing_node_list_does_not(
 
 
 @simulated
-async def test_an_operator_can_recover_from_old_founder_data_if_all_other_nodes_are_lost():
+async def test_an_operator_can_recover_from_an_old_copy_of_the_founder_if_all_peers_are_lost():
     async with InProcessCluster((A,), replicas=3) as cluster:
         old, _ = await grown(cluster)
         await stopped(cluster)
@@ -192,10 +192,10 @@ async def test_a_reset_node_joins_only_the_specified_cluster():
 
 
 @simulated
-async def test_a_voucher_fences_a_founder_restored_from_a_machine_snapshot():
+async def test_peers_fence_a_founder_that_was_restored_from_a_machine_snapshot():
     async with InProcessCluster((A,), replicas=3) as cluster:
         old, key = await grown(cluster)
-        for node in (B, C):  # B and C must have stored their vouchers
+        for node in (B, C):  # checks that B and C keep their vouchers across a restart
             await cluster[node].crash()
             await cluster[node].start()
         await restart(cluster[A], old, key)
@@ -208,7 +208,7 @@ async def test_a_voucher_fences_a_founder_restored_from_a_machine_snapshot():
 @pytest.mark.slow
 @pytest.mark.parametrize("missed", [0, 300])
 @simulated
-async def test_a_founder_that_ran_alone_sets_its_divergent_changes_aside_when_it_rejoins(missed):
+async def test_a_rejoining_founder_preserves_a_copy_of_the_changes_it_made_alone(missed):
     async with InProcessCluster((A,), replicas=3) as cluster:
         old, key = await grown(cluster)
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
@@ -231,7 +231,7 @@ async def test_a_founder_that_ran_alone_sets_its_divergent_changes_aside_when_it
 
 
 @simulated
-async def test_a_founder_with_only_its_key_left_rejoins_the_existing_cluster():
+async def test_a_founder_that_lost_everything_but_its_key_rejoins_the_existing_cluster():
     async with InProcessCluster((A,), replicas=3) as cluster:
         await grown(cluster)
         await restart(cluster[A], key=MemoryFolder())
@@ -240,7 +240,7 @@ async def test_a_founder_with_only_its_key_left_rejoins_the_existing_cluster():
 
 
 @simulated
-async def test_a_founder_and_its_former_cluster_both_report_a_duplicate_cluster():
+async def test_both_clusters_report_the_conflict_if_a_founder_starts_a_second_cluster():
     async with InProcessCluster((A,), replicas=3) as cluster:
         await grown(cluster)
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
@@ -255,7 +255,7 @@ async def test_a_founder_and_its_former_cluster_both_report_a_duplicate_cluster(
 
 
 @simulated
-async def test_a_voucher_is_valid_only_on_the_node_that_signed_it():
+async def test_a_node_accepts_only_vouchers_that_it_signed_itself():
     async with InProcessCluster((A,), replicas=3) as cluster:
         await grown(cluster)
         voucher, check = cluster[C].runtime.cluster.peers.identity.vouchers[A], cluster[A].runtime.serving.on_voucher

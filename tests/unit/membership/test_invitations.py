@@ -72,7 +72,7 @@ async def test_inviting_a_node_on_another_machine_requires_tls():
 
 
 @simulated
-async def test_a_single_node_refuses_to_add_nodes_if_it_cannot_record_that_durably():
+async def test_a_lone_founder_refuses_new_nodes_if_its_key_folder_is_read_only():
     async with InProcessCluster((A,), access="tokens") as cluster:
         cluster[A].runtime.nodes.outlasts_data = False
         for grow in (cluster.add_node, lambda: invited(cluster[A])):
@@ -87,7 +87,7 @@ def test_a_truncated_invitation_is_refused_with_an_explanation():
             InvitationText.parse(text[:length])
 
 
-async def test_a_damaged_list_is_ignored(tmp_path):
+async def test_a_damaged_node_list_is_ignored(tmp_path):
     await DiskFolder.of_data(tmp_path).save_nodes(nodes := NodeList(3, {B: RECORD}, (B,)))
     assert load_nodes(tmp_path) == nodes
     whole = (tmp_path / "nodes.json").read_bytes()

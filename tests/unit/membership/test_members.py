@@ -36,12 +36,12 @@ async def test_a_node_refuses_to_start_with_an_edited_member_list(tmp_path, edit
 
 
 @pytest.mark.parametrize("members", [MEMBERS, FIVE])
-async def test_old_data_written_under_two_member_lists_can_be_opened_with_either_list(tmp_path, members):
+async def test_either_member_list_is_accepted_if_old_data_contains_two_lists(tmp_path, members):
     await start(tmp_path, None, CREATED, replace(create("t-2", repository="bob/late"), voters=FIVE))
     assert (await start(tmp_path, members)).sequence == 2
 
 
-async def test_a_damaged_row_is_not_mistaken_for_an_edited_list(tmp_path):
+async def test_a_damaged_row_is_not_mistaken_for_an_edited_member_list(tmp_path):
     await start(tmp_path, MEMBERS, CREATED)
     with closing(sqlite3.connect(tmp_path / ".journal/journal.sqlite")) as db, db:
         db.execute("UPDATE registers SET voters = replace(voters, 'node-3', 'node-7')")
@@ -50,7 +50,7 @@ async def test_a_damaged_row_is_not_mistaken_for_an_edited_list(tmp_path):
 
 @simulated
 async def test_added_nodes_do_not_join_peers_with_an_edited_member_list():
-    """Earlier releases do not refuse an edited list, and neither does the in-memory journal."""
+    """Peers can run with an edited list because earlier releases do not check it. The in-memory journal skips the check too."""
     cluster = InProcessCluster(FIVE.nodes)
     five, cluster.members = cluster.members, cluster.members[:3]
     for node in (A, B, C):

@@ -97,7 +97,7 @@ async def test_bad_input_changes_nothing():
     ("start", "reason"), [(at_level_1, "finalize"), (lambda: InProcessCluster(quorum="2"), "numeric quorum")]
 )
 @simulated
-async def test_placement_cannot_change_at_level_1_or_with_a_numeric_quorum(start, reason):
+async def test_placement_changes_are_refused_at_cluster_level_1_or_with_a_fixed_quorum_size(start, reason):
     async with start() as cluster:
         with pytest.raises(NodeChangeRefused, match=reason):
             await cluster[A].service.nodes.set_placement(BY, PlacementUpdate(replicas=3))
@@ -117,7 +117,7 @@ async def test_a_new_node_is_not_active_until_all_running_nodes_can_reach_it():
 
 
 @simulated
-async def test_one_of_two_concurrent_drains_is_refused_to_keep_enough_nodes():
+async def test_concurrent_drains_cannot_leave_too_few_nodes():
     async with InProcessCluster((A, B, C, D), **QUIET) as cluster:
         ends = await asyncio.gather(cluster.drain(C, A), cluster.drain(D, B), return_exceptions=True)
         assert {type(end) for end in ends} == {type(None), NodeChangeRefused}
@@ -160,7 +160,7 @@ async def test_a_node_is_not_marked_as_gone_if_no_other_node_can_take_its_replic
 
 
 @simulated
-async def test_an_updated_address_and_key_override_the_members_setting_on_every_node():
+async def test_an_update_to_a_node_takes_precedence_over_the_members_setting():
     async with InProcessCluster(**QUIET) as cluster:
         await fill(cluster)
         await cluster[C].crash()

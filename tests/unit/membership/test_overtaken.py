@@ -1,4 +1,4 @@
-"""Tests operations that are still running when a rejoin ends. They started before the rejoin or in an abandoned attempt."""
+"""Tests operations that outlive a rejoin. Each operation began before the rejoin, or in an abandoned rejoin attempt."""
 
 import asyncio
 from dataclasses import replace
@@ -27,7 +27,7 @@ WRONG = Request(TxnId("wrong"), "nobody", B, 1)
 
 @pytest.mark.slow
 @simulated
-async def test_an_abandoned_attempt_stops_restoring_before_the_next_one_begins() -> None:
+async def test_an_abandoned_rejoin_attempt_stops_before_the_next_attempt_begins() -> None:
     """Otherwise a slow rescue in the first attempt would drop rows already restored and counted by the second attempt."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -47,7 +47,7 @@ async def test_an_abandoned_attempt_stops_restoring_before_the_next_one_begins()
         async def restored(self: Restoring) -> str:
             if self._repository == OTHER.key:
                 if box.journal.epochs.member_record.tried == 2:
-                    return "not now"  # fails until the first attempt is abandoned
+                    return "not now"  # the restore fails until the first attempt is abandoned
                 await asyncio.sleep(15)  # keeps the second attempt running
             return await restore(self)
 
@@ -88,8 +88,8 @@ async def test_a_rescued_copy_includes_pushes_stored_only_in_the_journal() -> No
 
 
 @simulated
-async def test_an_operator_override_rewrites_the_rejoin_mark_after_cancelling_the_attempt() -> None:
-    """The cancelled attempt may still clear the mark. After a crash, the node would then wrongly start as a member."""
+async def test_an_operator_override_writes_the_rejoin_marker_again() -> None:
+    """The override cancels the running attempt, which may still clear the marker. A crash would then skip the rejoin."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
@@ -116,7 +116,7 @@ async def test_an_operator_override_rewrites_the_rejoin_mark_after_cancelling_th
 
 
 @simulated
-async def test_the_rejoin_continues_if_an_override_cannot_write_the_mark() -> None:
+async def test_the_rejoin_continues_if_an_operator_override_fails_to_write_to_disk() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
@@ -145,7 +145,7 @@ async def test_an_operator_override_is_refused_until_the_node_is_ready_to_restor
 
         tried = journal.epochs.member_record.tried
         runtime.membership.lose("its journal is damaged", first)
-        for _ in range(2):  # once before the mark is durable, and once after
+        for _ in range(2):  # tries before and after the rejoin marker reaches the disk
             with pytest.raises(RejoinRefused, match="before the rejoin begins"):
                 await runtime.membership.rejoin_from(frozenset({A}))
             await cluster.settle(5)

@@ -1,4 +1,4 @@
-"""Any stored repository can be recovered after losing a majority of its voters. The dead voters can then be removed."""
+"""A repository can be recovered even if a majority of its voters is lost. The lost voters can then be removed."""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -23,7 +23,7 @@ from tests.unit.membership.test_rejoin_by_repository import FIVE, D, E, created_
 
 @asynccontextmanager
 async def stored_on_abc(nodes=FIVE):
-    """Yields a cluster, a client at C, and the ID of a repository with one push."""
+    """Yields a cluster, a client connected to node C, and a repository ID. The repository contains one push."""
     async with InProcessCluster(nodes, replicas=3, trash_days=7) as cluster:
         key = (await created_on(cluster, A, B, C)).key
         await cluster.settle(30 if len(nodes) > len(FIVE) else 1)
@@ -98,7 +98,7 @@ async def test_a_trashed_repository_can_be_recovered_even_if_its_name_was_reused
 @pytest.mark.slow
 @pytest.mark.parametrize("state", ["erased", "erasing", "half-created"])
 @simulated
-async def test_a_repository_without_content_is_abandoned_and_its_name_is_freed(state):
+async def test_recovery_frees_the_name_of_a_repository_that_has_no_content(state):
     async with stored_on_abc() as (cluster, client, key):
         if state == "erasing":
             committed(await client.delete(key))
@@ -149,7 +149,7 @@ async def test_the_former_names_of_a_recovered_repository_keep_working():
 
 
 @simulated
-async def test_the_report_on_a_stranded_repository_lists_unrestored_voters_and_suggests_a_drain():
+async def test_the_report_suggests_draining_the_dead_voter_of_a_stranded_repository():
     async with stored_on_abc() as (cluster, client, key):
         await cluster[A].crash()
         await lose_disk(cluster[B])
@@ -193,7 +193,7 @@ async def test_recovery_does_not_use_a_copy_on_a_rolled_back_disk():
 
 
 @simulated
-async def test_the_access_records_are_listed_without_a_majority():
+async def test_access_records_that_have_lost_their_majority_are_listed_as_stranded():
     async with stored_on_abc() as (cluster, _, key):
         for node in (A, B, E):
             await cluster[node].crash()
@@ -272,7 +272,7 @@ async def test_a_repository_with_lost_history_can_be_recovered_once_it_is_archiv
 
 
 @pytest.mark.parametrize("length", [3, 40, 50, 51, 64])
-def test_an_id_can_be_traced_to_the_original_after_repeated_recoveries(length):
+def test_the_original_id_is_recognized_after_repeated_recoveries(length):
     later = first = f"acme/{'x' * length}"
     for seed in "abc":
         later = successor_id(later, seed)

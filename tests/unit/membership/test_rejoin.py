@@ -68,7 +68,7 @@ async def test_a_cluster_is_founded_when_all_its_nodes_are_present() -> None:
 
 
 @simulated
-async def test_a_wiped_node_restores_everything_and_votes() -> None:
+async def test_a_wiped_node_restores_its_data_and_then_votes_again() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 5)
@@ -88,7 +88,7 @@ async def test_a_wiped_node_restores_everything_and_votes() -> None:
 
 
 @simulated
-async def test_files_deleted_during_a_rejoin_are_fetched_again_immediately(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_files_are_downloaded_again_at_once_if_they_are_deleted_during_a_rejoin(monkeypatch: pytest.MonkeyPatch) -> None:
     """``rm -rf`` deletes the journal first. By the time it deletes the repository, the node has already restored it (R4.4)."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -135,13 +135,13 @@ async def test_a_rejoining_node_answers_no_requests() -> None:
         cluster.network.log.clear()
         await cluster.settle(5)
         sent = {type(message).__name__ for sender, _, message in cluster.network.log if sender == B}
-        assert sent <= {"Ping", "Pong", "Enrol", "Summaries"}, sent  # requests and heartbeats only
+        assert sent <= {"Ping", "Pong", "Enrol", "Summaries"}, sent  # B sends only requests and heartbeats
         await cluster[C].start()
         await until(lambda: standing(cluster, B) == "member", 20.0)
 
 
 @simulated
-async def test_an_acknowledged_push_survives_when_one_voter_is_down_and_the_other_is_wiped() -> None:
+async def test_an_acknowledged_push_survives_one_crashed_voter_and_one_wiped_voter() -> None:
     """node-1 and node-2 acknowledge a push that node-3 misses. Then node-1 goes down, and node-2 returns with an empty disk."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -181,7 +181,7 @@ async def test_peers_detect_an_old_disk_copy_by_its_epoch() -> None:
         await cluster[B].crash()
         cluster[B].journal, cluster[B].store = old
         await cluster[B].start()
-        assert standing(cluster, B) == "rejoining"  # fenced before it has answered any request
+        assert standing(cluster, B) == "rejoining"  # B is fenced before it answers any request
         await until(lambda: standing(cluster, B) == "member", 20.0)
         assert cluster[B].journal.identity.incarnation == 2
         await cluster.settle(3)
@@ -190,8 +190,8 @@ async def test_peers_detect_an_old_disk_copy_by_its_epoch() -> None:
 
 @simulated
 async def test_a_rollback_that_loses_a_vote_is_detected_without_a_heartbeat() -> None:
-    """B may count A's vote and its own, answer its client, and crash before any heartbeat reflects B's vote. If the rollback
-    went undetected, two changes could be decided for one version.
+    """B commits a push with its own vote and A's vote, and answers the client. B then crashes before sending a heartbeat.
+    If a rollback of B's disk went undetected, two changes could be decided for one version.
     """
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -218,7 +218,7 @@ D, E = NodeId("node-4"), NodeId("node-5")
 
 
 async def _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster: InProcessCluster) -> None:
-    """Nodes 1 and 4 have seen node-2's later epoch, but their heartbeats are lost, so node-2 is not fenced. node-5 is down."""
+    """Nodes 1 and 4 can detect node-2's rollback, but cannot fence node-2 because heartbeats are dropped. node-5 is down."""
     await cluster.create(A)
     await pushed(cluster, 1)
     await cluster.settle(2)
@@ -242,7 +242,7 @@ async def _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster: InProces
 
 @simulated
 async def test_a_wiped_node_does_not_restore_from_an_undetected_rolled_back_disk() -> None:
-    """Only nodes 2, 3 and 5 stored the push. Nodes 1 and 4 refuse node-2, but node-3 no longer knows node-2's later epoch."""
+    """Only nodes 2, 3 and 5 stored the push. Nodes 1 and 4 can detect node-2's rollback, but the wiped node-3 cannot."""
     async with InProcessCluster((A, B, C, D, E)) as cluster:
         await _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster)
         await cluster.settle(10)
@@ -261,7 +261,7 @@ async def test_a_wiped_node_does_not_restore_from_an_undetected_rolled_back_disk
 async def test_a_rejoining_node_stores_the_peer_epochs_reported_by_its_sources() -> None:
     async with InProcessCluster((A, B, C, D, E)) as cluster:
         await _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster)
-        await cluster[B].crash()  # stays down while node-3 rejoins
+        await cluster[B].crash()  # node-2 stays down while node-3 rejoins
         await cluster[E].start()
         await until(lambda: standing(cluster, C) == "member", 60.0)
         behind = cluster[B].journal.epochs.epoch
@@ -308,7 +308,7 @@ async def test_a_request_from_a_rolled_back_disk_changes_nothing() -> None:
 
 
 @simulated
-async def test_an_old_copy_is_detected_even_after_all_nodes_restart() -> None:
+async def test_a_rolled_back_disk_is_detected_even_after_all_nodes_restart() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 2)
@@ -342,7 +342,7 @@ async def test_exactly_one_of_two_processes_with_the_same_identity_survives() ->
         clone[B].journal.epochs.epoch = type(clone[B].journal.epochs.epoch)(1, "journal-of-node-2", 2, "the clone", 9)
         await cluster[B].start()
         await cluster.settle(1)
-        await clone[B].start()  # now both send requests; peers reach only the clone
+        await clone[B].start()  # both processes now send requests, but peers can reach only the clone
         await cluster.settle(60)
         ends = sorted((standing(cluster, B), standing(clone, B)))
         assert ends == ["member", "stopped"], ends
@@ -414,7 +414,7 @@ async def test_a_journal_with_damaged_records_is_restored_while_the_node_runs() 
 
 @pytest.mark.parametrize("broken", ["keep_attempt", "clear_rejoining", "replay_once", "restore"])
 def test_a_bug_in_any_step_restarts_the_rejoin(broken: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """No timer runs while the node stores an incarnation or clears the rejoin mark, yet a failure must restart the rejoin."""
+    """A failure must restart the rejoin even in steps that have no timeout, such as storing the incarnation number."""
 
     @simulated
     async def rejoins() -> None:
@@ -444,8 +444,8 @@ def test_a_bug_in_any_step_restarts_the_rejoin(broken: str, monkeypatch: pytest.
 
 
 @pytest.mark.parametrize("ahead", [True, False])
-def test_a_source_with_a_set_aside_replica_does_not_block_a_rejoin(ahead: bool) -> None:
-    """node-1's replica is set aside because its history diverged, so it serves no history. node-2 must not wait for it."""
+def test_a_rejoin_does_not_wait_for_a_peer_whose_replica_is_set_aside(ahead: bool) -> None:
+    """node-1 serves no history because its replica has diverged. node-2 must finish its rejoin anyway."""
 
     @simulated
     async def rejoins() -> None:
@@ -474,7 +474,7 @@ def test_a_source_with_a_set_aside_replica_does_not_block_a_rejoin(ahead: bool) 
 
 
 @simulated
-async def test_a_change_accepted_by_a_set_aside_source_is_still_restored() -> None:
+async def test_a_rejoin_restores_a_change_that_a_set_aside_replica_accepted() -> None:
     """A push that node-1 and node-2 accepted may have been decided, even if node-1's history is faulty."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -511,7 +511,7 @@ async def test_a_node_rejoins_after_being_superseded_by_a_short_lived_duplicate(
         await cluster.create(A)
         await pushed(cluster, 2)
         await cluster.settle(2)
-        for node in (A, C):  # replays the requests of the stopped duplicate
+        for node in (A, C):  # simulates the enrolment requests of the duplicate process
             await cluster[node].runtime.serving.on_question(B, Enrol(2, "a double with an empty disk"))
         await until(lambda: cluster[B].journal.identity.incarnation > 2, 20.0)
         await until(lambda: standing(cluster, B) == "member", 20.0)
@@ -523,7 +523,7 @@ async def test_a_node_rejoins_after_being_superseded_by_a_short_lived_duplicate(
 
 @simulated
 async def test_a_queued_push_is_answered_when_a_rejoin_begins() -> None:
-    """The rejoin has closed the push's replica, so no state machine is left to answer the push or release its slot."""
+    """The rejoin closes the replica, so the replica's state machine can no longer answer the push or release its write slot."""
     async with InProcessCluster(writes_max=1, repository_writes_max=1) as cluster:
         await cluster.create(A)
         await pushed(cluster, 1)
@@ -544,8 +544,8 @@ async def test_a_queued_push_is_answered_when_a_rejoin_begins() -> None:
 
 
 @simulated
-async def test_two_concurrent_operator_overrides_start_one_attempt() -> None:
-    """With two attempts, the slower one would outlive the rejoin and supersede the new incarnation."""
+async def test_concurrent_operator_overrides_start_only_one_rejoin_attempt() -> None:
+    """If two attempts ran, the slower one would continue after the rejoin and invalidate the node's new incarnation."""
     async with InProcessCluster() as cluster:
         for node in (B, C):
             await cluster[node].crash()
@@ -562,7 +562,7 @@ async def test_two_concurrent_operator_overrides_start_one_attempt() -> None:
 
 @simulated
 async def test_a_node_that_is_fenced_twice_stops_and_lists_the_possible_causes() -> None:
-    """A second incarnation is granted after the rejoin, although the duplicate process is no longer running."""
+    """The peers grant a newer incarnation again after the first rejoin, although no duplicate process is running."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
@@ -581,7 +581,7 @@ async def test_a_node_that_is_fenced_twice_stops_and_lists_the_possible_causes()
 
 
 @simulated
-async def test_a_rejoin_with_accepted_loss_completes_even_if_objects_are_missing() -> None:
+async def test_a_rejoin_completes_despite_missing_objects_if_the_operator_accepts_data_loss() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         assert (await cluster.push(A, 1, content=b"L" * 200_000)).kind is COMMITTED
@@ -631,7 +631,7 @@ async def test_a_node_stops_answering_and_reports_why_if_its_journal_is_removed(
         await pushed(cluster, 1)
         runtime, journal = cluster[B].runtime, cluster[B].journal
         journal.gone, journal.failure = "it was removed", StorageError("it was removed")
-        with pytest.raises(NotAMember, match="it was removed"):  # raised at once by the first component to notice
+        with pytest.raises(NotAMember, match="it was removed"):  # the first component to notice the removal raises this
             await cluster.read(B, consistency=Consistency.LOCAL)
         async with asyncio.timeout(1.0):
             await runtime.journal_abandoned.wait()
@@ -643,7 +643,7 @@ async def test_a_node_stops_answering_and_reports_why_if_its_journal_is_removed(
         (seen,) = [peer for peer in cluster[A].service.status.state().peers if peer.node == B]
         assert seen.state == "suspected"
         assert (await cluster.push(A, 2, 1)).kind is COMMITTED
-        journal.failure = None  # so that the journal can be closed
+        journal.failure = None  # allows the journal to be closed
 
 
 @simulated

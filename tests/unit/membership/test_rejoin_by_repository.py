@@ -24,7 +24,7 @@ COMMITTED = OutcomeKind.COMMITTED
 
 
 async def created_on(cluster, *voters):
-    """Creates a repository with these voters and one push, and returns its name."""
+    """Creates a repository on the nodes ``voters``, pushes to it once, and returns its name."""
     await until(lambda: all(box.runtime.nodes.listed for box in cluster.boxes.values()), every_s=0.1)
     names = (RepositoryName("alice", f"r{n}") for n in count())
     name = next(each for each in names if set(cluster[A].runtime.nodes.place(each.key)) == set(voters))
@@ -52,7 +52,7 @@ async def main_on(box, name):
 
 
 @simulated
-async def test_a_dead_peer_delays_only_the_restore_of_repositories_that_it_stores():
+async def test_repositories_that_a_dead_peer_does_not_store_are_restored_without_delay():
     async with InProcessCluster(FIVE, replicas=3) as cluster:
         shared, own, foreign = [await created_on(cluster, *each) for each in ((A, B, C), (C, D, E), (A, D, E))]
         await cluster[B].crash()
@@ -79,7 +79,7 @@ async def test_a_dead_peer_delays_only_the_restore_of_repositories_that_it_store
         cluster.network.cut = {frozenset((A, B))}  # B can learn the push only from C
         await cluster[A].start()
         await restored(cluster[C])
-        await cluster[A].crash()  # A's commit may not be durable, so C may have accepted the push but not committed it
+        await cluster[A].crash()  # C may only have accepted the push, because A's commit may not be durable
         await cluster.settle(3)
         assert number((await cluster.read(C, shared)).refs[MAIN].oid) == 2
         cluster.network.cut = set()
@@ -88,7 +88,7 @@ async def test_a_dead_peer_delays_only_the_restore_of_repositories_that_it_store
 
 
 @simulated
-async def test_two_wiped_voters_restore_from_each_other_only_if_an_operator_accepts_data_loss():
+async def test_two_wiped_voters_finish_restoring_only_if_an_operator_accepts_data_loss():
     async with InProcessCluster(FIVE, replicas=3) as cluster:
         name = await created_on(cluster, A, B, C)
         await cluster[C].crash()
@@ -124,7 +124,7 @@ def test_the_largest_query_for_records_fits_into_one_message():
 
 
 @simulated
-async def test_listed_names_without_a_repository_are_restored_in_bulk(monkeypatch):
+async def test_names_that_have_no_repository_are_marked_as_restored_in_batches(monkeypatch):
     async with InProcessCluster((A, B, C, D), replicas=3) as cluster:
         name, box = await created_on(cluster, A, B, C), cluster[B]
         entries = {f"bob/id-{n}": Entry(Listing((A, B, C) if n % 2 else (A, C, D))) for n in range(100)}
@@ -140,7 +140,7 @@ async def test_listed_names_without_a_repository_are_restored_in_bulk(monkeypatc
 
 
 @simulated
-async def test_a_forced_restore_keeps_the_folder_of_a_repository_unknown_to_its_sources(monkeypatch):
+async def test_a_forced_restore_keeps_the_folder_of_a_repository_that_no_source_knows(monkeypatch):
     async with InProcessCluster(replicas=3) as cluster:
         await created_on(cluster, A, B, C)
         tags = {entry_tag("bob/unknown"): msgspec.json.encode(Entry(Listing((A, B, C))))}
@@ -160,7 +160,7 @@ async def test_a_forced_restore_keeps_the_folder_of_a_repository_unknown_to_its_
 
 @pytest.mark.parametrize("old_copy", [False, True])
 @simulated
-async def test_a_replaced_voter_learns_of_the_handover_again_after_losing_its_disk(old_copy):
+async def test_a_former_voter_that_loses_its_disk_learns_again_that_it_was_replaced(old_copy):
     async with InProcessCluster((A, B, C, D), replicas=3) as cluster:
         name = await created_on(cluster, A, B, C)
         await cluster.settle(2)
@@ -176,7 +176,7 @@ async def test_a_replaced_voter_learns_of_the_handover_again_after_losing_its_di
 
 
 @simulated
-async def test_an_added_node_runs_a_restore_only_after_losing_its_disk():
+async def test_a_new_node_runs_no_restore_unless_it_loses_its_disk():
     def asked():
         questions = (each for _, _, each in cluster.network.log if isinstance(each, AcceptorRecords))
         return any(name.key in (each.repositories or ()) for each in questions)

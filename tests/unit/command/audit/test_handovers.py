@@ -1,4 +1,4 @@
-"""Tests ``gitquorum audit`` after handovers and a rename. The audited node's ``members`` setting omits a node added later."""
+"""Tests ``gitquorum audit`` after handovers and a rename. One node joined later and is missing from the ``members`` setting."""
 
 import asyncio
 import json
@@ -43,7 +43,7 @@ def recorded():
     return made
 
 
-def test_history_is_verified_across_handovers_and_remote_repositories_are_listed(recorded, tmp_path, capsys):
+def test_the_audit_verifies_history_across_handovers(recorded, tmp_path, capsys):
     asyncio.run(keep(recorded.entries, tmp_path))
     assert run(recorded, tmp_path, Json()) == 0
     printed = capsys.readouterr()
@@ -61,7 +61,7 @@ def test_history_is_verified_across_handovers_and_remote_repositories_are_listed
 
 
 @pytest.mark.parametrize(("damage", "proven"), [(lambda _: None, True), (lambda each: replace(each, votes=()), False)])
-def test_new_voters_count_only_after_a_proven_handover(recorded, tmp_path, capsys, damage, proven):
+def test_the_audit_accepts_new_voters_only_if_the_handover_has_a_valid_certificate(recorded, tmp_path, capsys, damage, proven):
     entries = [
         replace(each, certificate=damage(each.certificate))
         if each.change.handover and each.change.repository == "bob/web"
@@ -74,7 +74,7 @@ def test_new_voters_count_only_after_a_proven_handover(recorded, tmp_path, capsy
 
 
 @pytest.mark.parametrize(("first", "joined", "proven"), [(0, False, True), (2, True, True), (2, False, False)])
-def test_keys_on_the_audited_disk_are_trusted_only_for_nodes_added_after_founding(recorded, tmp_path, first, joined, proven):
+def test_the_audit_does_not_trust_founder_keys_read_from_the_audited_disk(recorded, tmp_path, first, joined, proven):
     asyncio.run(keep(recorded.entries, tmp_path))
     config = Config(**{**dict(recorded.joined), "members": recorded.joined.members[first:], "existing_cluster": joined})
     proofs = proofs_for(config, recorded.nodes)

@@ -1,4 +1,4 @@
-"""Tests the backup folder without a cluster: invalid folders, the files left after a failure, and forgery detection."""
+"""Tests the backup folder without a cluster. Covers invalid folders, cleanup after failures, and forged backups."""
 
 import errno
 import os

@@ -1,4 +1,4 @@
-"""How backup and restore handle a node that lacks objects, a certificate or a readable pack."""
+"""Tests backup and restore against a node that has missing objects, a missing certificate or an unreadable pack."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -17,7 +17,7 @@ from tests.support.fakes.command_cluster import Recorder
 from tests.unit.command.backup.test_folder import NODE, snapshot
 
 
-def test_a_ref_push_is_retried_until_earlier_objects_arrive(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_ref_push_is_retried_if_the_node_reports_missing_objects(monkeypatch: pytest.MonkeyPatch) -> None:
     missing = CommandError("refs/tags/v1: missing necessary objects")
     monkeypatch.setattr(ref_batches, "PAUSE_S", 0)
     monkeypatch.setattr(ref_batches, "push", Mock(side_effect=[missing, missing, None, missing]))

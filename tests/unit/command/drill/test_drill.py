@@ -66,7 +66,7 @@ def test_a_generated_commit_is_contained_in_its_pack() -> None:
 
 
 @pytest.mark.parametrize("sent", [False, True])
-def test_a_push_is_in_doubt_only_if_it_was_sent(sent: bool) -> None:
+def test_the_outcome_of_a_push_is_unknown_only_if_the_push_was_sent(sent: bool) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
 
@@ -101,7 +101,7 @@ class Scripted:
         return None
 
 
-def test_a_lane_switches_to_a_new_branch_after_an_unknown_outcome() -> None:
+def test_the_drill_pushes_to_a_new_branch_after_an_unknown_outcome() -> None:
     client = Scripted("n", [Fate.ACKNOWLEDGED, Fate.REFUSED, Fate.UNKNOWN, Fate.ACKNOWLEDGED])
     told: list[Pushed] = []
     lane = Lane([client], "b", on_push=told.append)  # type: ignore[list-item]
@@ -175,7 +175,7 @@ def go(scene: Scene, fault: Fault | None = None, **changes: Any) -> Round:
     return run_round(fault or Told(scene), OTHERS, "a/b", "r", hold_s=0.1, limits=limits, say=lambda line: None)
 
 
-def test_a_round_without_problems_passes(scene: Scene) -> None:
+def test_a_drill_round_passes_if_nothing_goes_wrong(scene: Scene) -> None:
     seen = go(scene)
     assert scene.log == ["begin", "end"]
     assert seen.ok, seen.problems
@@ -189,7 +189,7 @@ def test_a_round_without_problems_passes(scene: Scene) -> None:
     assert shown["in_doubt"] == []
 
 
-def test_a_round_fails_if_pushes_through_healthy_nodes_fail(scene: Scene) -> None:
+def test_a_drill_round_fails_if_a_healthy_node_refuses_pushes(scene: Scene) -> None:
     class Worse(Told):
         def begin(self) -> None:
             super().begin()
@@ -207,14 +207,14 @@ def test_a_round_fails_if_pushes_through_healthy_nodes_fail(scene: Scene) -> Non
     ("change", "problem"),
     [({"versions": {"node-1": 3}}, "was not current"), ({"equal": False}, "the replicas are not equal")],
 )
-def test_a_round_fails_if_the_node_stays_down_or_has_diverged(scene: Scene, change: dict[str, Any], problem: str) -> None:
+def test_a_drill_round_fails_if_the_node_stays_down_or_has_diverged(scene: Scene, change: dict[str, Any], problem: str) -> None:
     for name, value in change.items():
         setattr(scene, name, value)
     seen = go(scene)
     assert any(problem in each for each in seen.problems), seen.problems
 
 
-def test_a_round_fails_if_pushes_remain_in_doubt(scene: Scene) -> None:
+def test_a_drill_round_fails_if_the_outcome_of_a_push_stays_unknown(scene: Scene) -> None:
     scene.equal = False
 
     class Doubtful(Told):
@@ -283,7 +283,7 @@ def test_a_push_outcome_is_resolved_from_history_or_its_transaction_record(monke
     assert [doubt.outcome for doubt in doubts.all()] == ["committed", "aborted", ""]
 
 
-def test_a_push_through_a_dead_node_is_resolved_once_it_can_no_longer_commit(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_push_sent_to_a_dead_node_counts_as_uncommitted_two_versions_later(monkeypatch: pytest.MonkeyPatch) -> None:
     ledger = Ledger(monkeypatch)
     for forgotten, expected in (("n", "never committed"), ("", "")):
         ledger.version = 5
@@ -298,7 +298,7 @@ def test_a_push_through_a_dead_node_is_resolved_once_it_can_no_longer_commit(mon
         assert doubts.all()[0].outcome == expected
 
 
-def test_a_push_handed_off_by_a_node_that_later_died_is_reported_as_committed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_push_presumed_lost_is_reported_as_committed_if_it_appears_later(monkeypatch: pytest.MonkeyPatch) -> None:
     ledger, doubts, push = Ledger(monkeypatch), Doubts(OTHERS, "a/b", "n"), pushed(fate=Fate.UNKNOWN)
     doubts.add(push)
     for version in (5, 7):
@@ -310,7 +310,7 @@ def test_a_push_handed_off_by_a_node_that_later_died_is_reported_as_committed(mo
     assert [doubt.outcome for doubt in doubts.close(True)] == ["committed"]
 
 
-def test_a_missing_push_counts_as_uncommitted_only_if_all_replicas_agree(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unresolved_push_counts_as_uncommitted_only_if_all_replicas_agree(monkeypatch: pytest.MonkeyPatch) -> None:
     Ledger(monkeypatch)
     for equal, expected in ((True, "never committed"), (False, "")):
         doubts = Doubts(OTHERS, "a/b")

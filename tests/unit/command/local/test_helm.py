@@ -52,7 +52,7 @@ def public_key(path):
     return public_text(read_private(Path("git-helm", path)))
 
 
-def test_marking_a_node_as_removed_twice_replaces_its_name_and_key_only_once(capsys):
+def test_repeating_the_removed_option_does_not_replace_a_node_twice(capsys):
     init("dev/git", "--nodes", "4")
     change_values(replicaCount=3)
     first = json.loads(VALUES.read_text())["publicKeys"]
@@ -72,7 +72,7 @@ def test_marking_a_node_as_removed_twice_replaces_its_name_and_key_only_once(cap
 
 @pytest.mark.parametrize("removed", [[], ["git-1"]])
 def test_rerunning_completes_an_interrupted_run(removed):
-    """If ``removed`` is set, the test interrupts a later run that also adds nodes. Otherwise it interrupts the first run."""
+    """The test interrupts the first run if ``removed`` is empty. Otherwise it interrupts a later run that adds nodes."""
     former = {}
 
     def prepare(_):

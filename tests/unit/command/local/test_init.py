@@ -79,7 +79,7 @@ def test_setting_the_broker_changes_two_lines_and_keeps_manual_edits(home: Home)
     assert path.read_text() == direct
 
 
-def test_setting_the_broker_adds_the_transport_line_if_it_is_missing(home: Home) -> None:
+def test_setting_the_broker_works_if_the_config_has_no_transport_line(home: Home) -> None:
     path = init(home).nodes[0].config
     path.write_text(path.read_text().replace('transport = "direct"\n', ""))
     set_transport(path, "amqp://a:b@127.0.0.1/v")

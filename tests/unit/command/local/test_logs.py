@@ -50,7 +50,7 @@ def test_current_and_rotated_logs_of_all_nodes_are_merged_by_time(cluster: Clust
     assert [json.loads(line)["event"] for line in logs(cluster, capsys, "--node", "1", "-n", "1", "--json")] == ["third"]
 
 
-def test_a_transaction_is_found_with_all_its_attempts(cluster: Cluster, capsys: Captured) -> None:
+def test_filtering_by_transaction_shows_the_lines_of_every_attempt(cluster: Cluster, capsys: Captured) -> None:
     for node, txn in zip(cluster.nodes, ("2026-ab", "2026-cd", "2026-ab.2"), strict=True):
         write(node.log, 1, "voted", transaction=txn)
     assert [line.split()[2] for line in logs(cluster, capsys, "--tx", "2026-ab.2")] == ["node-1", "node-3"]

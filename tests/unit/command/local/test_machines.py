@@ -58,7 +58,7 @@ def test_the_systemd_unit_uses_the_paths_from_the_deployment_guide() -> None:
     assert "root@git1.example.org:/srv/gitquorum/\n" in page
 
 
-def test_the_systemd_unit_signals_only_the_main_process_and_is_installed_by_copying() -> None:
+def test_the_systemd_unit_signals_only_the_main_process() -> None:
     assert init(*URLS) == Exit.OK
     assert "\nKillMode=mixed\n" in Path("git1.example.org/gitquorum.service").read_text()
     page = (Path(command.__file__).parents[1] / "docs" / "deployment.md").read_text()
@@ -67,7 +67,7 @@ def test_the_systemd_unit_signals_only_the_main_process_and_is_installed_by_copy
     assert page.index(f"install -d -o gitquorum -g gitquorum -m 700 {machines.NODE_FOLDER}\n") < page.index("node join")
 
 
-def test_joining_with_an_unwritable_folder_prints_instructions_for_creating_one(
+def test_join_explains_how_to_create_the_folder_if_permission_is_denied(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def refuse(*_: object, **__: object) -> None:
@@ -160,7 +160,7 @@ def test_a_node_with_a_loopback_url_listens_only_on_that_address(tmp_path: Path)
         assert f'host = "{host}"' in (tmp_path / name / "node.toml").read_text()
 
 
-def test_renewal_covers_all_host_names_and_skips_certificates_from_other_cas(capsys):
+def test_a_renewed_certificate_covers_all_host_names(capsys):
     assert init("https://192.0.2.1") == Exit.OK
     folder = Path("192.0.2.1")
     (folder / "node.toml").write_text('public_url = "https://git.example.org"\n' + (folder / "node.toml").read_text())

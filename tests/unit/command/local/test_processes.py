@@ -26,7 +26,7 @@ def remember(node: ClusterNode, pid: int, created_at: float) -> None:
 
 
 def test_a_reused_pid_is_not_mistaken_for_the_node(node: ClusterNode) -> None:
-    """Uses the test process itself: its pid and start time match, but its command line lacks the node's configuration."""
+    """The test process poses as the node. The pid and start time match, but the command line does not name the config file."""
     remember(node, os.getpid(), psutil.Process().create_time())
     assert processes.running(node) is None
     assert processes.kill(node) is None
@@ -66,7 +66,7 @@ def test_a_node_inherits_the_environment_except_for_node_specific_settings() -> 
     assert processes.node_environment(environ) == {"PATH": "/bin", "GITQUORUM_PREPARE_TIMEOUT_S": "5"}
 
 
-def test_a_node_is_detached_and_logs_to_its_file(node: ClusterNode) -> None:
+def test_a_node_runs_as_a_detached_process_with_a_log_file(node: ClusterNode) -> None:
     script = "import os, sys; print('session', os.getsid(0) == os.getpid()); print('cwd', os.getcwd()); sys.stdin.read()"
     child = processes.start(node, [sys.executable, "-c", script, str(node.config)])
     os.waitid(os.P_PID, child.pid, os.WEXITED)

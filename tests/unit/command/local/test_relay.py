@@ -14,7 +14,7 @@ SILENCE_S = 0.2
 
 
 class Line:
-    """A relay in front of an echo server."""
+    """An echo server, and a relay that forwards connections to it."""
 
     def __init__(self):
         self.there, self.back = Direction(), Direction()
@@ -67,7 +67,7 @@ async def stays_silent(waiting):
         await asyncio.wait_for(waiting, SILENCE_S)
 
 
-async def test_a_new_connection_costs_two_round_trips_and_delivers_bytes_in_order(line):
+async def test_the_first_echo_on_a_new_connection_takes_two_round_trips(line):
     line.there.delay_s = line.back.delay_s = 0.05
     sent, began = os.urandom(1_000_000), time.monotonic()
     reader, writer = await line.connect()

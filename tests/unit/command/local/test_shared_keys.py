@@ -1,4 +1,4 @@
-"""Tests ``hook.key`` and the list of webhook targets. Setting that list requires the key."""
+"""Tests the ``hook.key`` file and the list of webhook targets. The list can be set only if the key exists."""
 
 from pathlib import Path
 

@@ -120,14 +120,14 @@ def test_mail_to_a_remote_server_is_always_encrypted(server: str, starttls: bool
     assert receiver.settings["require_tls"] is starttls
 
 
-def test_neither_a_comment_nor_the_watchdog_counts_as_a_receiver() -> None:
+def test_commented_out_receivers_and_the_watchdog_receiver_are_ignored() -> None:
     plain, hook = shipped("alertmanager.yml"), "    slack_configs: [{}]\n"
     assert names_a_receiver(plain + hook)
     assert not names_a_receiver(plain + "#" + hook)
     assert not names_a_receiver(plain.replace("- name: watchdog\n", "- name: watchdog\n" + hook))
 
 
-def test_the_files_generated_on_one_machine_include_all_three_machines(shell: Shell, tmp_path: Path) -> None:
+def test_the_prometheus_config_of_one_machine_also_lists_the_other_machines(shell: Shell, tmp_path: Path) -> None:
     init_machines(tmp_path, [f"https://git{number}.example.org" for number in (1, 2, 3)], "berlin", Recorder())
     here, config = ("-C", "git1.example.org"), Path("git1.example.org/node.toml")
     assert "has no metrics_port" in shell(*here, "init", "--observability", code=Exit.FAILED)
