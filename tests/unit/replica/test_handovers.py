@@ -72,7 +72,7 @@ async def test_only_voters_receive_objects_and_take_part_in_anti_entropy():
 
 
 @simulated
-async def test_a_copy_keeps_its_full_history_when_it_is_moved_away_and_back(monkeypatch):
+async def test_a_repository_keeps_its_history_when_it_moves_to_another_node_and_back(monkeypatch):
     async with Placed(replaced_packs_keep_s=1) as cluster:
         first, leaver = cluster.first, cluster[cluster.leaver]
         await upload(cluster, first, LOGO)
@@ -120,7 +120,7 @@ async def test_a_node_does_not_become_a_voter_before_its_copy_is_complete(monkey
 
 
 @simulated
-async def test_a_handover_waits_until_a_majority_of_the_new_voters_confirms_its_base():
+async def test_a_handover_requires_a_majority_of_the_new_voters_to_have_caught_up():
     async with Placed() as cluster:
         cluster.lose(lambda _, to, message: about(message, CheckCopy))
         with pytest.raises(NotMoved, match=r"too few of the new voters have caught up \(1/2\)"):
@@ -129,7 +129,7 @@ async def test_a_handover_waits_until_a_majority_of_the_new_voters_confirms_its_
 
 
 @simulated
-async def test_a_replaced_copy_is_kept_until_every_voter_has_a_complete_copy():
+async def test_an_old_copy_is_kept_until_every_voter_has_a_complete_copy():
     async with Placed() as cluster:
         await cluster[cluster.second].crash()
         await cluster.begin_move()
@@ -206,7 +206,7 @@ async def test_a_replaced_voter_learns_of_a_missed_handover_without_any_client_r
 
 
 @simulated
-async def test_a_replaced_voter_learns_of_the_handover_even_if_the_other_old_voters_are_down():
+async def test_a_replaced_voter_learns_of_the_handover_while_the_other_old_voters_are_down():
     async with Placed(6) as cluster:
         await cluster.settle(3)
         await cluster[cluster.leaver].crash()
@@ -221,7 +221,7 @@ async def test_a_replaced_voter_learns_of_the_handover_even_if_the_other_old_vot
 
 
 @simulated
-async def test_a_wiped_former_voter_waits_if_only_one_node_knows_of_the_handover():
+async def test_a_wiped_former_voter_postpones_its_restore_while_most_new_voters_are_behind():
     async with Placed() as cluster:
         behind, box = (cluster.second, cluster.spare), cluster[cluster.leaver]
         version = (await box.replica()).register.position.version
@@ -264,7 +264,7 @@ async def test_writes_at_a_replaced_voter_are_forwarded_once():
 
 @pytest.mark.parametrize("far", [0, 256], ids=["snapshot", "history"])
 @simulated
-async def test_a_moved_fork_links_to_the_packs_of_its_parent(monkeypatch, far):
+async def test_moving_a_fork_does_not_download_the_packs_of_its_parent_again(monkeypatch, far):
     async with Placed() as cluster:
         monkeypatch.setattr(snapshot, "FAR", far)
         await cluster[cluster.first].service.forks.fork(NAME, fork := RepositoryName("ada", "fork"), by=Credential(), key=None)

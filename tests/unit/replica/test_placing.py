@@ -1,4 +1,4 @@
-"""A commit takes effect before it is journaled. The repository on disk is updated later (J1–J3, F1–F3)."""
+"""A commit takes effect before it is journaled, and before the repository on disk is updated (J1–J3, F1–F3)."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -69,7 +69,7 @@ async def test_j1_consecutive_pushes_cost_each_node_one_transaction() -> None:
 
 
 @simulated
-async def test_j1_an_acknowledged_push_survives_if_all_nodes_crash_before_writing_its_commit() -> None:
+async def test_j1_an_acknowledged_push_survives_if_all_nodes_crash_before_journaling_the_commit() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
@@ -136,7 +136,7 @@ async def test_j3_a_peer_can_fetch_all_announced_history() -> None:
 
 
 @simulated
-async def test_f2_a_fetch_right_after_a_push_finds_its_files_on_every_node() -> None:
+async def test_f2_every_node_can_serve_a_fetch_right_after_a_push() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         await cluster.push(A, 1, content=b"first")
@@ -167,7 +167,7 @@ async def test_f2_a_fetch_is_refused_if_the_repository_files_cannot_be_written()
 
 
 @simulated
-async def test_f1_f2_git_checks_a_push_without_waiting_for_earlier_commits_to_be_written() -> None:
+async def test_f1_f2_git_can_check_a_push_before_earlier_ref_updates_reach_the_disk() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         await cluster.push(A, 1, content=b"first")
@@ -197,7 +197,7 @@ async def test_f1_objects_of_a_change_in_doubt_are_not_written_out() -> None:
 
 
 @simulated
-async def test_f3_pushes_are_written_in_batches_and_journaled_packs_are_deleted_after_a_sync() -> None:
+async def test_f3_the_journal_keeps_packs_until_the_repository_is_synced() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         store, apply, runs = cluster[B].store, cluster[B].store.apply, []
@@ -219,7 +219,7 @@ async def test_f3_pushes_are_written_in_batches_and_journaled_packs_are_deleted_
 
 
 @simulated
-async def test_a_stopping_node_leaves_its_repositories_up_to_date_for_stock_git() -> None:
+async def test_a_node_updates_its_repositories_on_disk_before_it_stops() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         await cluster.push(A, 1, content=b"first")
@@ -228,7 +228,7 @@ async def test_a_stopping_node_leaves_its_repositories_up_to_date_for_stock_git(
 
 
 @simulated
-async def test_a_pack_checked_against_a_deleted_repository_is_not_added_to_its_successor() -> None:
+async def test_a_push_is_rejected_if_its_repository_is_recreated_during_the_upload() -> None:
     async with InProcessCluster() as cluster:
         await created(cluster)
         await cluster.push(A, 1, content=b"first")

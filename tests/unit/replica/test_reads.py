@@ -93,8 +93,8 @@ async def test_a_read_succeeds_with_one_peer_down() -> None:
 
 @simulated
 async def test_a_non_voter_does_not_count_its_own_answer_toward_a_read_majority() -> None:
-    """The member list grew after the repository was created. One voter's answer plus this node's own is not a majority of the
-    voters, and could miss a change that the other two voters have decided.
+    """This node is a member, but not one of the repository's three voters. If it counted itself, it would need only one
+    voter's answer. The read could then miss a change that the other two voters have decided.
     """
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -110,8 +110,8 @@ async def test_a_non_voter_does_not_count_its_own_answer_toward_a_read_majority(
 
 
 @simulated
-async def test_a_read_during_an_abort_completes_without_the_aborted_change() -> None:
-    """This node has accepted the change, so it is in doubt. The abort settles the change before the read times out."""
+async def test_a_read_does_not_see_a_change_that_is_being_aborted() -> None:
+    """The reader's node has accepted the change, but does not know the outcome. The abort ends before the read times out."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lost(Prepare)
@@ -123,7 +123,7 @@ async def test_a_read_during_an_abort_completes_without_the_aborted_change() -> 
 
 @simulated
 async def test_a_read_waits_for_a_change_in_doubt_and_sees_its_outcome() -> None:
-    """A crashes after collecting the votes but before deciding. A read on C queries B, which has accepted the change."""
+    """Node A crashes before it decides a change that B has accepted. A read on C then queries B."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: None if sender == B and to == A else 0.001
@@ -143,8 +143,8 @@ async def test_a_read_waits_for_a_change_in_doubt_and_sees_its_outcome() -> None
 
 
 @simulated
-async def test_a_reader_settles_a_change_in_doubt_if_the_voter_that_accepted_it_cannot() -> None:
-    """B has accepted the change, but cannot send anything through its broker. The reader's node settles the change (C3)."""
+async def test_a_reader_settles_an_undecided_change_if_the_accepting_voter_is_cut_off() -> None:
+    """B has accepted the change, but cannot send anything through the broker. So the reader's node settles the change (C3)."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -210,7 +210,7 @@ async def test_a_node_cut_off_from_the_broker_refuses_writes_without_delaying_ot
 @pytest.mark.parametrize("seed", range(4))
 @simulated
 async def test_no_read_is_ever_older_than_an_acknowledged_push(seed: int) -> None:
-    """Writers and readers run on all nodes, while messages are lost or delayed and one node at a time is partitioned."""
+    """All nodes serve writes and reads. Meanwhile the network loses and delays messages, and isolates one node at a time."""
     chance = random.Random(seed)
     acknowledged = 0
     async with InProcessCluster(read_timeout_s=3.0) as cluster:
@@ -280,7 +280,7 @@ async def test_no_read_is_ever_older_than_an_acknowledged_push(seed: int) -> Non
 
 @simulated
 async def test_a_read_queries_a_second_peer_only_if_the_first_is_slow() -> None:
-    """A later read never reuses the query. The query to the slower peer is neither cancelled nor awaited (R5)."""
+    """A read neither cancels nor awaits its query to the slower peer. Later reads never reuse that query (R5)."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -296,7 +296,7 @@ async def test_a_read_queries_a_second_peer_only_if_the_first_is_slow() -> None:
 
 
 @simulated
-async def test_a_lost_shared_query_counts_as_one_failure() -> None:
+async def test_a_lost_query_counts_as_one_failure_even_if_several_reads_share_it() -> None:
     """Five failures in a row would open the circuit breaker, so reads that share a query must count as one failure (M7)."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -360,7 +360,7 @@ async def test_a_local_read_asks_no_peer_and_may_be_stale() -> None:
 @pytest.mark.parametrize("consistency", Consistency)
 @simulated
 async def test_a_read_with_a_minimum_version_sees_that_version_on_every_node(consistency: Consistency) -> None:
-    """The read sees the version even if the commit message is lost, history must be fetched, or the node was partitioned."""
+    """The read must see the version even on a node that missed the commit, must fetch history, or was partitioned."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -412,7 +412,7 @@ async def test_a_read_of_a_version_unknown_to_a_majority_is_refused_after_one_qu
 
 @pytest.mark.parametrize("cut", [False, True], ids=["silent", "suspected"])
 @simulated
-async def test_waiting_for_a_version_without_a_majority_times_out_after_few_queries(
+async def test_a_read_without_a_majority_sends_few_queries_while_waiting_for_a_version(
     cut: bool,
 ) -> None:
     async with InProcessCluster(read_timeout_s=20.0) as cluster:
@@ -431,7 +431,7 @@ async def test_waiting_for_a_version_without_a_majority_times_out_after_few_quer
 
 
 @simulated
-async def test_a_read_of_an_undecided_version_is_refused_if_the_change_is_aborted() -> None:
+async def test_a_read_that_waits_for_a_pending_version_fails_if_the_change_is_aborted() -> None:
     for end, seen in ((0.2, 1), (100.0, None)):
         async with InProcessCluster() as cluster:
             await cluster.create(A)
@@ -481,7 +481,7 @@ async def test_a_waiting_reader_is_notified_when_its_replica_is_set_aside() -> N
 
 
 @simulated
-async def test_an_existence_check_queries_peers_only_for_a_locally_unknown_repository() -> None:
+async def test_an_existence_check_asks_peers_only_if_the_node_does_not_know_the_repository() -> None:
     async with InProcessCluster() as cluster:
         await cluster.settle(1)
         cluster.network.rule = lambda sender, to, message: (
@@ -508,8 +508,8 @@ async def test_an_existence_check_queries_peers_only_for_a_locally_unknown_repos
 @pytest.mark.parametrize("seed", range(3))
 @simulated
 async def test_a_client_never_sees_an_older_version_despite_crashes_and_partitions(seed: int) -> None:
-    """Clients send the highest version they saw (Min-Version) with local or linearizable reads, while nodes crash, return and
-    are cut off. No read goes back in time, and no linearizable read misses an acknowledged push.
+    """Nodes crash, restart and get partitioned. Each client sends the highest version that it has seen as Min-Version.
+    No local or linearizable read may return an older version. No linearizable read may miss an acknowledged push.
     """
     chance = random.Random(seed)
     crashes = cuts = served = 0
@@ -561,7 +561,7 @@ async def test_a_client_never_sees_an_older_version_despite_crashes_and_partitio
             nonlocal crashes, cuts
             while not ended.is_set():
                 victim = chance.choice((A, B, C))
-                if crashes == 0 or (cuts and chance.random() < 0.5):  # at least one crash and one cut for any seed
+                if crashes == 0 or (cuts and chance.random() < 0.5):  # every seed causes at least one crash and one partition
                     await cluster[victim].crash()
                     crashes += 1
                     await asyncio.sleep(chance.random() * 3)

@@ -45,7 +45,7 @@ async def test_every_node_reports_a_committed_transaction_with_its_votes_and_pha
 
 
 @simulated
-async def test_a_repository_does_not_show_transactions_from_before_its_deletion() -> None:
+async def test_a_recreated_repository_does_not_show_the_transactions_of_its_predecessor() -> None:
     async with InProcessCluster() as cluster:
         outcomes = [await cluster.create(), await cluster.push(A, 1), await cluster.delete(), await cluster.create()]
         outcomes.append(await cluster.push(B, 2))
@@ -77,7 +77,7 @@ async def test_a_running_transaction_has_no_outcome_yet_on_any_node() -> None:
 
 
 @simulated
-async def test_a_push_with_an_unknown_outcome_is_settled_on_the_node_that_received_it() -> None:
+async def test_the_receiving_node_eventually_records_the_outcome_of_an_undecided_push() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare | Abort) else QUICK
@@ -118,7 +118,7 @@ async def test_a_push_commits_everywhere_if_its_coordinator_dies_after_the_votes
 
 
 @simulated
-async def test_a_push_is_not_reported_as_aborted_while_only_its_dead_coordinator_has_it() -> None:
+async def test_a_push_known_only_to_a_dead_coordinator_is_not_reported_as_aborted() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -167,7 +167,7 @@ async def test_a_restarted_coordinator_learns_the_outcome_settled_by_other_nodes
 
 @simulated
 async def test_an_abort_can_be_looked_up_while_the_original_node_is_down() -> None:
-    """C accepted the change, and B accepted an abort at a higher ballot. B and C settle the outcome, and only they know it."""
+    """C accepted the change, but B accepted an abort at a higher ballot. Only B and C learn the final outcome."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -197,7 +197,7 @@ async def test_an_abort_can_be_looked_up_while_the_original_node_is_down() -> No
 
 
 @simulated
-async def test_a_push_is_reported_as_unknown_if_its_node_crashed_before_proposing_it() -> None:
+async def test_the_outcome_is_unknown_if_a_node_crashes_before_proposing_a_push() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -215,7 +215,7 @@ async def test_a_push_is_reported_as_unknown_if_its_node_crashed_before_proposin
 
 
 @simulated
-async def test_a_retry_is_reported_under_both_ids() -> None:
+async def test_a_retried_push_can_be_looked_up_by_its_first_and_last_ids() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         outcomes = await asyncio.gather(cluster.push(A, 1), cluster.push(B, 2), cluster.push(C, 3))
@@ -232,7 +232,7 @@ async def test_a_retry_is_reported_under_both_ids() -> None:
 
 @simulated
 async def test_a_retried_push_can_be_looked_up_by_its_first_id_after_a_crash(monkeypatch) -> None:
-    """A retry gets a new ID, but the client knows only the first one (C6). A must not hand the retry to B."""
+    """A retry gets a new ID, but the client knows only the first ID (C6). The test stops node A from delegating the retry."""
     monkeypatch.setattr("node.replica.delegation.HAND_OFF_UPDATES_MAX", 0)
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -276,7 +276,7 @@ async def test_a_retried_push_can_be_looked_up_by_its_first_id_after_a_crash(mon
 
 
 @simulated
-async def test_a_late_answer_from_the_coordinator_does_not_overwrite_the_settling_node() -> None:
+async def test_the_record_still_names_the_settling_node_after_the_coordinator_answers_late() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)

@@ -47,7 +47,7 @@ async def unknown_that_nobody_got(cluster: InProcessCluster) -> Outcome:
 
 
 @simulated
-async def test_a_lost_push_on_the_latest_version_is_aborted_and_never_appears() -> None:
+async def test_a_push_is_aborted_for_good_if_no_surviving_node_received_it() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         told = await unknown_that_nobody_got(cluster)
@@ -87,7 +87,7 @@ async def test_without_a_majority_the_outcome_stays_unknown() -> None:
 
 
 @simulated
-async def test_a_push_accepted_by_one_voter_is_completed_and_reported_as_committed() -> None:
+async def test_a_push_is_reported_as_committed_if_one_surviving_voter_accepted_it() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -100,7 +100,7 @@ async def test_a_push_accepted_by_one_voter_is_completed_and_reported_as_committ
 
 
 @simulated
-async def test_an_earlier_abort_does_not_prove_that_a_push_was_aborted() -> None:
+async def test_an_abort_of_an_earlier_push_does_not_prove_that_a_later_push_was_aborted() -> None:
     """B and C accepted an earlier abort on the same base. A is down but still has the push, which is committed later."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -136,7 +136,7 @@ async def test_an_abort_accepted_only_locally_does_not_settle_a_push() -> None:
 
 @pytest.mark.parametrize("how", ["its time is over", "its node stops"])
 @simulated
-async def test_a_retried_push_is_reported_with_its_last_id_and_base(how: str) -> None:
+async def test_a_retried_push_reports_the_id_and_base_of_its_last_attempt(how: str) -> None:
     """The first try is aborted on base 1, and the second is committed on base 2."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
@@ -159,7 +159,7 @@ async def test_a_retried_push_is_reported_with_its_last_id_and_base(how: str) ->
 
 
 @simulated
-async def test_a_wrong_base_never_makes_a_committed_push_look_aborted() -> None:
+async def test_looking_up_a_committed_push_with_a_wrong_base_never_reports_an_abort() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
@@ -171,7 +171,7 @@ async def test_a_wrong_base_never_makes_a_committed_push_look_aborted() -> None:
 
 
 @simulated
-async def test_outcomes_are_also_resolved_for_a_creation_and_for_pushes_before_a_deletion() -> None:
+async def test_unknown_outcomes_can_be_resolved_across_creations_and_deletions() -> None:
     async with InProcessCluster() as cluster:
         lose(cluster, lambda sender, to, message: isinstance(message, Prepare | Abort))
         creation = await cluster.create(A)

@@ -37,7 +37,7 @@ def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def asked(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
-    """Records node-3's requests for history, snapshots and downloads."""
+    """Records the history, snapshot and download requests that node-3 sends."""
     questions: list[Any] = []
 
     def noting(plain: Any) -> Any:
@@ -68,7 +68,7 @@ async def pushes(cluster: InProcessCluster, first: int, last: int, name: Reposit
 
 
 async def away(cluster: InProcessCluster, missed: int) -> None:
-    """Pushes twice, stops node-3, and pushes ``missed`` more times."""
+    """Makes node-3 fall behind: pushes twice, crashes node-3, and then pushes ``missed`` more times."""
     await cluster.create()
     await pushes(cluster, 1, 2)
     await cluster.settle()
@@ -145,7 +145,7 @@ async def test_a_snapshot_is_used_when_needed_packs_are_gone(asked: list[Any], l
 
 
 @simulated
-async def test_a_node_stops_waiting_for_a_lost_pack_once_the_pack_is_replaced() -> None:
+async def test_a_node_catches_up_if_a_repack_has_replaced_its_lost_pack() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         await pushes(cluster, 1, 2)
@@ -160,7 +160,7 @@ async def test_a_node_stops_waiting_for_a_lost_pack_once_the_pack_is_replaced() 
 
 
 @simulated
-async def test_a_damaged_replica_is_readmitted_when_its_pack_was_replaced() -> None:
+async def test_a_damaged_replica_is_readmitted_once_a_repack_replaces_its_lost_pack() -> None:
     async with InProcessCluster() as cluster:
         await away(cluster, 0)
         await cluster[C].journal.set_aside(NAME.key, SetAside(Cause.DAMAGED, "a pack is gone"))
@@ -173,7 +173,7 @@ async def test_a_damaged_replica_is_readmitted_when_its_pack_was_replaced() -> N
 @pytest.mark.parametrize("name", [NAME, RepositoryName("alice", "Project")])
 @simulated
 async def test_a_snapshot_of_a_recreated_repository_removes_the_data_of_its_predecessor(name: RepositoryName) -> None:
-    """The new repository shares the old repository's first pack, but not its second."""
+    """The old repository has two packs. The new repository contains only the first one."""
     async with InProcessCluster() as cluster:
         await away(cluster, FAR)
         await cluster.delete()
@@ -186,7 +186,7 @@ async def test_a_snapshot_of_a_recreated_repository_removes_the_data_of_its_pred
 
 @simulated
 async def test_a_paginated_rejoin_removes_all_data_of_a_deleted_repository(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The old folder shares a pack with the snapshot. Reusing the folder would expose objects that no peer has."""
+    """The deleted repository shares a pack with its successor. Reusing the old folder would expose objects that peers lack."""
     monkeypatch.setattr(catch_up, "HISTORY_PAGE", 3)
     async with InProcessCluster() as cluster:
         await away(cluster, 0)
@@ -275,7 +275,7 @@ async def test_the_download_of_history_continues_after_an_internal_error(monkeyp
 
 
 @simulated
-async def test_history_is_backfilled_after_a_restart_and_a_second_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_skipped_history_is_backfilled_even_after_a_second_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     async with InProcessCluster() as cluster:
         with monkeypatch.context() as patch:
             patch.setattr(backfill.Backfill, "run", lambda _: asyncio.Event().wait())

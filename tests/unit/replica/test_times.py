@@ -22,7 +22,7 @@ QUICK = 0.001
 
 
 async def shown(cluster: InProcessCluster, outcome: Outcome) -> dict[str, Any]:
-    """Returns the transaction record from another node's API."""
+    """Fetches the transaction record from node B, and returns it as the API would show it."""
     return state_of(await cluster[B].service.outcomes.transaction(outcome.txn, by=Credential())).model_dump()
 
 
@@ -76,7 +76,7 @@ async def test_the_phase_durations_add_up_to_the_total() -> None:
 
 
 @simulated
-async def test_the_voter_that_completed_the_quorum_is_reported_as_the_slow_voter() -> None:
+async def test_the_delay_is_attributed_to_the_voter_that_completed_the_quorum() -> None:
     async with InProcessCluster() as cluster:
         await ready(cluster)
         cluster[B].journal.write_s, cluster[C].journal.write_s = 0.4, 0.9
@@ -101,7 +101,7 @@ async def test_a_vote_received_after_the_client_response_is_added_to_the_record(
 
 @pytest.mark.parametrize("way_s", [QUICK / 2, QUICK * 4])
 @simulated
-async def test_a_full_disk_is_reported_even_if_its_vote_arrives_after_the_decision(way_s: float) -> None:
+async def test_a_full_disk_is_reported_even_if_that_node_votes_after_the_decision(way_s: float) -> None:
     async with InProcessCluster() as cluster:
         await ready(cluster)
         cluster[C].store.free = 0
@@ -127,7 +127,7 @@ async def test_an_aborted_push_records_the_duration_of_its_prepare_and_its_abort
 
 
 @simulated
-async def test_a_lost_prepare_counts_as_network_time() -> None:
+async def test_the_delay_from_a_lost_prepare_message_is_attributed_to_the_network() -> None:
     async with InProcessCluster(quorum="all") as cluster:
         await ready(cluster)
         lost: list[Message] = []

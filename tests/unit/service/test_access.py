@@ -193,7 +193,7 @@ async def test_a_node_trusts_only_the_issuers_in_its_configuration() -> None:
 
 
 @simulated
-async def test_the_paginated_log_shows_old_and_new_records_for_every_change() -> None:
+async def test_the_access_log_shows_each_record_before_and_after_a_change() -> None:
     async with closed() as cluster:
         assert (await cluster[C].service.access_log.page(0, 10, Consistency.LINEARIZABLE)).changes == ()
         await edit(cluster, {"bob": {"kind": "user"}})
@@ -221,7 +221,7 @@ async def make(cluster: InProcessCluster, text: str, secret: str, node: Any = A)
 
 
 @simulated
-async def test_creating_a_duplicate_name_in_different_case_keeps_the_existing_settings() -> None:
+async def test_a_rejected_duplicate_creation_does_not_alter_the_existing_settings() -> None:
     async with closed() as cluster:
         await edit(cluster, {"ada": user("ada"), "bob": user("bob")})
         await make(cluster, "ada/Web", "ada-all")
@@ -263,7 +263,7 @@ async def test_only_admins_can_see_which_accounts_have_a_linked_login() -> None:
 @pytest.mark.slow
 @simulated
 async def test_a_flood_of_edits_cannot_delay_disabling_a_user() -> None:
-    """A user must not be able to delay being disabled, either by editing their own record or by sending forbidden edits."""
+    """Users flood the cluster with allowed and forbidden edits. An operator must still be able to disable a user."""
     async with closed() as cluster:
         await edit(cluster, {"eve": user("eve"), "mallory": user("mallory")})
         answers = Counter[str]()
@@ -325,7 +325,7 @@ async def test_a_repository_created_during_a_deletion_inherits_no_grants() -> No
 
 
 @simulated
-async def test_a_rule_added_while_a_push_waits_applies_to_it() -> None:
+async def test_a_queued_push_is_subject_to_newly_added_rules() -> None:
     async with closed(repository_writes_max=1) as cluster:
         await edit(cluster, {"alice": user("alice"), "bob": user("bob")})
         await make(cluster, str(NAME), "alice-all")
@@ -348,7 +348,7 @@ async def test_a_rule_added_while_a_push_waits_applies_to_it() -> None:
 
 @pytest.mark.parametrize("failure", [None, PackRefused("did not receive expected object")], ids=["stale", "missing"])
 @simulated
-async def test_an_unfinished_push_reveals_nothing_after_its_user_is_disabled(failure: PackRefused | None) -> None:
+async def test_a_push_reveals_no_refs_if_its_user_is_disabled_during_the_upload(failure: PackRefused | None) -> None:
     """A large push with wrong old values must not reveal the current value of each ref."""
     async with closed() as cluster:
         await edit(cluster, {"alice": user("alice")})
@@ -366,7 +366,7 @@ async def test_an_unfinished_push_reveals_nothing_after_its_user_is_disabled(fai
 
 
 @simulated
-async def test_a_node_keeps_running_and_logs_once_if_its_access_records_are_set_aside() -> None:
+async def test_a_node_keeps_running_if_its_access_records_are_set_aside() -> None:
     """The task that watches the access records must not busy-loop and starve the node's other tasks."""
     async with closed() as cluster:
         await edit(cluster, ADA)
@@ -460,7 +460,7 @@ async def test_a_restricted_token_can_only_revoke_itself() -> None:
 
 
 @simulated
-async def test_a_queued_request_to_revoke_a_token_does_not_affect_its_replacement() -> None:
+async def test_a_rotated_token_cannot_revoke_its_replacement_with_a_queued_request() -> None:
     async with closed() as cluster:
         await edit(cluster, ADA)
         await cluster[A].service.access.try_refresh()
@@ -474,7 +474,7 @@ async def test_a_queued_request_to_revoke_a_token_does_not_affect_its_replacemen
 
 
 @simulated
-async def test_a_login_or_a_job_needs_an_issuer_that_is_configured_on_the_node() -> None:
+async def test_logins_and_job_rules_must_name_a_configured_issuer() -> None:
     async with closed(issuers=(CORP,)) as cluster:
         await edit(cluster, ADA)
         await make(cluster, "ada/web", "ada-all")
@@ -500,7 +500,7 @@ async def test_refusing_a_private_repository_takes_as_long_as_refusing_an_absent
 
 @simulated
 async def test_records_not_yet_written_because_of_a_full_disk_are_not_treated_as_damaged() -> None:
-    """If unwritten records were treated as empty, that node would reject all tokens of the affected accounts (F2)."""
+    """If a node treated unwritten records as empty, it would reject every token of the affected accounts (F2)."""
     async with closed() as cluster:
         await edit(cluster, ADA)
         await cluster.settle(3)

@@ -9,7 +9,7 @@ from tests.support.in_process.runtime import simulated
 
 
 async def write(batcher: Batcher, comes_s: float, takes_s: float) -> float:
-    """Simulates a write that arrives after ``comes_s`` seconds and takes ``takes_s`` seconds. Returns its submission time."""
+    """Simulates a write that arrives after ``comes_s`` seconds and runs for ``takes_s``. Returns the time of submission."""
     loop = asyncio.get_running_loop()
     began = loop.time()
     await asyncio.sleep(comes_s)
@@ -36,7 +36,7 @@ async def test_writes_that_arrive_during_a_batch_are_submitted_together_after_it
 
 
 @simulated
-async def test_a_stuck_write_delays_other_writes_only_once_and_only_briefly() -> None:
+async def test_a_stuck_write_briefly_delays_only_the_next_batch() -> None:
     batcher = Batcher()
     left = await asyncio.gather(write(batcher, 0, 60), write(batcher, 0.001, 0.001), write(batcher, 1, 0.001))
     assert left == pytest.approx([0, WAIT_S, 1])

@@ -108,7 +108,7 @@ async def test_retries_are_limited_to_a_tenth_of_requests_plus_a_few_per_second(
 
 
 async def queue(through: ConcurrencyLimiter, clients: str, key: RepoId = ONE, takes_s: float = 1.0) -> list[str]:
-    """Queues one request for each character of ``clients``, which names the client. Returns the names in completion order."""
+    """Queues one request per client. Each character of ``clients`` is a name. Returns the names in completion order."""
     done: list[str] = []
 
     async def one(client: str) -> None:

@@ -1,4 +1,4 @@
-"""Tests lookup, listing and readiness in clusters with more nodes than replicas, including on non-voting nodes."""
+"""Tests lookup, listing and readiness in clusters where each repository is stored on only some of the nodes."""
 
 import pytest
 
@@ -48,7 +48,7 @@ async def test_every_node_lists_every_repository_even_when_its_voters_are_down(m
 
 @pytest.mark.slow
 @simulated
-async def test_non_voters_can_edit_access_records_but_need_their_quorum_to_be_ready_for_writes():
+async def test_a_node_is_ready_for_writes_only_if_the_access_records_have_a_quorum():
     async with InProcessCluster(SEVEN, replicas=3, access="tokens") as cluster:
         operator = Credential(operator=A)
         for number in range(8):
@@ -101,7 +101,7 @@ async def test_a_push_survives_the_replacement_of_all_its_voters():
 
 
 @simulated
-async def test_a_node_removal_resumes_its_check_only_if_it_is_retried_promptly(monkeypatch):
+async def test_a_node_removal_resumes_where_it_stopped_only_if_retried_promptly(monkeypatch):
     monkeypatch.setattr(nodes, "PAGE", 1)
     monkeypatch.setattr(nodes, "CHECK_S", 0)
     async with InProcessCluster(SEVEN[:4], replicas=3) as cluster:

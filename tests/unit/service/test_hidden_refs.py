@@ -1,4 +1,4 @@
-"""A writer cannot shadow a protected ref by creating a ref with the same short name and higher precedence in git."""
+"""A writer cannot shadow a protected ref by creating another ref that git would prefer for the same short name."""
 
 import pytest
 

@@ -49,7 +49,7 @@ class Node:
         return await self._issuers.credential(secret, NOW_S)
 
     async def answer(self, secret: str) -> Ruling:
-        """Authenticates with the secret, and returns the ruling on whether the caller may act as bob."""
+        """Authenticates with ``secret``, and decides whether the caller has admin rights for the account ``bob``."""
         return decide(WORLD, await self.shown(secret), NOW, Right.ADMIN, OwnerId("bob")).answer
 
 
@@ -114,7 +114,7 @@ async def test_a_forged_or_invalid_jwt_is_refused(node: Node, attack: str) -> No
 
 
 @pytest.mark.parametrize("subject", ["00U1", "00u1 ", "00u", "00u11", "bob", "corp"])
-async def test_a_similar_subject_does_not_match(node: Node, subject: str) -> None:
+async def test_a_token_with_a_slightly_different_subject_identifies_no_user(node: Node, subject: str) -> None:
     assert await node.answer(node.corp.signs(sub=subject)) is Ruling.UNIDENTIFIED
 
 
@@ -129,8 +129,8 @@ ANSWERS: dict[str, Callable[[FakeIssuer], web.Response]] = {
 
 
 @pytest.mark.parametrize("answer", ANSWERS)
-async def test_the_ruling_is_unknown_if_the_issuer_keys_are_unavailable(node: Node, answer: str) -> None:
-    """The node must not deny access, because git would then forget the login."""
+async def test_access_is_undecided_if_the_issuer_keys_are_unavailable(node: Node, answer: str) -> None:
+    """The node must not deny access, because git would then erase the stored credentials."""
     node.corp.answer = ANSWERS[answer](node.corp)
     assert await node.answer(node.corp.signs()) is Ruling.UNKNOWN
     node.corp.answer = None
@@ -159,7 +159,7 @@ async def test_an_unknown_key_causes_at_most_one_request_per_minute(node: Node) 
     assert node.corp.asked == 2
 
 
-async def test_keys_are_cached_for_ten_minutes_or_up_to_a_day_during_an_outage(node: Node) -> None:
+async def test_cached_keys_stay_valid_for_a_day_during_an_issuer_outage(node: Node) -> None:
     secret = node.corp.signs()
     assert await node.answer(secret) is Ruling.ALLOWED
     node.corp.answer = web.Response(status=503)
@@ -191,7 +191,7 @@ async def test_a_token_of_an_entra_managed_identity_is_accepted(node):
     ("claim", "rule", "allowed"),
     [(42, "42", True), ("42", "42", True), (421, "42", False), (True, "true", True), (True, "1", False), (None, "null", False)],
 )
-async def test_job_rules_can_match_subjects_with_ids_and_claims_that_are_not_strings(node, claim, rule, allowed):
+async def test_job_rules_can_match_numeric_and_boolean_claims(node, claim, rule, allowed):
     subject = "repo:octo@123/web@456:ref:refs/heads/main"
     job = {"issuer": "corp", "sub": subject, "claims": {"runner_id": rule}}
     world = access({"bob": user("bob"), "bob/web": {"jobs": {"ci": job}}})

@@ -1,4 +1,4 @@
-"""Uploads on three nodes in one process, on simulated time."""
+"""Tests uploads of large files. Three nodes run in one process with a simulated clock."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -35,7 +35,7 @@ async def test_an_upload_reaches_all_nodes_and_is_sent_to_each_only_once() -> No
 
 
 @simulated
-async def test_uploads_that_finish_together_share_a_change() -> None:
+async def test_uploads_that_finish_together_are_batched() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         await asyncio.gather(*(upload(cluster, A, b"%d" % n) for n in range(10)), cluster.push(A, 1))
@@ -62,7 +62,7 @@ async def test_a_voter_votes_no_if_it_has_lost_a_staged_file() -> None:
 
 
 @simulated
-async def test_a_node_applies_a_change_despite_a_missing_file_and_reports_the_file() -> None:
+async def test_a_node_applies_a_change_even_if_a_large_file_is_missing() -> None:
     """The node fetches the file afterwards (L1), and counts it as missing until the download completes (L6)."""
     async with InProcessCluster() as cluster:
         await cluster.create()
@@ -120,7 +120,7 @@ async def test_an_upload_is_throttled_to_the_speed_of_its_replication(monkeypatc
 
 
 @simulated
-async def test_an_upload_is_refused_with_a_list_of_peers_if_no_peer_stores_it() -> None:
+async def test_an_upload_fails_if_no_peer_can_store_the_file() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         cluster[B].store.files.failure = DiskFull("disk full")
@@ -151,7 +151,7 @@ async def test_other_nodes_finish_an_upload_if_its_coordinator_dies() -> None:
 
 
 @simulated
-async def test_adding_a_file_to_a_repository_requires_uploading_its_content() -> None:
+async def test_a_file_cannot_be_added_to_a_repository_by_its_hash_alone() -> None:
     """Knowing the hash of another repository's file must not be enough to download it (L3)."""
     async with InProcessCluster() as cluster:
         await asyncio.gather(cluster.create(), cluster.create(name=OTHER))

@@ -18,7 +18,7 @@ from tests.unit.service.test_names import TARGET, WEB, account, with_web
 
 
 @simulated
-async def test_clients_of_an_open_cluster_cannot_write_the_lists():
+async def test_clients_cannot_write_the_repository_list_even_in_an_open_cluster():
     async with with_web(access="open") as (cluster, client):
         removal = Command(entry_tag(WEB), client.service.access.refs[entry_tag(WEB)].oid, ZERO_OID)
         for attempt in (
@@ -47,7 +47,7 @@ async def test_a_hook_survives_a_transfer_only_if_its_creator_keeps_read_access(
 
 
 @pytest.mark.parametrize(("issuer", "shared"), [(AUTHORITY_NAME, True), ("our authority", False)])
-async def test_an_invitation_shares_a_ca_only_if_the_cluster_owns_it(tmp_path, monkeypatch, issuer, shared):
+async def test_an_invitation_includes_the_ca_key_only_if_the_cluster_created_the_ca(tmp_path, monkeypatch, issuer, shared):
     monkeypatch.setattr("node.crypto.authority.AUTHORITY_NAME", issuer)
     authority.create(tmp_path)
     authority.issue(tmp_path, ["localhost"])

@@ -1,4 +1,4 @@
-"""The list of repositories, renames and the trash (N1–N6), on simulated time."""
+"""Tests the repository list, renames and the trash with a simulated clock (N1–N6)."""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -56,7 +56,7 @@ def hide_list(cluster, node):
 
 
 def overtake(client, work):
-    """Runs ``work`` after the client has computed its next write, but before it submits that write."""
+    """Simulates a race: runs ``work`` just before the client submits its next write."""
     writes = client.service.writes
 
     async def later(*arguments, **options):
@@ -117,7 +117,7 @@ async def test_a_slow_creation_is_not_lost_when_the_repository_list_is_first_bui
 
 
 @simulated
-async def test_enabling_the_lists_requires_level_2_and_all_members():
+async def test_enabling_the_repository_list_requires_level_2_and_every_member_online():
     async with at_level_1(trash_days=7) as cluster:
         committed(await Client(cluster).create(WEB))
         with pytest.raises(UpgradeRefused, match="upgrade finalize"):
@@ -132,7 +132,7 @@ async def test_enabling_the_lists_requires_level_2_and_all_members():
 
 
 @simulated
-async def test_settings_follow_a_renamed_repository_instead_of_its_old_name():
+async def test_settings_follow_a_repository_to_its_new_name():
     async with with_web(access="tokens") as (cluster, client):
         await client.service.edits.edit(OPERATOR, {WEB: {"public": True}})
         deployer, stranger = await holder(cluster, WEB), Client(cluster, C, Credential())
@@ -151,7 +151,7 @@ async def test_settings_follow_a_renamed_repository_instead_of_its_old_name():
 
 
 @simulated
-async def test_a_setting_changed_during_a_rename_is_not_left_under_the_old_name():
+async def test_a_concurrent_rename_leaves_no_setting_under_the_old_name():
     async with with_web(access="tokens") as (cluster, client):
         other = Client(cluster, B)
         overtake(other, client.rename(WEB, SITE))
@@ -163,7 +163,7 @@ async def test_a_setting_changed_during_a_rename_is_not_left_under_the_old_name(
 
 
 @simulated
-async def test_a_transfer_requires_rights_for_both_owners_and_drops_the_old_grants():
+async def test_a_transfer_requires_rights_for_both_the_old_and_the_new_owner():
     async with with_web(access="tokens") as (cluster, client):
         old, new, deployer = await account(cluster, "acme"), await account(cluster, "bob"), await holder(cluster, WEB)
         await client.service.edits.edit(OPERATOR, {WEB: {"grants": {"bob": "admin"}, "about": "stays"}})
@@ -205,7 +205,7 @@ async def test_a_node_with_a_stale_list_never_commits_a_push_to_the_wrong_reposi
 
 
 @simulated
-async def test_a_push_that_overlaps_a_rename_checks_whether_the_name_was_reused():
+async def test_a_push_is_aborted_if_another_repository_has_taken_over_the_name():
     async with with_web() as (cluster, client):
         hide_list(cluster, C)
         stale, newest = Client(cluster, C), cluster[A].runtime.cluster.catalog
@@ -224,7 +224,7 @@ async def test_a_push_that_overlaps_a_rename_checks_whether_the_name_was_reused(
 
 
 @simulated
-async def test_a_push_that_encounters_a_newer_label_is_checked_again_and_commits(monkeypatch):
+async def test_a_push_is_checked_again_if_its_repository_is_renamed_meanwhile(monkeypatch):
     async with with_web() as (cluster, client):
         replica, reasons = await cluster[B].replica(parse(WEB)), []
         submit = replica.submit
@@ -274,7 +274,7 @@ async def test_the_trash_is_emptied_when_its_retention_period_ends(monkeypatch):
 
 
 @simulated
-async def test_only_the_first_request_succeeds_if_an_undelete_races_with_a_purge():
+async def test_an_undelete_and_a_concurrent_purge_cannot_both_succeed():
     async with with_web() as (cluster, client):
         other = Client(cluster, B)
         committed(await client.delete(WEB))
@@ -327,7 +327,7 @@ async def test_other_nodes_finish_a_rename_if_the_renaming_node_dies():
 
 
 @simulated
-async def test_new_repositories_get_voters_by_placement_but_forks_inherit_them():
+async def test_a_fork_inherits_the_voters_of_its_parent():
     async with InProcessCluster((A, B, C, "node-4", "node-5"), replicas=3) as cluster:
         client = Client(cluster)
         sets = {committed(await client.create(f"acme/r{n}")).change.voters.nodes for n in range(6)}
@@ -343,7 +343,7 @@ async def test_new_repositories_get_voters_by_placement_but_forks_inherit_them()
 
 
 @simulated
-async def test_a_hook_survives_a_rename_and_reports_deletions_and_undeletions():
+async def test_a_hook_keeps_reporting_events_after_its_repository_is_renamed():
     async with with_web(access="tokens", hook_targets=[TARGET]) as (cluster, client):
         await client.service.hooks.add(OPERATOR, "ci", TARGET, [WEB])
         for step in (client.rename(WEB, SITE), client.delete(SITE), client.undelete(WEB), client.push(SITE, 2, 1)):

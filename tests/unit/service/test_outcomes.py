@@ -14,7 +14,7 @@ ABORTED, UNKNOWN = OutcomeKind.ABORTED, OutcomeKind.UNKNOWN
 
 
 async def furnish(cluster: InProcessCluster) -> TxnId:
-    """Returns the transaction that created the repository."""
+    """Creates two users and a repository. Returns the ID of the transaction that created the repository."""
     await cluster[A].service.edits.edit(OPERATOR, {"alice": user("alice"), "eve": user("eve")})
     created = await cluster[A].service.names.create(NAME, by=OPERATOR, head=None, key=None)
     await cluster.settle(1)
@@ -38,9 +38,7 @@ async def furnish(cluster: InProcessCluster) -> TxnId:
     ],
 )
 @simulated
-async def test_only_writers_can_trigger_the_settling_of_a_transaction(
-    secret: str, base: Base, told: OutcomeKind | None
-) -> None:
+async def test_settling_a_transaction_requires_write_access(secret: str, base: Base, told: OutcomeKind | None) -> None:
     async with InProcessCluster(access="tokens") as cluster:
         await furnish(cluster)
         record = await cluster[B].service.outcomes.at(TxnId("lost"), base, by=Credential.of(secret) if secret else Credential())

@@ -1,4 +1,4 @@
-"""Webhooks, quotas, the backup list and the bucket sweep on six nodes, where each repository is stored on three nodes."""
+"""Tests webhooks, quotas, the backup list and the bucket sweep when each repository is stored on three of six nodes."""
 
 import asyncio
 from dataclasses import replace
@@ -126,7 +126,7 @@ async def test_a_hook_follows_a_repository_through_renames_and_the_trash():
 
 @pytest.mark.slow
 @simulated
-async def test_a_quota_counts_every_repository_of_its_owner_including_the_trash(monkeypatch):
+async def test_a_quota_counts_all_repositories_of_an_owner_even_those_in_the_trash(monkeypatch):
     monkeypatch.setattr("node.service.write.quotas.PAGE", 1)
     async with Placed() as cluster:
         names = [f"bob/r{number}" for number in range(4)]

@@ -28,7 +28,7 @@ MANY = 4 * MEMORY_BYTES // PIECE_BYTES
 
 
 class Git:
-    """A fake ``git upload-pack``. Each run yields ``pieces`` distinct pieces, one every ``takes_s`` seconds."""
+    """A fake ``git upload-pack``. Each run yields ``pieces`` distinct chunks, one every ``takes_s`` seconds."""
 
     def __init__(self, pieces: int = 3, takes_s: float = 0.0, breaks_at: int | None = None) -> None:
         self.pieces = pieces
@@ -138,7 +138,7 @@ async def test_a_late_reader_gets_the_beginning_from_memory_and_the_rest_from_th
 
 
 @simulated
-async def test_a_response_requested_twice_is_cached_for_a_minute() -> None:
+async def test_the_second_identical_fetch_caches_its_response_for_a_minute() -> None:
     node, git = Node(turns=2), Git()
     await read(node.fetch("once", git))
     assert node.left == 0
@@ -422,7 +422,7 @@ async def test_a_reader_that_stops_reading_is_soon_treated_as_slow() -> None:
 
 
 @simulated
-async def test_a_slow_reader_of_a_shared_response_is_dropped() -> None:
+async def test_a_reader_is_dropped_if_it_reads_a_shared_response_too_slowly() -> None:
     node, git = Node(turns=1, room=0), Git(MANY)
     stalled = node.fetch("same", git)
     await anext(stalled)

@@ -1,4 +1,4 @@
-"""Pushes, creations and deletions on full nodes: their outcomes, and the effect of a failing disk, peer or client."""
+"""Tests the outcomes of pushes, creations and deletions on complete nodes, including when a disk, peer or client fails."""
 
 import asyncio
 import gc
@@ -258,7 +258,7 @@ async def test_applying_a_change_is_retried_after_an_internal_error() -> None:
 
 
 @simulated
-async def test_a_persistently_failing_disk_sets_the_replica_aside_until_restart() -> None:
+async def test_a_replica_is_set_aside_if_its_disk_keeps_failing() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster[B].store.failures["apply"] = DiskFailed("disk failure: input/output error")
@@ -281,7 +281,7 @@ async def test_a_persistently_failing_disk_sets_the_replica_aside_until_restart(
 
 
 @simulated
-async def test_a_push_is_answered_when_its_own_node_cannot_apply_it() -> None:
+async def test_a_push_is_answered_even_if_the_receiving_node_cannot_apply_it() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster[A].store.failures["apply"] = DiskRefused("disk failure")
@@ -405,7 +405,7 @@ async def test_the_cost_of_a_push_is_linear_in_the_number_of_its_refs() -> None:
             assert outcome.kind is COMMITTED
             return time.thread_time() - began
 
-        gc.disable()  # otherwise the timing would include collecting garbage from earlier tests
+        gc.disable()  # collecting the garbage of earlier tests would distort the timing
         try:
             few, many = await cost(1000), await cost(8000)
         finally:

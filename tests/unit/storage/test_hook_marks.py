@@ -14,7 +14,7 @@ from node.storage.hook_marks import FILE, SqliteMarks
 WEB, API = HookMark("hook:ci@1", RepoId("acme/web"), 3, 4), HookMark("hook:ci@1", RepoId("acme/api"), 7, 7)
 
 
-async def test_damaged_marks_and_marks_of_removed_hooks_are_not_loaded(tmp_path: Path) -> None:
+async def test_loading_skips_delivery_marks_that_are_damaged_or_obsolete(tmp_path: Path) -> None:
     file = SqliteMarks(tmp_path)
     await file.save([WEB, API, HookMark("hook:old@1", WEB.repository, 1, 1)])
     with closing(sqlite3.connect(tmp_path / FILE)) as db, db:

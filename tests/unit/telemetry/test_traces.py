@@ -151,7 +151,7 @@ async def test_rejected_traces_are_counted_and_logged_once(
     assert len(jaeger.bodies) <= 3, "nothing is sent again, and no redirect is followed"
 
 
-async def test_traces_for_an_unreachable_receiver_are_counted_too(jaeger: Receiver) -> None:
+async def test_traces_are_counted_as_dropped_if_the_receiver_is_unreachable(jaeger: Receiver) -> None:
     async with sending("http://127.0.0.1:1/v1/traces") as sender:
         sender.add(ABORTED)
         await until(lambda: sender.dropped == 1)

@@ -72,7 +72,7 @@ async def test_the_stored_tree_matches_an_in_memory_tree_after_changes_and_a_res
         "UPDATE tree_sums SET leaves = leaves + 1 WHERE length(prefix) = 1",
     ],
 )
-async def test_a_damaged_tree_is_detected_by_a_query_and_rebuilt(journal: SqliteJournal, sql: str) -> None:
+async def test_a_damaged_hash_tree_is_rebuilt_after_a_query_detects_the_damage(journal: SqliteJournal, sql: str) -> None:
     root, prefixes = await grown(journal), ["", *"0123456789abcdef"]
     await damage(journal, sql)
     with pytest.raises(StorageError, match="hash tree is damaged"):
@@ -95,7 +95,7 @@ async def test_a_damaged_bookmark_counts_as_absent(journal: SqliteJournal) -> No
     assert await journal.followed.bookmark(ME) == Bookmark()
 
 
-async def test_newer_divergent_or_unknown_positions_are_reported_as_missing(journal: SqliteJournal) -> None:
+async def test_a_position_counts_as_missing_if_it_is_newer_divergent_or_unknown(journal: SqliteJournal) -> None:
     other = Digest("f" * 64)
     lacked = [Summary(FIRST.repository, Position(version, other)) for version in (1, 2)]
     lacked.append(Summary(RepoId("o/new"), FIRST.position))
@@ -127,7 +127,7 @@ async def test_a_corrupt_record_in_a_sealed_file_is_never_trusted(journal: Sqlit
 async def test_shutdown_interrupts_a_scrub_query_and_seals_the_journal(
     journal: SqliteJournal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With a million repositories, both the scrub's query and the startup check of an unsealed file take minutes."""
+    """With a million repositories, the scrub's query takes minutes. Without a seal, the startup check would take as long."""
     begun, ended = threading.Event(), threading.Event()
 
     def long_check(db: sqlite3.Connection, rest_s: float) -> str:

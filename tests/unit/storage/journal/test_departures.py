@@ -96,7 +96,7 @@ async def test_only_a_promise_and_the_new_voter_set_remain_after_a_departure(jou
     assert (await journal.write(promise(ballot(WITH_ME.first_round + 99)), at_ms=1))[0] is WriteVerdict.REFUSED
 
 
-async def test_the_tree_for_a_peer_covers_only_repositories_shared_with_that_peer(journal):
+async def test_the_hash_tree_for_a_peer_covers_only_shared_repositories(journal):
     async def shared(change):
         await journal.tree.grow(16)
         roots = {peer: root for peer, root in (await journal.tree.roots()).items() if root}

@@ -1,4 +1,4 @@
-"""The journal on disk: group commit, the number of fsyncs, crashes, full and failing disks, and who may open it."""
+"""Tests the journal on disk: group commit, fsync counts, crashes, full or failing disks, and exclusive access."""
 
 import asyncio
 import os
@@ -62,7 +62,7 @@ async def promise_all(journal: SqliteJournal, number: int, round_: int = 1) -> l
 
 
 class ConcurrencyLimiter:
-    """A gate that blocks the writer thread until it is opened, so that later writes accumulate in the queue."""
+    """Blocks the writer thread until the test releases it, so that later writes accumulate in the queue."""
 
     def __init__(self, journal: SqliteJournal) -> None:
         self._open, self.entered = threading.Event(), threading.Event()
@@ -132,7 +132,7 @@ async def test_notes_are_batched_with_other_writes_and_need_no_extra_fsync(journ
     assert await journal.transaction(TxnId("t-1")) == record
 
 
-async def test_notes_are_written_soon_even_without_other_writes(tmp_path: Path) -> None:
+async def test_deferred_sync_marks_are_flushed_soon_even_without_other_writes(tmp_path: Path) -> None:
     journal = open_(tmp_path, linger_s=0.3)
     try:
         await journal.write(commit(create()), at_ms=1)
@@ -167,7 +167,7 @@ async def test_a_write_completes_even_if_its_caller_stops_waiting(journal: Sqlit
     assert (await journal.load(REPO, MEMBERS)).record.promised == ballot(1)
 
 
-async def test_the_waiting_queue_is_bounded_in_number_and_bytes(tmp_path: Path) -> None:
+async def test_the_write_queue_limits_the_number_and_total_size_of_writes(tmp_path: Path) -> None:
     journal = open_(tmp_path, waiting_max=3, linger_s=LONG_S)
     writer(journal)._waiting_bytes_max = 1000
     try:
@@ -307,7 +307,7 @@ async def test_the_database_is_in_wal_mode_with_full_synchronisation(journal: Sq
         await readonly
 
 
-async def test_the_creation_of_database_and_folder_is_synced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_creating_a_journal_syncs_the_enclosing_folders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     synced: list[Path] = []
     monkeypatch.setattr(journal_schema, "sync_directory", synced.append)
     data_dir = tmp_path / "data"
@@ -354,7 +354,7 @@ async def test_a_database_of_another_application_is_refused(tmp_path: Path) -> N
         open_(tmp_path)
 
 
-async def test_an_interrupted_journal_creation_is_repeated(tmp_path: Path) -> None:
+async def test_an_empty_file_left_by_an_interrupted_creation_becomes_a_new_journal(tmp_path: Path) -> None:
     (tmp_path / FILE).parent.mkdir()
     (tmp_path / FILE).touch()
     journal = open_(tmp_path)

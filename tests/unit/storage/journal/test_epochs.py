@@ -58,7 +58,7 @@ async def test_every_durable_write_of_a_record_is_counted_once(open_: Open) -> N
     assert (journal.epochs.epoch.writes, journal.epochs.epoch.writes_at_boot) == (3, 3)
 
 
-async def test_the_rejoin_mark_can_be_set_again_after_clearing_it_was_cancelled(open_: Open) -> None:
+async def test_the_rejoin_mark_can_be_set_after_a_cancelled_attempt_to_clear_it(open_: Open) -> None:
     """A cancelled write may still clear the mark on disk. So the mark is always rewritten, even if it is set in memory."""
     journal = await open_()
     await journal.mark_rejoining("lost", 6)
@@ -73,7 +73,7 @@ async def test_the_rejoin_mark_can_be_set_again_after_clearing_it_was_cancelled(
     assert (record.state, record.reason, record.since_ms, record.tried) == (MemberState.REJOINING, "lost", 6, 2)
 
 
-async def test_a_journal_tracks_its_founding_and_keeps_the_first_rejoin_reason(open_: Open) -> None:
+async def test_a_journal_remembers_the_founders_and_the_first_reason_for_a_rejoin(open_: Open) -> None:
     journal = await open_()
     assert journal.epochs.member_record.state is MemberState.NEW
     await journal.epochs.found(("a", "b"), 5)
@@ -107,7 +107,7 @@ async def test_an_incarnation_is_granted_to_only_one_requester(open_: Open) -> N
     assert journal.epochs.incarnations == ((B, 4),)
 
 
-async def test_a_grant_counts_as_a_write_so_that_peers_can_detect_its_loss(open_: Open) -> None:
+async def test_granting_an_incarnation_increments_the_write_counter(open_: Open) -> None:
     journal = await open_()
     before = journal.epochs.epoch.writes
     await journal.epochs.enrol(B, 2, "one")
@@ -127,13 +127,13 @@ async def test_the_observed_epochs_of_peers_are_remembered(open_: Open) -> None:
     assert journal.epochs.seen == {B: epoch}
 
 
-def test_an_epoch_is_stored_with_the_field_names_of_the_journal_format() -> None:
+def test_an_epoch_is_serialized_with_stable_field_names() -> None:
     epoch = JournalEpoch(1, "j", 2, "x", 7, writes_at_boot=5)
     text = '{"incarnation":1,"journal":"j","boot":2,"nonce":"x","writes":7,"began":5,"lost":false}'
     assert (epoch_to_text(epoch), epoch_from_text(text)) == (text, epoch)
 
 
-async def test_records_are_listed_in_order_even_if_they_contain_only_a_promise(open_: Open) -> None:
+async def test_acceptor_records_are_listed_in_order_of_repository_name(open_: Open) -> None:
     journal = await open_()
     other, third = type(REPO)("bob/a"), type(REPO)("bob/b")
     await journal.write(promise(ballot(7), third), at_ms=1)

@@ -1,4 +1,4 @@
-"""Tests how the scrub finds each kind of journal damage on disk. After each repair, the journal must be intact."""
+"""The scrub must find each kind of journal damage on disk, and each repair must leave the journal intact."""
 
 import sqlite3
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -47,7 +47,7 @@ async def test_set_aside_replicas_are_listed_by_cause(journal: SqliteJournal) ->
     assert await journal.integrity.aside(Cause.DAMAGED) == []
 
 
-async def test_a_replica_is_readmitted_only_if_its_set_aside_reason_is_unchanged(journal: SqliteJournal) -> None:
+async def test_a_replica_is_not_readmitted_if_it_was_set_aside_again_for_another_reason(journal: SqliteJournal) -> None:
     assert await journal.integrity.clear_set_aside(REPO, None) is None
     await journal.set_aside(REPO, SetAside(Cause.DAMAGED, "a pack"))
     assert await journal.integrity.clear_set_aside(REPO, None) == SetAside(Cause.DAMAGED, "a pack")
@@ -126,7 +126,7 @@ async def test_an_intact_journal_has_no_findings(journal: SqliteJournal) -> None
 
 
 @pytest.mark.parametrize(("sql", "part", "version", "repair"), KINDS, ids=[sql[:50] for sql, *_ in KINDS])
-async def test_a_damaged_part_is_found_and_repaired(
+async def test_each_kind_of_journal_damage_is_found_and_repaired(
     journal: SqliteJournal, sql: str, part: DamagedPart, version: int, repair: Repair
 ) -> None:
     before = await dumped(journal)
@@ -163,7 +163,7 @@ async def test_a_repair_preserves_the_reason_why_a_replica_was_set_aside(
     assert (await journal.load(REPO, MEMBERS)).aside == after
 
 
-async def test_an_unreadable_set_aside_reason_counts_as_the_most_severe_one(
+async def test_an_unreadable_reason_for_setting_a_replica_aside_counts_as_the_most_severe(
     journal: SqliteJournal,
 ) -> None:
     await damage(journal, "UPDATE registers SET aside = 'DAMAGEE', aside_detail = CAST(x'ff41' AS TEXT)")
@@ -193,7 +193,7 @@ async def test_a_damaged_acceptor_record_is_reported_but_never_repaired(journal:
         await journal.integrity.repair_value(value())
 
 
-async def test_a_row_under_an_unknown_key_is_found_and_dropped(journal: SqliteJournal) -> None:
+async def test_reindexing_drops_a_row_that_names_an_unknown_repository(journal: SqliteJournal) -> None:
     await damage(journal, "UPDATE refs SET repository = 'alkce/project'")
     assert "alkce/project" in await journal.integrity.verify_database(0.0)
     await journal.integrity.reindex()

@@ -1,4 +1,4 @@
-"""Tests the journal's contract on both the SQLite and the in-memory journal. The SQLite journal is also closed and reopened."""
+"""Runs the same tests against the SQLite journal and the in-memory journal. The tests also reopen the SQLite journal."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -92,7 +92,7 @@ async def bench(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator
     await bench.journal.close()
 
 
-async def test_an_unknown_repository_starts_at_the_origin_with_the_configured_members(bench: Bench) -> None:
+async def test_an_unknown_repository_loads_as_empty_with_the_configured_members(bench: Bench) -> None:
     assert await bench.load() == Loaded(AcceptorRecord(), Register(REPO, MEMBERS))
 
 
@@ -146,7 +146,7 @@ async def test_accepting_a_change_on_the_wrong_base_is_refused(bench: Bench) -> 
     assert (await bench.load()).record == AcceptorRecord(committed=change.position)
 
 
-async def test_a_commit_stores_history_value_certificate_and_indexes_atomically(bench: Bench) -> None:
+async def test_a_commit_stores_all_its_data_atomically(bench: Bench) -> None:
     first = create(key="once")
     second = update(first, "t-push", point(new=5))
     proof = certificate(second)
@@ -186,7 +186,7 @@ async def test_sizes_and_removals_of_large_files_are_counted(bench: Bench) -> No
     assert await bench.journal.sizes([REPO]) == {REPO: 0}
 
 
-async def test_an_out_of_order_commit_gets_the_appropriate_verdict(bench: Bench) -> None:
+async def test_an_out_of_order_commit_is_classified_as_moved_repeated_or_divergent(bench: Bench) -> None:
     first = create()
     second = update(first, "t-2", point(new=5))
     third = update(second, "t-3", point(new=6, old=5))
@@ -245,7 +245,7 @@ async def test_a_deleted_repository_keeps_its_voters_and_can_be_created_again(be
 
 
 async def test_an_acceptance_is_refused_if_a_higher_promise_arrives_between_check_and_write(bench: Bench) -> None:
-    """The record is reread inside the transaction, even if both writes share that transaction."""
+    """The acceptance rereads the acceptor record, so it sees the promise even if both are written in one transaction."""
     seen = (await bench.load()).record
     assert seen.promised == NO_BALLOT
     claim = bench.journal.write(promise(ballot(5)), at_ms=1)
@@ -262,7 +262,7 @@ async def test_two_different_changes_at_one_ballot_count_as_a_divergence(bench: 
     assert verdicts == [DONE, DIVERGENT]
 
 
-async def test_the_first_alarm_is_kept_and_is_not_cleared_by_a_promise(bench: Bench) -> None:
+async def test_the_first_alarm_survives_later_alarms_and_promises(bench: Bench) -> None:
     await bench.journal.set_aside(REPO, SetAside(Cause.HISTORY, "two digests at version 3"))
     await bench.journal.set_aside(REPO, SetAside(Cause.HISTORY, "a later one"))
     await bench.write(promise(ballot(1)))
@@ -284,7 +284,7 @@ async def test_a_more_severe_alarm_replaces_a_less_severe_one() -> None:
     assert harder(SetAside(Cause.DAMAGED, "a pack"), SetAside(Cause.DAMAGED, "a ref")).detail == "a pack"
 
 
-async def test_a_history_alarm_is_recorded_even_if_the_replica_is_already_damaged(bench: Bench) -> None:
+async def test_a_divergence_is_recorded_even_if_the_replica_is_already_damaged(bench: Bench) -> None:
     await bench.journal.set_aside(REPO, SetAside(Cause.DAMAGED, "a pack"))
     await bench.journal.set_aside(REPO, SetAside(Cause.HISTORY, "two digests at version 3"))
     await bench.restart()
@@ -324,7 +324,7 @@ async def test_repositories_are_listed_in_sorted_pages_without_refs(bench: Bench
     assert [register.repository for register in await bench.journal.repositories("alice/b", 2)] == ["alice/c"]
 
 
-async def test_summaries_are_paginated_and_give_the_newest_position_of_each_repository(bench: Bench) -> None:
+async def test_summaries_list_the_newest_position_of_each_repository(bench: Bench) -> None:
     first = {name: create(f"t-{name[-1]}", repository=RepoId(name)) for name in ("o/a", "o/b", "o/c")}
     await bench.commit_all(*first.values())
     later = update(first["o/a"], "t-later", point())
@@ -358,7 +358,7 @@ async def test_small_packs_are_kept_until_their_change_is_committed_and_synced(b
     assert await bench.journal.packs_in_use() == set(), "the accepted record still names it, but the repository has it (O4)"
 
 
-async def test_small_packs_are_deleted_when_their_change_is_replaced(bench: Bench) -> None:
+async def test_small_packs_are_deleted_when_an_abort_replaces_their_change(bench: Bench) -> None:
     first = create()
     ref, inline = pack(1)
     change = update(first, "t-2", point(), packs=(ref,))
@@ -387,7 +387,7 @@ async def test_a_pack_shared_by_two_repositories_is_kept_until_both_release_it(b
     assert await bench.journal.inline_pack(ref) is None
 
 
-async def test_packs_attached_to_a_commit_are_also_kept(bench: Bench) -> None:
+async def test_the_journal_keeps_packs_that_arrive_with_a_commit(bench: Bench) -> None:
     """During catch-up, a node commits changes that it never accepted."""
     first = create()
     ref, inline = pack(1)
@@ -447,7 +447,7 @@ async def test_a_write_that_cannot_be_stored_does_not_fail_other_writes_in_its_b
     assert (await bench.load()).record == AcceptorRecord()
 
 
-async def test_a_truncated_page_of_large_changes_still_ends_with_a_certificate(
+async def test_a_history_page_ends_with_a_certificate_even_if_it_is_truncated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.storage.journal.reads.HISTORY_PAGE_BYTES", 10)

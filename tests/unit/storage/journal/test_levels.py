@@ -39,7 +39,7 @@ def sql(folder, statement):
         return db.execute(statement).fetchall()
 
 
-async def test_preparing_a_node_changes_the_journal_format_and_levels_never_decrease(tmp_path):
+async def test_preparing_for_a_higher_level_upgrades_the_journal_format(tmp_path):
     assert await reopened(tmp_path, INITIAL) == INITIAL
     assert sql(tmp_path, "SELECT schema FROM identity") == [(10,)]
     assert await reopened(tmp_path, Levels(3, 2)) == Levels(3, 2, 1, 1)
@@ -57,7 +57,7 @@ async def test_a_kill_before_the_commit_leaves_the_old_format(tmp_path):
     assert await reopened(tmp_path, FINAL) == FINAL
 
 
-async def test_a_damaged_level_is_not_trusted_and_can_be_written_again(tmp_path):
+async def test_a_damaged_cluster_level_falls_back_to_level_1(tmp_path):
     await reopened(tmp_path, FINAL)
     sql(tmp_path, "UPDATE level SET active = 66")
     assert (await reopened(tmp_path)).active == 1
@@ -65,7 +65,7 @@ async def test_a_damaged_level_is_not_trusted_and_can_be_written_again(tmp_path)
     assert await reopened(tmp_path) == FINAL
 
 
-async def test_a_new_migration_step_applies_only_to_journals_prepared_for_its_level(tmp_path, monkeypatch):
+async def test_a_migration_runs_only_if_the_journal_is_prepared_for_the_required_level(tmp_path, monkeypatch):
     prepared, unprepared = tmp_path / "prepared", tmp_path / "unprepared"
     prepared.mkdir(), unprepared.mkdir()
     await reopened(prepared, FINAL)

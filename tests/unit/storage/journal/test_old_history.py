@@ -102,7 +102,7 @@ async def test_compression_does_not_alter_the_recent_changes(journal: SqliteJour
     assert await journal.recent(5) == before
 
 
-async def test_large_changes_produce_short_blocks(journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_blocks_of_large_changes_span_few_versions(journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch) -> None:
     before = await answers(journal)
     monkeypatch.setattr(blocks, "TEXT_BYTES_MAX", 1)
     assert await compress(journal, REPO) == [(version, version) for version in range(1, 12)]
@@ -146,7 +146,7 @@ async def test_a_damaged_row_is_never_compressed(journal: SqliteJournal) -> None
     "edit",
     ["", "sum = 1", "first_version = 1", "first_version = 69", "last_version = 0", "last_version = 10", "repository = 'a/b'"],
 )
-async def test_a_damaged_block_is_never_read_and_is_repaired(journal: SqliteJournal, edit: str) -> None:
+async def test_reading_a_damaged_block_fails_until_the_block_is_repaired(journal: SqliteJournal, edit: str) -> None:
     await compress(journal, REPO)
     before = await answers(journal)
     await (damage(journal, f"UPDATE history_blocks SET {edit} WHERE first_version = 5") if edit else flip(journal, 5))

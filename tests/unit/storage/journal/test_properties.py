@@ -152,10 +152,10 @@ STEPS = st.lists(OPS | st.tuples(st.sampled_from(REPOSITORIES), st.integers(0, 4
 @SLOW_DISK
 @given(before=STEPS, after=STEPS)
 @example(before=[CommitOp(each.repository, each) for each in (CANDIDATES[0], CANDIDATES[9], CANDIDATES[11])], after=[])  # LFS
-def test_promises_never_decrease_and_the_disk_and_memory_journals_agree(
+def test_the_sqlite_and_in_memory_journals_agree_on_random_operations(
     before: list[Op | tuple[RepoId, int]], after: list[Op | tuple[RepoId, int]]
 ) -> None:
-    """Runs random operations and sync marks, with one restart. The stored records must match the in-memory model exactly."""
+    """Runs random operations and restarts once. Promises must never decrease, and the stored records must match the model."""
     answers: dict[type, list[object]] = {SqliteJournal: [], MemoryJournal: []}
 
     def run(steps: list[Op | tuple[RepoId, int]]) -> Check:
@@ -205,6 +205,6 @@ async def everything(journal: Journal) -> object:
     )
 
 
-def test_the_candidates_cover_every_kind_of_change() -> None:
+def test_the_sample_changes_include_every_kind_of_change() -> None:
     assert {change.kind for change in CANDIDATES} == set(ChangeKind)
     assert any(u.old == ZERO_OID for change in CANDIDATES for r in change.requests for u in r.updates)

@@ -51,7 +51,7 @@ def spoil(data_dir: Path, table: str, offset: int, content: bytes) -> None:
 
 
 def repairable(data_dir: Path) -> None:
-    """Damages a page so that only a rebuild repairs it. With REINDEX alone, every scrub pass would trigger another rejoin."""
+    """Damages a page so that only a rebuild can repair it. Without a rebuild, every scrub pass would trigger a rejoin."""
     spoil(data_dir, "transactions", 5, b"\x00\x01\xff\xff")
 
 
@@ -86,7 +86,7 @@ async def test_a_rejoin_rebuilds_the_journal_if_reindexing_leaves_damaged_pages(
 async def test_an_unrepairable_journal_refuses_writes_and_is_moved_aside_at_the_next_start(
     tmp_path: Path, journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The startup check may miss damage already found by the scrub."""
+    """The journal must remember that it is damaged, because the startup check may miss what the scrub found."""
     monkeypatch.setattr(journal_rebuild, "verify_database", lambda db, rest_s: "still wrong")
     await journal.mark_rejoining("damaged", 1)
     waiting = asyncio.create_task(journal.integrity.rebuild())
@@ -173,8 +173,8 @@ async def test_closing_the_journal_interrupts_an_exclusive_job(
         await again.close()
 
 
-async def test_a_queued_rebuild_is_not_started_when_the_journal_closes(tmp_path: Path, journal: SqliteJournal) -> None:
-    """A rebuild first marks the file as incomplete, so interrupting a rebuild would cause the journal to be discarded."""
+async def test_closing_the_journal_cancels_a_queued_rebuild(tmp_path: Path, journal: SqliteJournal) -> None:
+    """A rebuild first marks the file as incomplete. If the rebuild were then interrupted, the journal would be discarded."""
     began, go_on = Event(), Event()
 
     def slow(_: sqlite3.Connection) -> None:

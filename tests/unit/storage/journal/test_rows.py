@@ -46,7 +46,7 @@ def open_(data_dir: Path) -> SqliteJournal:
 
 
 async def filled(data_dir: Path) -> SqliteJournal:
-    """Builds a journal. One repository has history, refs, a small pack and a change in doubt. Another has a promise."""
+    """Builds a journal. One repository has history, refs, a small pack and an undecided change. A second has a promise."""
     journal = open_(data_dir)
     journal.keep_transaction(TransactionRecord(TxnId("t-2"), REPO, "update", ME, "tester", 1))
     for change, packs in ((FIRST, ()), (SECOND, (INLINE,))):
@@ -114,7 +114,7 @@ def alter(db: sqlite3.Connection, table: str, column: str) -> None:
     assert done.rowcount
 
 
-async def test_a_damaged_record_found_during_a_peer_rejoin_is_queued_for_the_scrub(tmp_path: Path) -> None:
+async def test_listing_acceptor_records_reports_damaged_ones_to_the_scrub(tmp_path: Path) -> None:
     journal = await filled(tmp_path)
     try:
         await within(journal, lambda db: alter(db, "registers", "promised_round"))

@@ -40,7 +40,7 @@ async def skip_to(journal: Journal, version: int) -> WriteVerdict:
     return (await journal.write(op, at_ms=1, certificate=certificate(change), packs=small))[0]
 
 
-async def test_a_search_for_retries_does_not_match_other_transactions(journal: Journal) -> None:
+async def test_a_search_for_retries_ignores_ids_that_only_share_a_prefix(journal: Journal) -> None:
     retry = update(CHANGES[1], "t-30.2", point(new=30))
     await journal.write(commit(retry), at_ms=1)
     found = [await journal.find(TxnId(txn), retries=True) for txn in ("t-2", "t-30", "t-3")]
@@ -58,7 +58,7 @@ async def test_a_snapshot_advances_the_committed_version_and_never_lowers_it(jou
     assert (await journal.load(REPO, MEMBERS)).register == VALUES[6]
 
 
-async def test_reading_skipped_history_is_refused_but_is_not_reported_as_damage(journal: Journal) -> None:
+async def test_skipped_history_is_not_reported_as_damaged(journal: Journal) -> None:
     await skip_to(journal, 5)
     await skip_to(journal, 9)
     assert (await journal.skipped(REPO), await journal.with_skipped("", 10)) == (range(3, 9), [REPO])
@@ -70,7 +70,7 @@ async def test_reading_skipped_history_is_refused_but_is_not_reported_as_damage(
     assert await journal.integrity.verify(REPO, 0) == ([], None)
 
 
-async def test_history_is_backfilled_newest_first_and_does_not_advance_the_sequence(journal: Journal) -> None:
+async def test_skipped_history_is_backfilled_from_newest_to_oldest(journal: Journal) -> None:
     await skip_to(journal, 5)
     await skip_to(journal, 9)
     sequence = journal.sequence

@@ -185,7 +185,7 @@ async def test_a_journal_that_was_closed_after_a_failure_can_be_reopened(tmp_pat
 async def test_a_journal_can_be_reopened_after_a_checkpoint_fails_at_startup(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The checkpoint's fsync fails with EIO. The in-use mark is in the file, and closing the connection removes the log."""
+    """The checkpoint's fsync fails with EIO. This leaves a database that is marked as in use but has no write-ahead log."""
     await (await written(tmp_path)).close()
     mark = journal_whole.mark_in_use
 

@@ -57,7 +57,7 @@ def tiny_limits(monkeypatch):
 
 
 class Node:
-    """A real journal and index folder. ``model`` and ``lists`` are in-memory reference copies of the register and the list."""
+    """A node with a real journal and index. ``model`` is the expected register, and ``lists`` is the expected list."""
 
     def __init__(self, folder, seed=0):
         self.folder, self.chance = folder, random.Random(seed)
@@ -110,7 +110,7 @@ class Node:
         await self.journal.write(commit(change), at_ms=1)
 
     async def receive(self, change):
-        """Stores the model as a received snapshot, with the list in a temporary file. Later calls use the snapshot's state."""
+        """Stores ``model`` as a snapshot from a peer, with the list in a temporary file. Updates ``register`` to match."""
         incoming, refs = await self.journal.receive_list(), self.model.refs
         await incoming.add([(tag, ref.oid, ref.peeled) for tag, ref in refs.items() if tag not in RIGHTS])
         self.register = replace(self.model, refs=incoming.with_rest({tag: refs[tag] for tag in RIGHTS if tag in refs}))
@@ -121,7 +121,7 @@ class Node:
         self.catalog.advance(Lists(followed.entries), self.register.position.version, (), followed.index)
 
     async def check_list(self):
-        """Compares every lookup and every kind of page with a scan of the list in memory."""
+        """Checks that lookups and paginated queries return the same results as a scan of the in-memory list."""
         await self.follow()
         catalog, entries, after = self.catalog, dict(self.lists.entries.items()), self.chance.choice(["", *NAMES])
         assert {key: catalog.lists.entries.get(key) for key in NAMES} == {key: entries.get(key) for key in NAMES}

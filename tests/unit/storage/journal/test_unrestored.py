@@ -21,7 +21,7 @@ async def opened(folder):
         await journal.close()
 
 
-async def test_the_unrestored_list_survives_a_restart_and_forces_a_rejoin_if_damaged(tmp_path):
+async def test_a_damaged_list_of_unrestored_repositories_forces_a_rejoin(tmp_path):
     async with opened(tmp_path) as journal:
         await journal.epochs.set_unrestored({"a/one", "a/two"})
         await journal.epochs.clear_rejoining(2, (), 0)
@@ -46,7 +46,7 @@ async def test_a_damaged_row_never_makes_a_repository_count_as_restored(tmp_path
         assert "its list of unrestored repositories is damaged" in journal.failed
 
 
-async def test_a_source_reports_tombstones_and_never_reports_a_damaged_record_as_absent(tmp_path):
+async def test_a_damaged_acceptor_record_is_never_reported_as_absent(tmp_path):
     moved = Moved(Position(7, digest_of("7")), VoterSet(("node-2",), 1))
     async with opened(tmp_path) as journal:
         for repository in ("a/left", "a/damaged"):

@@ -1,4 +1,4 @@
-"""Large files on a real disk."""
+"""Tests how large files are stored on a real disk."""
 
 import os
 from collections.abc import Collection, Iterator
@@ -61,7 +61,7 @@ async def test_wrong_content_or_a_failed_sync_leaves_no_file_behind(
     assert not [path for path in tmp_path.rglob("*") if path.is_file()]
 
 
-async def test_a_damaged_file_is_kept_but_never_served_in_full(files: DiskFiles, tmp_path: Path) -> None:
+async def test_a_damaged_file_is_never_served_in_full(files: DiskFiles, tmp_path: Path) -> None:
     await put(files)
     (path := next(tmp_path.glob(".lfs/??/*"))).chmod(0o644)
     path.write_bytes(LOGO[::-1])
@@ -79,7 +79,7 @@ async def test_a_damaged_file_is_kept_but_never_served_in_full(files: DiskFiles,
 
 
 async def test_a_file_is_not_deleted_if_a_concurrent_vote_uses_it(files: DiskFiles) -> None:
-    """A file is deleted only if no vote has used it since the journal was checked (L1)."""
+    """The cleanup first checks that the journal does not need a file. A vote that uses the file later must protect it (L1)."""
     await put(files)
 
     async def overtaken() -> Collection[str]:
