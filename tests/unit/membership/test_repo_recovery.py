@@ -56,4 +56,4 @@ async def test_a_recovered_repository_gets_the_original_name_once_it_has_three_v
         await cluster[A].start()
         await cluster.settle(3)
         assert lists(A).id_of(name.key) == new.key
-        assert (await cluster.push(A, 3, 1, name=name)).kind is not COMMITTED  # the old id has a majority again
+        assert (await cluster.push(A, 3, 1, name=name)).kind is not COMMITTED  # although most old voters are up again

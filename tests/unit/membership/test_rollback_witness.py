@@ -29,7 +29,7 @@ async def forget_a_vote(cluster, unaware):
 
 
 @simulated
-async def test_a_starting_node_learns_the_epochs_of_an_unreachable_witness_through_other_peers(monkeypatch):
+async def test_a_starting_node_detects_its_rollback_although_the_witness_is_unreachable(monkeypatch):
     tell = Membership.seen_of_others
     monkeypatch.setattr(Membership, "seen_of_others", lambda self, ping: tell(self, ping) if ping.about else UNSET)
     async with InProcessCluster() as cluster:
@@ -40,7 +40,7 @@ async def test_a_starting_node_learns_the_epochs_of_an_unreachable_witness_throu
 
 
 @simulated
-async def test_heartbeats_relay_epochs_seen_by_an_unreachable_peer():
+async def test_heartbeats_relay_the_epochs_that_an_unreachable_peer_has_seen():
     async with InProcessCluster() as cluster:
         await forget_a_vote(cluster, [A])
         await cluster[B].start()
@@ -50,8 +50,8 @@ async def test_heartbeats_relay_epochs_seen_by_an_unreachable_peer():
 
 
 @simulated
-async def test_a_promise_is_discarded_when_a_peer_reveals_that_its_sender_was_rolled_back(monkeypatch):
-    """B, C and E acknowledged a push. D missed the push, but saw B's later epoch. A, B and D must not replace the push."""
+async def test_a_promise_is_discarded_when_a_peer_reports_the_rollback_of_the_voter(monkeypatch):
+    """B, C and E acknowledged a push, then B was rolled back. A, B and D must not overwrite it: D saw B's later epoch."""
     monkeypatch.setattr(Membership, "seen_of_others", lambda *_: UNSET)
     async with InProcessCluster((A, B, C, D, E)) as cluster:
         network = cluster.network

@@ -26,7 +26,7 @@ async def continue_from_a(cluster):
 
 
 @simulated
-async def test_a_rejoin_replaces_a_divergent_repository_list_with_the_list_of_the_cluster():
+async def test_a_rejoining_node_replaces_its_divergent_repository_list():
     async with InProcessCluster(**NEW) as cluster:
         committed(await Client(cluster).create("acme/kept"))
         await cluster[A].crash()
@@ -42,7 +42,7 @@ async def test_a_rejoin_replaces_a_divergent_repository_list_with_the_list_of_th
 
 
 @simulated
-async def test_a_longer_divergent_list_on_one_node_does_not_override_the_majority():
+async def test_the_repository_list_of_the_majority_wins_over_a_longer_divergent_list():
     async with InProcessCluster(**NEW) as cluster:
         committed(await Client(cluster).create("acme/kept"))
         await cluster[A].crash()
@@ -64,7 +64,7 @@ async def test_a_longer_divergent_list_on_one_node_does_not_override_the_majorit
 
 
 @simulated
-async def test_pushes_continue_if_a_label_refers_to_a_lost_list_version():
+async def test_pushes_continue_after_the_repository_list_loses_a_rename():
     async with InProcessCluster(**NEW) as cluster:
         committed(await Client(cluster).create("acme/web"))
         await cluster.settle(2)

@@ -1,4 +1,4 @@
-"""Cluster levels on running nodes: founding, finalizing, crashes and lost disks."""
+"""Tests the cluster level of running nodes: when a cluster is founded, an upgrade is finalized, or a node or disk fails."""
 
 import asyncio
 from itertools import product
@@ -29,7 +29,7 @@ async def test_a_new_cluster_begins_at_the_highest_level(nodes):
 
 @pytest.mark.parametrize("upgraded", [False, True])
 @simulated
-async def test_an_empty_disk_does_not_raise_the_level(upgraded):
+async def test_wiping_a_node_does_not_raise_the_cluster_level(upgraded):
     async with at_level_1(upgraded=upgraded) as cluster:
         await cluster.create()
         await cluster[A].crash()
@@ -141,7 +141,7 @@ async def test_the_api_and_the_level_metric_reflect_an_upgrade():
         assert await shown() == ("finalized", 3, 3, "")
 
 
-def test_an_old_release_is_reported_as_a_problem_only_after_finalizing():
+def test_an_old_release_becomes_a_problem_only_after_the_upgrade_is_finalized():
     old, new = {"node_id": "node-1", "version": "0.1.0"}, {"node_id": "node-2", "version": "0.3.0", "supported_level": 2}
     assert summarize([old, new, None]).severity == "note"
     assert summarize([old, new | {"level": 2, "prepared_level": 2}])[1::2] == ("problem", "upgrade node-1")

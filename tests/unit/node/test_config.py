@@ -29,7 +29,7 @@ def test_a_quorum_may_be_written_as_a_number(tmp_path: Path) -> None:
     assert Config.from_file(write(tmp_path, "quorum = 3")).write_quorum == 3
 
 
-def test_paths_are_relative_to_the_config_file_and_fault_points_are_named(tmp_path: Path) -> None:
+def test_relative_paths_and_fault_point_names_are_resolved(tmp_path: Path) -> None:
     config = Config.from_file(write(tmp_path, 'fault_points = ["after-accept"]'))
     assert config.data_dir == tmp_path / "data"
     assert config.fault_points == (FaultPoint.AFTER_ACCEPT,)

@@ -58,7 +58,7 @@ async def work_of_a_start(data_dir: Path, patch: pytest.MonkeyPatch) -> Counter[
         for name in ("open", "stat", "lstat", "listdir", "scandir"):
             patched.setattr(os, name, counted(getattr(os, name)))
         async with running(data_dir):
-            await asyncio.sleep(0.3)  # include the background work
+            await asyncio.sleep(0.3)  # wait, so that background work is counted too
     return Counter(steps=len(steps), paths=len(paths))
 
 

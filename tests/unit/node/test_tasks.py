@@ -63,7 +63,7 @@ async def test_a_broken_replica_does_not_stop_the_failure_detector() -> None:
             return handle(event, now)
 
         replica.voter.handle = broken  # type: ignore[method-assign]
-        for _ in range(2):  # the replica is set aside in round 1, and is already aside in round 2
+        for _ in range(2):  # the first iteration sets the replica aside; the second runs with the replica in that state
             await cluster[C].crash()
             await cluster.settle(5)
             assert cluster[A].service.status.state().peers[1].state == "suspected"
@@ -73,7 +73,7 @@ async def test_a_broken_replica_does_not_stop_the_failure_detector() -> None:
 
 
 @simulated
-async def test_a_peer_stays_suspected_while_a_bug_prevents_pings() -> None:
+async def test_a_peer_stays_suspected_while_pinging_it_raises_an_exception() -> None:
     async with InProcessCluster() as cluster:
         await cluster.settle(2)
         asking: Any = peers(cluster[A].runtime)
@@ -124,7 +124,7 @@ async def _outlasts(what: str) -> None:
             await box.start()
             await cluster.settle(20)
             assert rounds > (10 if what == "disk" else 2)
-            if what != "disk":  # /health would itself read the patched disk property
+            if what != "disk":  # skipped for "disk", because /health also reads the property that this test breaks
                 assert "internal error in the" in box.service.status.state().problem
         await cluster.settle(70)
         assert box.service.status.state().problem == ""

@@ -46,7 +46,7 @@ def test_unusable_files_are_reported_by_name(tmp_path: Path, damage: Callable[[P
         ServerCertificate(*files)
 
 
-def test_the_old_certificate_stays_in_use_if_only_the_key_changed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_old_certificate_stays_in_use_if_a_new_key_does_not_match(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tls, "POLL_S", 0.0)
     served = ServerCertificate(*certify(tmp_path))
     before: ssl.SSLContext = served.context

@@ -40,12 +40,12 @@ async def test_packages_store_only_the_expected_callbacks_into_other_packages() 
             "Catalog._on_change",
             "Catalog._source",
             "Heartbeats.since",
-            "HookEdges.keys",  # an adapter
-            "IncomingCopies._copy_marks",  # webhooks and maintenance are in the same layer
-            "Locator.answer",  # a node answers its own queries and peer queries alike
-            "NodeService._probe",  # an adapter
-            "Nodes._save",  # an adapter
+            "HookEdges.keys",  # calls an adapter
+            "IncomingCopies._copy_marks",  # stays within one layer, shared by webhooks and maintenance
+            "Locator.answer",  # the same function answers local and remote queries
+            "NodeService._probe",  # calls an adapter
+            "Nodes._save",  # calls an adapter
             "Peers.on_change",
             "Peers.on_pong",
-            "Vouchers._show",  # an adapter
+            "Vouchers._show",  # calls an adapter
         ]

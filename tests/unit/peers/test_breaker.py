@@ -44,7 +44,7 @@ def test_consecutive_failures_open_the_circuit_and_an_answer_resets_the_count() 
 
 
 def test_a_failed_request_is_ignored_if_the_peer_answers_other_requests() -> None:
-    """For example, a vote may wait for missing history until its deadline."""
+    """A healthy peer can miss a deadline, for example while it fetches missing history before a vote."""
     changes = Changes()
     for at in range(3 * FAILURES_MAX):
         changes.breakers.answered(B, 0.0, at + 1.0)
@@ -79,7 +79,7 @@ def test_a_slow_peer_is_skipped_only_if_the_other_peers_can_form_a_quorum() -> N
 
 
 def test_a_slow_peer_is_used_again_when_the_other_peer_goes_down() -> None:
-    """If the slow peer stayed skipped for up to eight more seconds, pushes would fail although two of three nodes are up."""
+    """Two of three nodes are up, so pushes must not fail while the slow peer waits out a pause of up to eight seconds."""
     suspected: set[NodeId] = set()
     both = Breakers((B, C), needed=2, suspected=lambda: frozenset(suspected), on_change=lambda: None)
     both.answered(C, 0.01, 2.0)
@@ -115,7 +115,7 @@ def test_the_circuit_closes_after_a_fast_ping_and_successful_trial_requests() ->
     assert "node-2 closed" in repr(changes.breakers)
 
 
-def test_each_failed_trial_doubles_the_pause_up_to_a_limit() -> None:
+def test_the_circuit_stays_open_twice_as_long_after_each_failed_trial_up_to_a_limit() -> None:
     changes, now = Changes(), 0.0
     for _ in range(FAILURES_MAX):
         changes.breakers.failed(B, "refused", now, now)
@@ -133,7 +133,7 @@ def test_each_failed_trial_doubles_the_pause_up_to_a_limit() -> None:
 
 
 def test_distant_peers_are_used_again_after_an_outage() -> None:
-    """Every ping is slow enough to exceed the threshold. Skipping both peers permanently would block all writes."""
+    """Both peers are so distant that every ping counts as slow. If their circuits stayed open, all writes would fail."""
     changes = Changes()
     for peer in (B, C):
         for _ in range(FAILURES_MAX):
@@ -147,7 +147,7 @@ def test_distant_peers_are_used_again_after_an_outage() -> None:
     assert changes.breakers.admits(C)
 
 
-def test_a_distant_peer_is_used_again_when_needed_after_an_outage() -> None:
+def test_the_circuit_of_a_distant_peer_closes_when_the_quorum_needs_that_peer() -> None:
     gone: set[NodeId] = set()
     breakers = Breakers((B, C), needed=2, suspected=lambda: frozenset(gone), on_change=lambda: None)
     for _ in range(FAILURES_MAX):
@@ -245,7 +245,7 @@ async def test_a_read_asks_a_slow_peer_while_the_other_is_frozen() -> None:
 @pytest.mark.slow
 @simulated
 async def test_a_peer_that_answers_only_pings_is_skipped_and_rarely_retried() -> None:
-    """The quorum does not shrink, so nothing is committed once the second peer is also down."""
+    """A skipped peer does not lower the quorum. If the other peer fails too, nothing is committed."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)

@@ -134,7 +134,7 @@ async def test_concurrent_pings_are_limited_but_urgent_pings_are_sent_at_once():
 
 
 @simulated
-async def test_a_reported_failure_is_verified_and_a_neighbor_detects_a_rollback():
+async def test_a_node_verifies_a_failure_that_a_peer_reports():
     async with Placed(7) as cluster:
         await cluster.rebalanced()
         await cluster.settle(QUIET_S)
@@ -176,7 +176,7 @@ async def test_a_reported_failure_is_verified_and_a_neighbor_detects_a_rollback(
 
 
 @simulated
-async def test_heartbeats_relay_access_confirmations_without_resetting_their_age():
+async def test_a_relayed_confirmation_of_access_rights_keeps_its_age():
     """Relaying a confirmation must not extend the lifetime of a revoked token (B6)."""
     async with Placed(7) as cluster:
         await cluster.rebalanced()
@@ -208,7 +208,7 @@ async def test_heartbeats_relay_access_confirmations_without_resetting_their_age
 
 
 @simulated
-async def test_non_voters_get_no_webhook_marks_and_cannot_refresh_rights_in_a_partition():
+async def test_non_voters_depend_on_voters_to_refresh_access_rights():
     async with HookCluster(nodes=node_ids(7), replicas=3) as cluster:
         await cluster.make("bob/web")
         await cluster.rebalanced()

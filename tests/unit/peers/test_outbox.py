@@ -90,7 +90,7 @@ class Desk:
         self.outbox = Outbox(clock, router, SeenEpochs(epochs), self.breakers, RetryBudget(clock), heartbeats)
 
     async def asked(self, *messages: TransportRequest, to: NodeId = TWO, wait_s: float = 2.0) -> list[TaggedMessage]:
-        """Sends these requests, runs the event loop once, and returns the posted messages."""
+        """Sends the requests and runs the event loop once. Returns the messages that reached the transport."""
         before = len(self.post.sent())
         for message in messages:
             self.outbox.send(to, message, wait_s)
@@ -256,7 +256,7 @@ async def test_a_slow_vote_does_not_mark_the_peer_as_slow() -> None:
 
 
 @simulated
-async def test_an_undeliverable_envelope_counts_as_one_failure_and_cancels_no_request() -> None:
+async def test_a_failed_delivery_does_not_cancel_pending_requests() -> None:
     """The failed envelope may have contained only some of the pending requests to the peer."""
     here = await desk()
     first, *_ = await here.asked(*(claim(round_=number) for number in range(1, 2 * FAILURES_MAX)))
@@ -352,7 +352,7 @@ async def test_new_requests_are_temporarily_ignored_if_too_many_are_unanswered()
 
 
 @simulated
-async def test_a_request_does_not_count_as_unanswered_if_its_handler_raises() -> None:
+async def test_requests_that_raise_an_exception_do_not_count_towards_the_pending_limit() -> None:
     here = await desk()
     for number in range(OWED_MAX):
         here.outbox.deliver(TWO, [TaggedMessage(str(number), claim("node-2", 13))])

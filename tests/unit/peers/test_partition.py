@@ -20,7 +20,7 @@ from tests.support.in_process.runtime import NAME, A, B, InProcessCluster, simul
 
 
 @simulated
-async def test_the_gate_reopens_automatically_within_a_minute() -> None:
+async def test_a_partition_ends_automatically_within_a_minute() -> None:
     gate = Isolation()
     assert gate.left_s == 0
     for seconds, ends in ((5.0, 5.0), (1e6, ISOLATION_S_MAX)):
@@ -35,7 +35,7 @@ async def test_the_gate_reopens_automatically_within_a_minute() -> None:
 
 
 @simulated
-async def test_closing_the_gate_restarts_its_timer_and_opening_cancels_it() -> None:
+async def test_a_partition_can_be_extended_or_ended_early() -> None:
     gate = Isolation()
     gate.begin(5)
     await asyncio.sleep(4)
@@ -68,7 +68,7 @@ def gated(gate: Isolation) -> tuple[GatedPeers, Network]:
 
 
 @simulated
-async def test_requests_wait_at_the_gate_and_time_out() -> None:
+async def test_outgoing_requests_time_out_during_a_partition() -> None:
     gate = Isolation()
     peers, network = gated(gate)
     assert isinstance(await peers.request(B, Ping(), timeout_s=1), Pong)
@@ -83,7 +83,7 @@ async def test_requests_wait_at_the_gate_and_time_out() -> None:
 
 
 @simulated
-async def test_a_transfer_in_progress_stalls_when_the_gate_closes() -> None:
+async def test_a_running_transfer_stalls_when_a_partition_begins() -> None:
     gate = Isolation()
     peers, _ = gated(gate)
     got = []
@@ -118,8 +118,8 @@ async def test_incoming_requests_are_neither_handled_nor_answered_during_a_parti
 
 
 @simulated
-async def test_votes_are_dropped_at_the_gate_in_both_directions() -> None:
-    """Uses the gated transport in a real runtime. The other nodes continue without the isolated one."""
+async def test_a_partition_drops_votes_in_both_directions() -> None:
+    """Isolates a running node with ``GatedTransport``. The other nodes continue without that node."""
     async with InProcessCluster() as cluster:
         gate = Isolation()
         await cluster.create(A)

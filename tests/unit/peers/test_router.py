@@ -1,4 +1,4 @@
-"""Whole nodes in simulated time, with one network for the broker and another for the HTTP fallback."""
+"""Tests routing between complete nodes in simulated time. The broker and the HTTP fallback use separate networks."""
 
 import asyncio
 

@@ -82,7 +82,7 @@ async def test_a_broken_or_slow_repository_does_not_block_answers_about_the_othe
 
 @simulated
 async def test_an_unanswered_shared_query_is_retried_only_once() -> None:
-    """Separate retries for sixteen reads of a broken repository would count as sixteen failures and open the peer's circuit."""
+    """Sixteen reads of a broken repository share one retry. Sixteen failed retries would open the peer's circuit."""
     pair = Pair()
     _, _, *errors = await asyncio.gather(*pair.reads(["first", "good", *["broken"] * 16]), return_exceptions=True)
     assert all("it is broken" in str(error) for error in errors)

@@ -65,7 +65,7 @@ def test_v2_acceptance_is_checked_again_inside_the_write(ops: list[Op], verdict:
     assert run(*ops)[1] is verdict
 
 
-def test_a_late_write_does_not_revoke_a_promise() -> None:
+def test_a_delayed_acceptance_cannot_override_a_newer_promise() -> None:
     """The voter promises a newer ballot while an already checked prepare is waiting for objects."""
     record, verdict = run(promise(1), promise(5, B), accept(1))
     assert verdict is REFUSED
@@ -78,7 +78,7 @@ def test_accepting_a_ballot_also_promises_it() -> None:
     assert record.promised == record.accepted_ballot == ballot(3)
 
 
-def test_v4_accepting_an_abort_keeps_the_ballot() -> None:
+def test_v4_the_record_stores_the_ballot_of_an_accepted_abort() -> None:
     record, verdict = run(accept(1), accept(1, None, attempt=2))
     assert verdict is DONE
     assert record.accepted == Accepted(ballot(1, A, 2), BASE, None)
@@ -161,7 +161,7 @@ ops = st.one_of(
 
 
 @given(st.lists(ops, max_size=12))
-def test_no_order_of_writes_makes_a_record_regress(many: list[Op]) -> None:
+def test_ballots_and_versions_never_decrease_in_any_order_of_writes(many: list[Op]) -> None:
     record = RECORD
     for op in many:
         after, verdict = op.on(record)

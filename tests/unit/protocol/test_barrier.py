@@ -21,13 +21,13 @@ def status(committed: int, at: Ballot = NO_BALLOT, base: int = 0, *, change: boo
     [
         ([status(3), status(3)], Barrier(3, doubtful=False)),
         ([status(2), status(3)], Barrier(3, doubtful=False)),
-        # a change accepted after the highest commit may already be decided, so the read must wait for it or settle it
+        # an accepted change above the highest commit may be decided already, so the read must await or force its outcome
         ([status(3), status(3, ballot(5), 3, change=True)], Barrier(4, doubtful=True)),
         ([status(2, ballot(5), 2, change=True), status(3, ballot(5), 2, change=True)], Barrier(3, doubtful=False)),
         # only the record with the highest ballot counts
         ([status(3, ballot(5), 3, change=True), status(3, ballot(5, A, 2), 3)], Barrier(3, doubtful=False)),
         ([status(3, ballot(5), 3), status(3, ballot(6, B), 3, change=True)], Barrier(4, doubtful=True)),
-        # a record on an older version does not hide a change on the newest version (P5)
+        # a higher ballot for an older version does not override a change for the newest version (P5)
         ([status(3, ballot(4), 3, change=True), status(3, ballot(9, B), 2, change=True)], Barrier(4, doubtful=True)),
     ],
 )

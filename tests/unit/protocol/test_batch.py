@@ -83,7 +83,7 @@ def test_creations_and_deletions_are_never_batched() -> None:
     assert [one.txn for one in batch.left] == ["t2", "t3"]
 
 
-def test_requests_are_checked_against_whether_the_repository_exists() -> None:
+def test_a_request_is_rejected_if_the_repository_is_unexpectedly_missing_or_present() -> None:
     absent = Register(REPOSITORY, VOTERS)
     assert [reason for _, reason in form(absent, [pending("t1", "a"), whole(ChangeKind.DELETE, "t2")]).rejected] == [
         "repository does not exist"

@@ -35,7 +35,7 @@ def test_a_certificate_proves_history_only_up_to_its_own_change() -> None:
 
 
 def test_a_committed_position_proves_all_earlier_changes() -> None:
-    """A certificate may be lost if its coordinator fails, so a position in a prepare (V2) or promise also counts as proof."""
+    """A failing coordinator may lose a certificate, so the position in a prepare (V2) or promise also proves a commit."""
     uncertified = page(ONE, TWO, without=(ONE, TWO))
     assert [step.change for step in steps(BASE, uncertified, flaw, [ONE.position])] == [ONE]
     assert [step.change for step in steps(BASE, uncertified, flaw, [TWO.position])] == [ONE, TWO]
@@ -58,13 +58,13 @@ def test_a_different_digest_at_the_local_version_raises_an_alarm_even_without_ne
     assert refused.value.divergent
 
 
-def test_a_gap_is_refused() -> None:
+def test_history_that_skips_a_version_is_refused() -> None:
     with pytest.raises(HistoryRefused) as refused:
         steps(BASE, page(TWO), flaw)
     assert not refused.value.divergent
 
 
-def test_a_chain_on_a_different_base_is_a_divergence() -> None:
+def test_history_with_a_different_base_is_refused_as_divergent() -> None:
     with pytest.raises(HistoryRefused) as refused:
         steps(BASE, page(ONE, change("t3", change("other").position)), flaw)
     assert refused.value.divergent
@@ -81,6 +81,6 @@ def test_an_invalid_certificate_is_refused() -> None:
         steps(BASE, replace(page(ONE), entries=(other,)), flaw)
 
 
-def test_objects_from_before_a_deletion_are_not_needed() -> None:
+def test_changes_that_precede_a_deletion_need_no_objects() -> None:
     proved = steps(BASE, page(ONE, TWO, THREE, deleted_at_version=3), flaw)
     assert [step.needs_objects for step in proved] == [False, False, True]

@@ -48,7 +48,7 @@ def test_any_missing_or_altered_part_invalidates_a_certificate(certificate: Cert
     assert words in reason
 
 
-def test_votes_alone_prove_nothing() -> None:
+def test_votes_without_a_decision_do_not_prove_a_commit() -> None:
     """Even an aborted change can have a quorum of yes votes, so a certificate also needs the coordinator's decision."""
     stand_in = replace(GOOD.votes[0], signature=GOOD.votes[0].signature)
     assert replace(GOOD, decision=stand_in).flaw(VOTERS, genuine) is not None

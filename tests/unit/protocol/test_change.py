@@ -45,7 +45,7 @@ def test_any_difference_changes_the_digest(other: Change) -> None:
     st.integers(0, 7),
     st.text("xyz", min_size=1, max_size=3),
 )
-def test_chained_digests_of_diverged_histories_never_match(txns: list[str], where: int, other: str) -> None:
+def test_two_histories_never_share_a_digest_after_they_diverge(txns: list[str], where: int, other: str) -> None:
     def chain(names: list[str]) -> list[Position]:
         positions, here = [], BASE
         for n, name in enumerate(names):

@@ -48,7 +48,7 @@ def test_k1_a_pack_that_is_not_listed_cannot_be_replaced() -> None:
     assert [reason for _, reason in batch.rejected] == [f"{pack('b').name} is no longer a pack of this repository"]
 
 
-def test_k1_a_push_replaces_no_pack() -> None:
+def test_k1_a_push_cannot_replace_packs() -> None:
     with pytest.raises(ValueError, match="must replace packs, and no other change may"):
         Change(REGISTER.repository, REGISTER.position, ChangeKind.UPDATE, (joining("j", "a").submitted.request,))
 
@@ -62,6 +62,6 @@ def test_k6_a_voter_rejects_a_change_with_a_mismatched_state_checksum() -> None:
 
 
 @pytest.mark.parametrize(("register", "alarms"), [(REGISTER, 0), (WRONG, 1)])
-def test_k6_a_replica_is_set_aside_if_its_state_differs_from_the_quorum(register: Register, alarms: int) -> None:
+def test_k6_a_replica_is_set_aside_if_its_checksum_differs_from_the_decided_checksum(register: Register, alarms: int) -> None:
     replica = Replica(*machines(B, RECORD, register, TIMING, now=0.0), register)
     assert len(only(KeepAside, replica.handle(Decided(change("t1"), None), 0.0))) == alarms

@@ -193,7 +193,7 @@ class TestAfterAClaim:
         out = harness.receive(replace(promise(), committed=change("other").position))
         assert (state(harness), only(Alarm, out)[0].set_aside) == (State.SET_ASIDE, True)
 
-    def test_c3_a_change_found_in_a_promise_is_staged_and_finished_first(self) -> None:
+    def test_c3_a_change_found_in_a_promise_is_finished_before_new_requests(self) -> None:
         harness = coordinator_harness()
         harness.feed(submitted("mine", 9.0))
         out = harness.receive(promise(accepted(1, B, "lost")))
@@ -205,7 +205,7 @@ class TestAfterAClaim:
         assert harness.record.in_doubt is not None
         assert harness.record.in_doubt.txns == ("mine",)
 
-    def test_c3_nothing_is_proposed_if_an_adopted_change_lacks_its_objects(self) -> None:
+    def test_c3_nothing_is_proposed_if_the_objects_of_an_adopted_change_are_missing(self) -> None:
         harness = coordinator_harness()
         harness.feed(submitted("mine", 9.0))
         harness.receive(promise(accepted(1, B, "lost")))
@@ -233,7 +233,7 @@ class TestAfterAClaim:
         assert (state(harness), my_change(harness)) == (State.PREPARING, change("lost"))
         assert sent(harness.tick(TIMING.resend_s)) == [("prepare", B), ("prepare", C)]
 
-    def test_c3_an_adopted_change_is_kept_even_if_this_node_first_proposed_it(self) -> None:
+    def test_c3_a_coordinator_never_aborts_its_own_change_after_adopting_it(self) -> None:
         harness = preparing("mine", 9.0)
         harness.receive(refused(1, 1, 5, C), C)
         mine = harness.record.accepted
@@ -243,7 +243,7 @@ class TestAfterAClaim:
         harness.tick(60.0)
         assert (state(harness), my_change(harness)) == (State.PREPARING, change("mine"))
 
-    def test_c3_an_abort_is_proposed_if_an_accepted_abort_outranks_the_only_change(self) -> None:
+    def test_c3_an_abort_is_proposed_if_the_highest_accepted_value_is_an_abort(self) -> None:
         harness = coordinator_harness(accepted(1, A, "low"))
         harness.feed(submitted("mine", 9.0))
         out = harness.receive(promise(accepted(1, C, None), 2))
@@ -251,7 +251,7 @@ class TestAfterAClaim:
         out = harness.receive(vote(None, 2))
         assert [effect.change for effect in only(Aborted, out)] == [change("low")]
 
-    def test_c3_settling_proposes_an_abort_even_if_nothing_was_found(self) -> None:
+    def test_c3_an_undecided_version_is_settled_with_an_abort_if_no_voter_reports_a_change(self) -> None:
         harness = coordinator_harness()
         harness.feed(SettleNow(BASE.version))
         assert sent(harness.receive(promise())) == [("abort", B), ("abort", C)]
@@ -309,7 +309,7 @@ class TestDecision:
         assert only(Decide, harness.receive(vote(change("t1")), NodeId("node-9"))) == []
         assert state(harness) is State.PREPARING
 
-    def test_c4_matching_acceptances_in_promises_do_not_decide_a_change(self) -> None:
+    def test_c4_a_change_is_not_decided_merely_because_several_promises_report_it(self) -> None:
         harness = coordinator_harness(accepted(1, C, "t9"))
         harness.feed(SettleNow())
         out = harness.receive(promise(accepted(1, C, "t9"), 2))
@@ -331,7 +331,7 @@ class TestDecision:
 
 
 class TestAbort:
-    def test_c5_an_expired_new_change_is_aborted_at_the_next_attempt(self) -> None:
+    def test_c5_a_new_change_is_aborted_when_its_deadline_expires(self) -> None:
         harness = preparing()
         out = harness.tick(DEADLINE)
         assert (state(harness), sent(out)) == (State.ABORTING, [("abort", B), ("abort", C)])
@@ -357,7 +357,7 @@ class TestAbort:
         harness.receive(replace(promise(), voters=two.digest))
         assert told(harness.tick(DEADLINE)) == [("t1", OutcomeKind.ABORTED)]
 
-    def test_c5_the_outcome_stays_unknown_until_a_blocking_set_accepts_the_abort(self) -> None:
+    def test_c5_the_outcome_stays_unknown_until_enough_voters_accept_the_abort(self) -> None:
         harness = preparing()
         harness.tick(DEADLINE)
         assert told(harness.tick(DEADLINE + TIMING.abort_s)) == [("t1", OutcomeKind.UNKNOWN)]
@@ -365,7 +365,7 @@ class TestAbort:
         assert told(harness.receive(vote(None, attempt=2))) == [("t1", OutcomeKind.ABORTED)]
 
     @pytest.mark.parametrize("kind", [VoteKind.LAGGING, VoteKind.BEHIND_COORDINATOR, VoteKind.ALREADY_COMMITTED])
-    def test_c5_replies_other_than_a_rejecting_vote_do_not_abort_the_change(self, kind: VoteKind) -> None:
+    def test_c5_only_rejecting_votes_can_abort_a_change(self, kind: VoteKind) -> None:
         harness = preparing()
         for peer in (B, C):
             harness.receive(vote(change("t1"), kind=kind), peer)
@@ -387,12 +387,12 @@ class TestOwnershipLost:
         assert (state(harness), sent(out), told(out)) == (State.WAITING, [], [])
         assert only(Decide, harness.receive(vote(change("t1")))) == []
 
-    def test_c6_ownership_is_lost_when_the_local_voter_sends_another_node_a_promise(self) -> None:
+    def test_c6_a_coordinator_loses_its_round_when_the_local_voter_promises_a_higher_ballot(self) -> None:
         harness = preparing()
         harness.foreign(PromiseOp(REPOSITORY, ballot(2, C, 0)))
         assert state(harness) is State.WAITING
 
-    def test_c6_a_coordinator_ignores_a_refusal_caused_by_its_own_later_attempt(self) -> None:
+    def test_c6_a_coordinator_ignores_a_refusal_that_cites_its_own_newer_ballot(self) -> None:
         harness = preparing()
         harness.receive(refused(1, 1, 1, A, 2), C)
         assert state(harness) is State.PREPARING
@@ -416,7 +416,7 @@ class TestOwnershipLost:
         harness.receive(refused(1, 1, 5, C), C)
         assert told(harness.tick(DEADLINE + TIMING.abort_s)) == [("t1", OutcomeKind.UNKNOWN)]
 
-    def test_c6_the_coordinator_finishes_its_own_undecided_change_after_finding_it_in_a_promise(self) -> None:
+    def test_c6_a_coordinator_resumes_its_own_undecided_change_in_a_later_round(self) -> None:
         harness = preparing()
         harness.receive(refused(1, 1, 5, C), C)
         harness.tick(1.0)
@@ -477,7 +477,7 @@ class TestTurns:
         self.proposes(harness, whose)
         assert state(harness) is then
 
-    def test_c7_a_rival_keeps_its_turn_until_the_decision_if_all_votes_are_required(self) -> None:
+    def test_c7_a_coordinator_waits_for_the_decision_of_a_rival_if_the_quorum_is_all(self) -> None:
         harness = coordinator_harness(quorum="all")
         harness.feed(submitted("t1", 9.0))
         harness.foreign(PromiseOp(REPOSITORY, ballot(2, C, 0)))
@@ -528,11 +528,11 @@ class TestSettling:
         harness.feed(SettleNow())
         assert state(harness) is State.IDLE
 
-    def test_r1_a_local_change_in_doubt_starts_a_claim(self) -> None:
+    def test_r1_a_node_claims_a_round_to_settle_an_undecided_change(self) -> None:
         harness = coordinator_harness(accepted(1, C, "t9"))
         assert sent(harness.feed(SettleNow())) == [("claim", B), ("claim", C)]
 
-    def test_r5_the_round_owner_still_settles_a_change_reported_by_a_reader(self) -> None:
+    def test_r5_the_round_owner_settles_a_version_when_a_reader_asks(self) -> None:
         harness = owning()
         assert sent(harness.feed(SettleNow(BASE.version))) == [("abort", B), ("abort", C)]
         harness = coordinator_harness()

@@ -1,4 +1,4 @@
-"""Comparing a node's journal epochs to detect a rollback (R4)."""
+"""Tests how a rollback is detected by comparing a node's journal epochs (R4)."""
 
 from dataclasses import replace
 from itertools import permutations
@@ -44,7 +44,7 @@ EARLIER = replace(EPOCH, boot=4, boot_id="before", writes=98, writes_at_boot=90)
 
 @pytest.mark.parametrize(("first", "second"), [(EPOCH, EARLIER), (EARLIER, EPOCH)])
 def test_a_node_that_lost_writes_across_a_restart_is_never_trusted(first: JournalEpoch, second: JournalEpoch) -> None:
-    """The two messages may arrive in either order. Together they prove lost writes, so the second to arrive is ignored."""
+    """Two epochs together prove that writes were lost. Whichever epoch arrives second is rejected."""
     counts, known = merge_epochs(None, first)
     assert counts
     counts, known = merge_epochs(known, second)
@@ -77,7 +77,7 @@ def test_merging_epochs_is_independent_of_their_order() -> None:
     for epochs, known in (
         ((honest, EPOCH), EPOCH),
         ((EARLIER, EPOCH), replace(EPOCH, writes=100, lost=True)),
-        ((EARLIER, EPOCH, between), replace(EPOCH, writes=100, lost=True)),  # ``between`` contradicts neither of the others
+        ((EARLIER, EPOCH, between), replace(EPOCH, writes=100, lost=True)),  # ``between`` conflicts with neither epoch
         ((EPOCH, replace(EPOCH, boot_id="theirs", writes=90)), replace(EPOCH, boot_id="theirs", writes=100, lost=True)),
         ((EARLIER, EPOCH, rejoined), rejoined),
         ((EPOCH, replace(EPOCH, incarnation=1, lost=True)), EPOCH),

@@ -55,7 +55,7 @@ def test_digests_and_message_fields_are_unchanged_at_level_1():
     assert b"in_force" not in msgspec.json.encode(Status(REPOSITORY, ABC.digest, 1, ORIGIN, NO_BALLOT, ORIGIN, False, 0))
 
 
-def test_digests_cover_every_new_field():
+def test_voter_sets_and_labels_affect_the_digest_of_a_change():
     sets = (ABC, ABC.successor("abc", 0), ABC.successor("abc", 1), VoterSet(ABC.nodes, 0, 1))
     changes = [creation(voters) for voters in sets]
     changes += (formed(CREATED, ChangeKind.HANDOVER, handover=Handover(ABC, new)) for new in sets[1:3])
@@ -90,7 +90,7 @@ def test_voters_and_label_survive_a_deletion_and_are_included_in_a_snapshot():
     assert proved(REPOSITORY, [msgspec.json.decode(text, type=SnapshotPage)], None, {again.position}).register == again
 
 
-def test_a_request_is_rejected_if_its_list_version_is_older_than_the_label():
+def test_a_request_is_rejected_if_it_is_based_on_an_outdated_repository_list():
     labeled = after(CREATED, ChangeKind.LABEL, label=Label(5))
     assert formed(labeled, ChangeKind.DELETE, listed=4) == LABELED_MEANWHILE
     assert formed(labeled, ChangeKind.DELETE, listed=5).kind is ChangeKind.DELETE
@@ -106,13 +106,13 @@ def test_a_numeric_quorum_is_attainable_with_any_number_of_voters():
     assert [VoterSet.of(nodes).quorum("2") for nodes in ("a", "abd", "abcd")] == [1, 2, 3]
 
 
-def test_a_push_queued_behind_a_handover_continues_on_a_remaining_voter():
+def test_a_queued_push_survives_a_handover_if_its_node_remains_a_voter():
     push = outcomes_of("placed 4 3", "handover node-1 h1 1 2 4", "push node-1 t1 main - a")["t1"]
     assert push.position.version == 3
     assert [report.node for report in push.votes] == ["node-1", "node-2", "node-4"]
 
 
-def test_a_replaced_voter_aborts_its_queued_pushes_and_reports_the_move():
+def test_a_queued_push_is_aborted_if_a_handover_replaces_its_node():
     push = outcomes_of("placed 4 3", "handover node-3 h1 1 2 4", "push node-3 t1 main - a")["t1"]
     assert (push.kind, push.moved) == (OutcomeKind.ABORTED, True)
 

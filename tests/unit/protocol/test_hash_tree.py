@@ -85,7 +85,7 @@ def test_finding_one_difference_takes_one_query_per_tree_level() -> None:
     assert costs[100] <= costs[1_000] <= costs[20_000]
 
 
-def test_many_differences_are_queried_together() -> None:
+def test_many_differences_need_only_one_query_per_tree_level() -> None:
     mine, theirs = tree(5_000), tree(5_000)
     for number in range(50):
         theirs.put(RepoId(f"o/r{number * 7}"), position(3))

@@ -28,7 +28,7 @@ def preparing() -> Harness:
     return harness
 
 
-def test_the_table_stores_only_the_newest_incarnation_of_each_rejoined_node() -> None:
+def test_merging_keeps_only_the_newest_incarnation_of_each_rejoined_node() -> None:
     assert merged(((A, 1), (B, 3)), ((B, 2), (C, 2))) == ((B, 3), (C, 2))
     assert newest(((B, 3),), B) == 3
     assert newest(((B, 3),), C) == 1
@@ -55,7 +55,7 @@ def test_a_counted_vote_is_dropped_when_its_sender_turns_out_to_be_superseded() 
     harness.receive(YES, B)
     assert "2 yes" in repr(harness.machine)
     assert only(Decide, harness.receive(YES, C, known=((B, 2),))) == []
-    assert "2 yes" in repr(harness.machine)  # this node's vote and C's
+    assert "2 yes" in repr(harness.machine)  # the two votes come from this node and from C
     assert len(only(Decide, harness.receive(replace(YES, incarnation=2), B))) == 1
 
 
@@ -77,14 +77,14 @@ def test_a_promise_of_an_old_incarnation_does_not_count_towards_a_majority() -> 
     assert state(harness) is State.PREPARING
 
 
-def test_a_superseded_node_ignores_even_its_own_answers() -> None:
+def test_a_node_ignores_its_own_promise_if_its_incarnation_is_outdated() -> None:
     harness = coordinator_harness()
     harness.feed(submitted("t1"))
     harness.receive(promise(), B, known=((A, 2),))
     assert state(harness) is State.CLAIMING
 
 
-def test_a_decision_stands_after_a_voter_is_superseded() -> None:
+def test_a_decision_remains_valid_when_a_voter_gets_a_new_incarnation() -> None:
     harness = coordinator_harness()
     harness.feed(submitted("t1"))
     harness.receive(promise())

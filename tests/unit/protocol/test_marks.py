@@ -29,7 +29,7 @@ def replacing(on: Register, kind: ChangeKind, *packs: PackRef, marked: int = 4) 
 
 @pytest.fixture
 def marked() -> Register:
-    """Returns a register with four packs. Packs a and b were marked at version 4. Packs c and d were added later."""
+    """Returns a register with four packs: a and b precede the garbage collection mark at version 4; c and d follow it."""
     register = Register(REPOSITORY, VOTERS).applied(creation(VOTERS))
     for word in "ab":
         register = register.applied(push(register, word, 0))
@@ -39,7 +39,7 @@ def marked() -> Register:
     return register
 
 
-def test_a_voter_refuses_a_change_that_was_validated_before_the_mark(marked: Register) -> None:
+def test_a_change_is_refused_if_garbage_collection_began_after_its_validation(marked: Register) -> None:
     assert marked.refuses(push(marked, "e", 4)) is None
     assert marked.refuses(push(marked, "e", 0)) == MARKED_MEANWHILE
     assert marked.refuses(replacing(marked, ChangeKind.PACK, pack("c"), pack("d"), marked=0)) == MARKED_MEANWHILE

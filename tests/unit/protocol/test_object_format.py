@@ -47,7 +47,7 @@ def test_the_id_of_the_empty_tree_is_the_same_as_in_git():
 
 
 @pytest.mark.parametrize(("first", "second"), [(SHA1, SHA256), (SHA256, SHA1)])
-def test_the_earlier_of_two_competing_pushes_determines_the_format(first, second):
+def test_the_first_of_two_concurrent_pushes_sets_the_object_format(first, second):
     register, winner, loser = created(), push("winner", first), push("loser", second)
     batch = form(register, [winner, loser])
     assert (batch.included, batch.left) == ([winner], [loser])
@@ -60,7 +60,7 @@ def test_the_earlier_of_two_competing_pushes_determines_the_format(first, second
 
 
 @pytest.mark.parametrize(("own", "other"), [(SHA1, SHA256), (SHA256, SHA1)])
-def test_a_push_without_a_pack_cannot_add_a_ref_in_another_format(own, other):
+def test_a_ref_in_the_wrong_object_format_is_rejected_even_without_a_pack(own, other):
     register = after(created(), push("first", own))
     for object_format in (own, other):
         update = RefUpdate("refs/heads/later", ZERO_OID, "1" * object_format.oid_digits)
@@ -76,7 +76,7 @@ def test_an_empty_sha256_repository_advertises_its_format_in_protocol_v0():
 
 
 @pytest.mark.parametrize(("chosen", "other"), [(SHA1, SHA256), (SHA256, SHA1)])
-def test_a_format_chosen_at_creation_lasts_until_the_repository_is_created_again(chosen, other):
+def test_the_object_format_is_fixed_until_the_repository_is_recreated(chosen, other):
     register = created(object_format=chosen)
     assert form(register, [push("other", other)]).change is None
     assert register.value != created().value
@@ -85,7 +85,7 @@ def test_a_format_chosen_at_creation_lasts_until_the_repository_is_created_again
 
 
 @pytest.mark.parametrize("object_format", ObjectFormat)
-def test_a_snapshot_carries_the_format_only_if_it_is_not_sha1(object_format):
+def test_a_snapshot_omits_the_object_format_for_sha1(object_format):
     change = form(register := created(), [push("first", object_format)]).change
     register = register.applied(change)
     encoded = msgspec.json.encode(Snapshot(register, HistoryEntry(change, None, 0)).page(0))
@@ -95,7 +95,7 @@ def test_a_snapshot_carries_the_format_only_if_it_is_not_sha1(object_format):
 
 
 @simulated
-async def test_a_sha256_repository_needs_level_3():
+async def test_a_sha256_repository_needs_cluster_level_3():
     async with at_level_1() as cluster:
         service, advice = cluster[A].service, "needs cluster level 3"
         with pytest.raises(RecordRefused, match=advice):

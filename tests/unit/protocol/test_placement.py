@@ -1,4 +1,4 @@
-"""Rendezvous placement."""
+"""Tests how rendezvous hashing assigns repositories to nodes."""
 
 from collections import Counter
 
@@ -11,7 +11,7 @@ def nodes(count):
     return [Candidate(f"node-{number}") for number in range(1, count + 1)]
 
 
-def test_placement_never_changes_between_versions():
+def test_placement_is_stable_across_releases():
     assert place("acme/web", nodes(6), 3) == place("acme/web", reversed(nodes(6)), 3) == ("node-3", "node-4", "node-6")
 
 

@@ -38,8 +38,8 @@ def test_the_highest_ballot_wins_over_the_most_common_change() -> None:
     assert set(promises.changes_on(HERE)) == {often, once}
 
 
-def test_a_change_is_still_reported_if_an_abort_has_a_higher_ballot() -> None:
-    """The lower-ballot change must not be committed. Other voters may still store it, so an abort is proposed (C3)."""
+def test_a_change_is_still_listed_when_an_abort_with_a_higher_ballot_overrides_it() -> None:
+    """The overridden change must not be committed. Other voters may store it, so the coordinator proposes an abort (C3)."""
     lower = change("lower", HERE)
     promises = gathered(
         a=promise(accepted=Accepted(Ballot(2, A, 1), HERE, lower)), b=promise(accepted=Accepted(Ballot(3, B, 1), HERE, None))
@@ -50,7 +50,7 @@ def test_a_change_is_still_reported_if_an_abort_has_a_higher_ballot() -> None:
     assert promises.changes_on(HERE) == (lower,)
 
 
-def test_a_change_on_an_older_version_is_ignored_for_the_current_version() -> None:
+def test_an_accepted_change_counts_only_for_its_own_base_version() -> None:
     old = change("old", position(3))
     promises = gathered(a=promise(accepted=Accepted(Ballot(2, A, 1), position(3), old)))
     assert promises.changes_on(HERE) == ()
@@ -58,13 +58,13 @@ def test_a_change_on_an_older_version_is_ignored_for_the_current_version() -> No
 
 
 def test_a_higher_ballot_for_an_older_version_does_not_override_the_current_change() -> None:
-    """Only ballots accepted on the current version are compared (P5)."""
+    """Ballots are compared only among changes that are based on the current version (P5)."""
     old = Accepted(Ballot(8, A, 1), position(3), change("old", position(3)))
     new = Accepted(Ballot(2, B, 1), HERE, change("new", HERE))
     assert gathered(a=promise(position(3), old), b=promise(accepted=new)).top(HERE) == new
 
 
-def test_promises_reveal_voters_that_are_ahead_and_conflicting_digests() -> None:
+def test_promises_show_which_voters_are_ahead_or_have_diverged() -> None:
     ahead = position(6)
     other = replace(HERE, digest=digest_of("another history"))
     promises = gathered(a=promise(), b=promise(ahead), c=promise(ahead))
@@ -74,7 +74,7 @@ def test_promises_reveal_voters_that_are_ahead_and_conflicting_digests() -> None
     assert gathered(a=promise(), b=promise(other)).clash(HERE) == other
 
 
-def test_objects_come_from_the_voters_that_staged_the_change() -> None:
+def test_promises_show_where_to_get_the_objects_of_a_change() -> None:
     staged = change("x", HERE)
     accepted = Accepted(Ballot(2, A, 1), HERE, staged)
     small = InlinePack(Digest("1" * 64), b"pack", b"index")

@@ -41,7 +41,7 @@ def test_half_of_an_even_number_of_voters_is_not_a_majority(voters: int) -> None
 
 
 @pytest.mark.parametrize(("rule", "needed"), [("majority", 3), ("all", 5), ("3", 3), ("4", 4), ("5", 5)])
-def test_quorum_can_be_raised(rule: str, needed: int) -> None:
+def test_the_quorum_can_be_set_higher_than_a_majority(rule: str, needed: int) -> None:
     assert quorum(5, rule) == needed
 
 

@@ -113,7 +113,7 @@ def test_records_are_requested_only_from_nodes_that_stored_the_incarnation() -> 
         harness.answer(node)
     assert harness.step is RejoinStep.ENROLLING
     assert asked(harness.answer(others[0], 2, granted=True)) == []
-    harness.answer(others[1], 2, granted=False)  # that node granted the incarnation to another attempt
+    harness.answer(others[1], 2, granted=False)  # this peer has already granted incarnation 2 to a different rejoin attempt
     harness.answer(others[2], 2, granted=True)
     assert harness.step is RejoinStep.ENROLLING
     effects = harness.answer(others[3], 2, granted=True)
@@ -154,7 +154,7 @@ def test_paginated_record_lists_are_reassembled() -> None:
     harness.enrolled(A, C)
     first, second = replace(HELD, repository=RepoId("a/a")), replace(HELD, repository=RepoId("b/b"))
     assert asked(harness.page(A, first, more=True)) == [(A, AcceptorRecords(2, "life-2", "a/a"))]
-    assert harness.page(A, first, more=True)  # the same page again changes nothing
+    assert harness.page(A, first, more=True)  # a duplicate page has no effect
     harness.page(A, second)
     assert harness.step is RejoinStep.LISTING
     effects = harness.page(C, replace(HELD, repository=RepoId("c/c")))
@@ -183,7 +183,7 @@ def test_a_set_aside_source_supplies_its_accepted_change_but_not_its_history(ver
     assert (restore.voters, restore.holders) == (VOTERS, (C, A))
 
 
-def test_the_highest_committed_version_is_restored_if_every_source_is_set_aside() -> None:
+def test_the_highest_committed_version_is_restored_if_all_peer_replicas_are_set_aside() -> None:
     harness = Harness()
     harness.enrolled(A, C)
     harness.page(A, replace(HELD, set_aside=True))
@@ -191,7 +191,7 @@ def test_the_highest_committed_version_is_restored_if_every_source_is_set_aside(
     assert restore.committed == BASE
 
 
-def test_a_repository_with_only_a_promise_is_restored_too() -> None:
+def test_a_promise_is_restored_even_if_the_repository_has_no_changes() -> None:
     harness = Harness()
     harness.enrolled(A, C)
     harness.page(A, HeldRecord(REPOSITORY, VOTERS, ballot(4, C, 0), None, ORIGIN))
@@ -199,7 +199,7 @@ def test_a_repository_with_only_a_promise_is_restored_too() -> None:
     assert (restore.promised, restore.accepted, restore.committed.version) == (ballot(4, C, 0), None, 0)
 
 
-def test_lists_are_ignored_while_a_source_has_an_outdated_incarnation() -> None:
+def test_nothing_is_restored_while_a_peer_has_an_outdated_incarnation() -> None:
     harness = Harness()
     harness.enrolled(A, C)
     harness.page(A, HELD, table=((C, 2),))
@@ -218,7 +218,7 @@ EPOCH = JournalEpoch(1, "journal", 3, "boot id", 90, writes_at_boot=90)
     ("seen", "counts"),
     [
         (EPOCH, True),
-        (replace(EPOCH, writes=95), True),  # this epoch was seen just after the source answered
+        (replace(EPOCH, writes=95), True),  # the source made more writes just after it answered
         (replace(EPOCH, boot=2, boot_id="before", writes=90), True),
         (replace(EPOCH, boot=2, boot_id="before", writes=91), False),
         (replace(EPOCH, boot_id="of the true disk"), False),
@@ -226,8 +226,8 @@ EPOCH = JournalEpoch(1, "journal", 3, "boot id", 90, writes_at_boot=90)
     ],
 )
 @pytest.mark.parametrize("reverse", [False, True])
-def test_lists_are_ignored_while_a_source_has_an_outdated_epoch(seen: JournalEpoch, counts: bool, reverse: bool) -> None:
-    """node-3 was rolled back but is not fenced yet. Only node-1 remembers node-3's later epoch."""
+def test_nothing_is_restored_while_a_peer_has_an_outdated_epoch(seen: JournalEpoch, counts: bool, reverse: bool) -> None:
+    """node-3 was rolled back but is not fenced yet. Only node-1 remembers node-3's epoch from before the rollback."""
     harness = Harness()
     harness.enrolled(A, C)
     answers = [lambda: harness.page(A, HELD, seen={C: seen}), lambda: harness.page(C, HELD, epoch=EPOCH)]
@@ -237,7 +237,7 @@ def test_lists_are_ignored_while_a_source_has_an_outdated_epoch(seen: JournalEpo
     assert (harness.step is RejoinStep.LEARNING) is counts
 
 
-def test_two_sources_together_reveal_that_a_third_was_rolled_back() -> None:
+def test_the_rollback_of_a_peer_is_detected_by_combining_two_reports() -> None:
     four = NodeId("node-4")
     harness = Harness(FIVE)
     harness.enrolled(A, C, four)
@@ -259,14 +259,14 @@ def test_an_operator_override_also_accepts_a_rolled_back_source() -> None:
     assert len(only(Restore, harness.page(C, HELD, epoch=EPOCH))) == 1
 
 
-def test_an_attempt_is_abandoned_if_a_source_has_not_stored_the_new_incarnation() -> None:
+def test_a_rejoin_attempt_fails_if_a_peer_has_not_stored_the_new_incarnation() -> None:
     harness = Harness()
     harness.enrolled(A, C)
     harness.page(A, granted=False)
     assert harness.step is RejoinStep.WAITING
 
 
-def test_each_repository_needs_a_majority_of_its_voters_as_sources() -> None:
+def test_a_repository_is_restored_only_after_a_majority_of_its_voters_has_answered() -> None:
     """The cluster has five members, but the repository was created when it had three."""
     harness = Harness(FIVE)
     four, five = NodeId("node-4"), NodeId("node-5")
@@ -278,7 +278,7 @@ def test_each_repository_needs_a_majority_of_its_voters_as_sources() -> None:
     harness.feed(Tick(), PAUSE_S_MAX)
     for node in (A, four, five):
         harness.answer(node)
-    assert harness.step is RejoinStep.ASKING  # the next attempt waits for node-3
+    assert harness.step is RejoinStep.ASKING  # the second rejoin attempt waits for an answer from node-3
     harness.answer(C)
     assert harness.step is RejoinStep.ENROLLING
 
@@ -319,7 +319,7 @@ def test_an_operator_override_needs_no_majority_but_still_asks_the_others() -> N
     harness = Harness(sources=frozenset({A}))
     harness.feed(Begin())
     harness.answer(A)
-    assert harness.step is RejoinStep.ASKING  # node-3 may still answer, and should learn the new incarnation too
+    assert harness.step is RejoinStep.ASKING  # the rejoin waits for node-3, so that node-3 can learn the new incarnation too
     harness.feed(Tick(), ANSWER_S)
     assert harness.step is RejoinStep.ENROLLING
     harness.answer(A, 2, granted=True)
@@ -328,7 +328,7 @@ def test_an_operator_override_needs_no_majority_but_still_asks_the_others() -> N
     assert len(only(Restore, harness.page(A, HELD))) == 1
 
 
-def test_an_operator_override_without_sources_restores_nothing() -> None:
+def test_a_forced_rejoin_without_source_nodes_restores_nothing() -> None:
     harness = Harness(sources=frozenset())
     harness.feed(Begin())
     harness.feed(Tick(), ANSWER_S)
@@ -344,7 +344,7 @@ def test_a_failure_to_store_the_incarnation_interrupts_the_attempt() -> None:
     assert machine.step is RejoinStep.WAITING
 
 
-def test_a_waiting_rejoin_schedules_only_future_wake_ups() -> None:
+def test_a_rejoin_never_schedules_a_wake_up_in_the_past() -> None:
     harness = Harness()
     (wish,) = only(Wake, harness.feed(Begin()))
     assert 0 < wish.at <= ANSWER_S

@@ -31,11 +31,11 @@ def page(voters, *, set_aside=False, incarnations=()):
         pytest.param({"a": page(OLD), "b": page(OLD)}, False, id="no handover"),
     ],
 )
-def test_a_replaced_voter_waits_until_a_majority_of_the_new_voters_has_the_handover(pages, waits):
+def test_a_replaced_voter_rejoins_only_after_most_new_voters_commit_the_handover(pages, waits):
     verdict = decide("c", "alice/r", OLD, pages)
     assert verdict == BEHIND if waits else isinstance(verdict, Restore)
     assert isinstance(decide("c", "alice/r", OLD, pages, accept_loss=True), Restore)
 
 
-def test_a_new_voter_restores_the_handover_without_waiting():
+def test_a_new_voter_rejoins_without_waiting_for_a_majority_to_commit_the_handover():
     assert isinstance(decide("d", "alice/r", OLD, {"a": page(NEW), "b": page(OLD)}), Restore)

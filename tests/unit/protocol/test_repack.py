@@ -1,4 +1,4 @@
-"""Which packs are repacked."""
+"""Tests which packs are chosen for a repack."""
 
 from dataclasses import replace
 from random import Random
@@ -32,12 +32,12 @@ def test_an_idle_repository_is_repacked_if_it_has_more_than_twenty_packs() -> No
     assert sizes(*[2000] * 21, quiet=True) == [2000] * 21
 
 
-def test_a_pack_is_not_repacked_if_it_is_twice_as_large_as_all_smaller_packs_combined() -> None:
+def test_a_repack_skips_a_pack_twice_the_size_of_all_smaller_packs_combined() -> None:
     assert sizes(*[2000] * 128, 511_999, 100 * MIB)[-1] == 511_999
     assert sizes(*[2000] * 128, 512_000, 100 * MIB)[-1] == 2000
 
 
-def test_repacking_a_few_large_pushes_skips_a_pack_with_many_objects() -> None:
+def test_a_repack_skips_a_pack_with_far_more_objects_than_the_others() -> None:
     pushes = [replace(pack, index_size_bytes=1072 + 28 * 10) for pack in packs(*[60_000] * 128)]
     (history,) = packs(12 * MIB, first=128)
     assert len(chosen([*pushes, replace(history, index_size_bytes=1072 + 28 * 5120)], USUAL, quiet=False)) == 128
@@ -63,7 +63,7 @@ def test_repacking_stays_efficient_over_ten_thousand_pushes() -> None:
     assert written < 8 * pushed
 
 
-def test_large_packs_are_repacked_before_they_become_too_many_for_a_fork() -> None:
+def test_even_large_packs_are_repacked_when_there_are_too_many() -> None:
     assert sizes(*[100 * MIB] * (CROWDED_PACKS - 1)) == []
     assert sizes(*[100 * MIB] * CROWDED_PACKS) == [100 * MIB] * 20
     assert sizes(100 * MIB, 900 * MIB, *[1500 * MIB] * CROWDED_PACKS) == [100 * MIB, 900 * MIB]

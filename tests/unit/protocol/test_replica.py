@@ -61,7 +61,7 @@ def test_each_event_is_routed_to_the_correct_state_machine(event: Event, who: li
     assert harness.received == [(name, type(event).__name__) for name in who]
 
 
-def test_both_state_machines_get_a_commit_before_they_get_the_write_result() -> None:
+def test_the_voter_and_the_coordinator_receive_a_commit_before_the_write_result() -> None:
     harness, one = Harness(), change("t1")
     harness.voter.effects_for[Committed] = [Note("first")]
     effects = harness.feed(Written(CommitOp(REPOSITORY, one), WriteVerdict.DONE, AcceptorRecord()))
@@ -70,7 +70,7 @@ def test_both_state_machines_get_a_commit_before_they_get_the_write_result() -> 
     assert effects == [Apply(one, harness.replica.register, None), Note("first")]
 
 
-def test_j1_a_decided_change_takes_effect_at_once_and_its_commit_is_queued_first() -> None:
+def test_j1_a_decided_change_is_applied_as_soon_as_its_journal_write_is_queued() -> None:
     harness, one = Harness(), change("t1")
     harness.voter.effects_for[Requested] = [Decided(one, None)]
     harness.coordinator.effects_for[Committed] = [Note("stands on it")]
@@ -118,7 +118,7 @@ def test_a_state_machine_gets_no_more_events_after_its_second_exception() -> Non
     assert harness.received == [("coordinator", "ObjectsStaged")]
 
 
-def test_a_replica_is_set_aside_once_and_keeps_the_first_reason() -> None:
+def test_setting_a_replica_aside_again_keeps_the_first_reason() -> None:
     harness = Harness()
     harness.feed(SetAside(Cause.DAMAGED, "a pack"))
     assert harness.feed(SetAside(Cause.HISTORY, "two values")) == []

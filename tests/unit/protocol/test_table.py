@@ -36,7 +36,7 @@ def test_a_table_equals_a_dictionary_after_random_updates(names: int) -> None:
         assert len(table) == len(plain)
         if step % 1000 == 0:
             kept = [*kept[-9:], (table, dict(plain))]
-    for table, plain in kept:  # later changes must not have altered earlier tables
+    for table, plain in kept:  # each earlier table must be unaffected by later updates
         assert dict(table.items()) == {ref: table[ref] for ref in table} == plain
         assert table.sum == RefTable(plain).sum
         assert table.folders == Counter(ref.rsplit("/", up)[0] for ref in plain for up in (1, 2))

@@ -46,7 +46,7 @@ class TestTable:
         assert reached == set(Phase)
 
     @pytest.mark.parametrize("phase", [phase for phase in Phase if phase is not Phase.ANSWERED])
-    def test_every_request_can_be_answered(self, phase: Phase) -> None:
+    def test_every_unfinished_phase_has_a_transition_that_answers_the_request(self, phase: Phase) -> None:
         assert Phase.ANSWERED in TRANSITIONS[phase].values() or VoterTrigger.ANSWER in TRANSITIONS[phase]
 
 
@@ -78,7 +78,7 @@ class TestClaims:
         assert reply.accepted is not None
         assert (reply.accepted.change, reply.committed) == (ONE, BASE)
 
-    def test_c7_a_claim_from_another_node_is_delayed_once_after_a_recent_change(self) -> None:
+    def test_c7_a_voter_briefly_delays_a_rival_claim_after_accepting_a_change(self) -> None:
         harness = voter_harness()
         harness.request(prepare(ONE))
         assert replies(harness.request(claim(2, C), C, now=0.1)) == []
@@ -160,13 +160,13 @@ class TestPrepares:
         reply = one_vote(harness, prepare(change("other")))
         assert (reply.kind, reply.committed) == (VoteKind.BEHIND_COORDINATOR, ONE.position)
 
-    def test_v2_an_accepted_change_is_committed_when_the_next_prepare_builds_on_it(self) -> None:
+    def test_v2_a_voter_commits_its_accepted_change_when_the_next_change_builds_on_it(self) -> None:
         harness = voter_harness()
         harness.request(prepare(ONE))
         assert one_vote(harness, prepare(TWO, attempt=2)).kind is VoteKind.YES
         assert harness.register.position == ONE.position
 
-    def test_v2_a_prepare_on_a_different_base_digest_does_not_trigger_a_commit(self) -> None:
+    def test_v2_a_voter_does_not_commit_its_accepted_change_if_the_next_change_has_another_base(self) -> None:
         harness = voter_harness()
         harness.request(prepare(ONE))
         other = change("other")
@@ -182,7 +182,7 @@ class TestPrepares:
         assert isinstance(reply, Vote)
         assert reply.kind is VoteKind.YES
 
-    def test_v2_a_voter_reports_its_lag_if_it_is_still_behind_at_the_deadline(self) -> None:
+    def test_v2_a_voter_reports_that_it_is_behind_if_it_cannot_catch_up_in_time(self) -> None:
         harness = voter_harness()
         out = harness.request(prepare(TWO, deadline_s=1.0))
         assert 1.0 in wake_times(out)
@@ -218,7 +218,7 @@ class TestPrepares:
         assert reply.kind is VoteKind.NO
         assert words in reply.reason
 
-    def test_v2_old_values_are_checked(self) -> None:
+    def test_v2_a_voter_checks_the_expected_old_value_of_each_ref(self) -> None:
         harness = voter_harness()
         harness.learn(ONE)
         again = change("t9", ONE.position, branch="t1")
@@ -226,7 +226,7 @@ class TestPrepares:
         assert reply.kind is VoteKind.NO
         assert "already exists" in reply.reason
 
-    def test_v2_a_commit_between_check_and_write_causes_a_recheck(self) -> None:
+    def test_v2_a_voter_checks_a_prepare_again_if_another_change_commits_before_the_write(self) -> None:
         harness = voter_harness()
         harness.slow = True
         harness.request(prepare(ONE))
@@ -254,7 +254,7 @@ class TestPrepares:
 
 
 class TestCommits:
-    def test_v3_the_locally_accepted_change_is_committed_regardless_of_ballots(self) -> None:
+    def test_v3_a_voter_commits_its_accepted_change_whatever_the_ballot(self) -> None:
         harness = voter_harness(in_doubt(7))
         assert replies(harness.request(commit(ONE))) == []
         assert harness.record.committed == ONE.position
@@ -267,7 +267,7 @@ class TestCommits:
         assert only(CheckHistory, out)
         assert replies(out) == []
 
-    def test_v3_no_history_is_fetched_if_the_commit_arrives_before_the_acceptance_is_written(self) -> None:
+    def test_v3_an_early_commit_message_does_not_trigger_a_catch_up(self) -> None:
         harness = voter_harness()
         harness.slow = True
         harness.request(prepare(ONE))
@@ -289,7 +289,7 @@ class TestCommits:
         assert isinstance(replies(harness.request(prepare(TWO)))[0], Refused)
         assert isinstance(replies(harness.request(claim(9)))[0], Refused)
 
-    def test_v3_an_accepted_change_is_not_committed_by_a_message_for_another_change(self) -> None:
+    def test_v3_a_voter_ignores_its_accepted_change_when_a_different_change_commits(self) -> None:
         harness = voter_harness(in_doubt())
         out = harness.request(commit(change("other")))
         assert (harness.record.committed, len(only(CatchUp, out))) == (BASE, 1)
@@ -303,7 +303,7 @@ class TestCommits:
 
 
 class TestAborts:
-    def test_v4_an_abort_is_accepted_and_its_ballot_kept(self) -> None:
+    def test_v4_a_voter_stores_the_ballot_of_an_accepted_abort(self) -> None:
         harness = voter_harness()
         harness.request(prepare(ONE))
         reply = one_vote(harness, abort())
@@ -318,7 +318,7 @@ class TestAborts:
         harness.feed(ObjectsStaged(PACKED.position.digest))
         assert [effect.change for effect in only(Discard, harness.request(abort()))] == [PACKED]
 
-    def test_o4_an_abort_keeps_objects_needed_by_a_prepare_with_a_higher_ballot(self) -> None:
+    def test_o4_an_older_abort_does_not_discard_the_objects_of_a_newer_prepare(self) -> None:
         harness = voter_harness()
         harness.slow = True
         harness.request(prepare(PACKED, attempt=3))
@@ -352,7 +352,7 @@ class TestDoubt:
         assert wake_times(harness.tick(0.0))
         assert only(Settle, harness.tick(TIMING.prepare_s))
 
-    def test_a_set_aside_voter_makes_no_further_requests(self) -> None:
+    def test_a_voter_stops_settling_changes_once_it_is_set_aside(self) -> None:
         harness = voter_harness()
         harness.request(prepare(ONE))
         harness.request(claim(2, C), C, now=0.1)
@@ -367,7 +367,7 @@ class TestDoubt:
         assert wake_times(harness.tick(9.0)) == []
 
 
-def test_another_voter_set_is_refused_and_raises_an_alarm() -> None:
+def test_a_claim_with_a_different_voter_set_raises_an_alarm() -> None:
     harness = voter_harness()
     out = harness.request(replace(claim(1), voters=VoterSet.of([A, B]).digest))
     assert isinstance(replies(out)[0], Refused)

@@ -23,7 +23,7 @@ BEHIND = 150
 
 
 async def leave_behind(cluster: InProcessCluster, pushes: int = BEHIND, size: int = 0) -> None:
-    """Stops C and makes ``pushes`` pushes without it."""
+    """Stops C, then pushes to A ``pushes`` times."""
     await cluster.create(A)
     await cluster.settle(2)
     await cluster[C].crash()
@@ -217,7 +217,7 @@ async def test_catch_up_switches_to_another_peer_if_the_first_does_not_respond()
 
 @simulated
 async def test_applied_changes_are_synced_during_a_long_catch_up() -> None:
-    """Staged copies of large packs expire a minute after the packs are written, so a long catch-up must sync as it goes."""
+    """A long catch-up must sync regularly, because a large pack's staged copy expires a minute after the pack is written."""
     async with InProcessCluster() as cluster:
         await leave_behind(cluster, 20)
         await cluster[C].start()

@@ -1,4 +1,4 @@
-"""A gap is a change that is committed but not applied. No later change is served. A repair starts from durable state."""
+"""Tests gaps: changes that are committed but not applied. A gap blocks later changes. Repairs start from durable state."""
 
 import asyncio
 from collections.abc import Sequence
@@ -36,7 +36,7 @@ async def gapped(cluster: InProcessCluster) -> None:
 
 
 @simulated
-async def test_the_lost_objects_of_a_change_are_fetched_before_later_changes_are_applied() -> None:
+async def test_a_replica_fetches_lost_objects_before_it_applies_later_changes() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await gapped(cluster)
         await cluster[B].start()
@@ -61,7 +61,7 @@ async def test_the_scrub_closes_a_gap_in_an_idle_repository() -> None:
 
 
 @simulated
-async def test_no_later_change_is_served_while_the_objects_of_a_gap_are_unavailable() -> None:
+async def test_later_changes_are_not_served_until_the_missing_objects_are_found() -> None:
     async with InProcessCluster(**FAST) as cluster:
         await gapped(cluster)
         kept = {}
@@ -127,7 +127,7 @@ async def test_a_replica_waits_for_a_lost_pack_unless_the_repository_is_deleted(
 @pytest.mark.parametrize("update_first", [False, True])
 @simulated
 async def test_a_deletion_ends_the_search_for_unavailable_objects(update_first: bool) -> None:
-    """The search also ends if another change was committed between the gap and the deletion."""
+    """With ``update_first``, another change commits before the deletion. The search must end in that case too."""
     async with InProcessCluster(**FAST) as cluster:
         await gapped(cluster)
         for node in (A, C):
@@ -145,7 +145,7 @@ async def test_a_deletion_ends_the_search_for_unavailable_objects(update_first: 
 
 @simulated
 async def test_a_gap_survives_a_rejoin_and_is_closed_afterwards() -> None:
-    """A later page of history must not close the gap. Otherwise linearizable reads would be served with objects missing."""
+    """Fetching later history must not close the gap, or linearizable reads would be served while objects are missing."""
     async with InProcessCluster(**FAST) as cluster:
         await gapped(cluster)
         pushes = 300  # three pages of history
@@ -243,7 +243,7 @@ async def test_a_missing_pack_is_fetched_before_it_is_rewritten() -> None:
 
 @simulated
 async def test_a_change_committed_during_a_repair_is_not_assumed_to_be_applied() -> None:
-    """The replica is set aside while it learns a page of history. Its disk is full, so the change is not applied yet."""
+    """A repair starts while the replica learns a change. The disk is full, so the change commits but is not applied."""
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
@@ -302,7 +302,7 @@ async def test_a_replica_stays_set_aside_despite_a_concurrent_load() -> None:
 
 @simulated
 async def test_a_repair_rewrites_its_files_if_a_full_disk_caused_a_failed_fsync() -> None:
-    """The files are readable, but a second fsync would find no dirty pages and would not make the files durable."""
+    """After a failed fsync, the files are readable but not durable. A second fsync cannot help, because no page is dirty."""
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
@@ -354,7 +354,7 @@ async def test_a_failed_fsync_during_a_repair_stops_voting_and_is_not_retried() 
 @pytest.mark.parametrize("alone", [False, True])
 @simulated
 async def test_a_state_repair_does_not_delete_a_recreated_repository(alone: bool) -> None:
-    """The repair resets the synced version. Reapplying the last deletion would remove the only local copy of the packs."""
+    """The repair resets the synced version, but must not replay the old deletion, which would remove the only local packs."""
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         await cluster.delete(A)

@@ -43,7 +43,7 @@ async def committed(box):
 
 
 @simulated
-async def test_concurrent_pushes_are_handed_off_and_recorded_only_on_their_original_node():
+async def test_only_the_node_that_received_a_handed_off_push_records_its_transaction():
     async with InProcessCluster() as cluster:
         pushes = await crowd(cluster)
         assert {outcome.kind for _, outcome in pushes} == {OutcomeKind.COMMITTED}
@@ -63,7 +63,7 @@ async def test_concurrent_pushes_are_handed_off_and_recorded_only_on_their_origi
 @pytest.mark.parametrize(("fault", "sent"), [("dies", True), ("freezes", False)])
 @simulated
 async def test_a_handed_off_push_commits_exactly_once_if_the_owner_fails(fault, sent):
-    """If ``sent`` is set, the owner's prepare reaches the other voters, so the sender finds the push when recalling it."""
+    """With ``sent``, the owner's prepare reaches the other voters. The node that handed off the push then finds it there."""
     async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster.push(A, 1)
@@ -75,7 +75,7 @@ async def test_a_handed_off_push_commits_exactly_once_if_the_owner_fails(fault, 
         txn, began_at, failed = cluster[B].next_txn, cluster[B].clock.now(), asyncio.Event()
 
         def rule(source, to, message):
-            """Once the owner proposes the handed-off push, delays messages to and from the owner by three seconds."""
+            """Delays the owner's traffic by three seconds, starting when the owner proposes the handed-off push."""
             if isinstance(message, Prepare) and source == A and txn in message.change.txns:
                 failed.set()
                 return HOP_S if sent else 3.0
@@ -106,7 +106,7 @@ async def test_a_handed_off_push_commits_exactly_once_if_the_owner_fails(fault, 
 
 
 @pytest.mark.parametrize(("deadline_s", "recall_s"), [(1, 0.3), (2, 0.3), (6, 0.9)])
-def test_the_recall_delay_scales_with_the_deadline(deadline_s, recall_s):
+def test_the_wait_before_recalling_a_push_scales_with_the_deadline(deadline_s, recall_s):
     assert InProcessCluster(prepare_timeout_s=deadline_s).config(A).timing.recall_s == pytest.approx(recall_s)
 
 

@@ -64,7 +64,7 @@ async def test_a_handed_off_push_reported_as_aborted_cannot_commit_later(node, b
 
 
 @simulated
-async def test_a_retried_hand_off_can_be_found_by_its_original_or_its_retry_id():
+async def test_a_retried_push_can_be_looked_up_by_its_old_or_new_id():
     async with InProcessCluster() as cluster:
         told, hand_off = await handed_and_lost(cluster)
         await cluster.push(A, 3, 2)
@@ -89,7 +89,7 @@ async def test_a_lookup_waits_while_the_owner_is_still_proposing_a_handed_off_pu
 
 
 @simulated
-async def test_a_handed_off_push_stays_unknown_if_the_lookup_cannot_settle_it(monkeypatch):
+async def test_a_lookup_reports_unknown_if_it_cannot_settle_the_push(monkeypatch):
     async def skipped(_):
         return gap
 
@@ -109,7 +109,7 @@ async def test_a_handed_off_push_stays_unknown_if_the_lookup_cannot_settle_it(mo
 
 
 @simulated
-async def test_concurrent_lookups_of_a_handed_off_push_share_their_claims():
+async def test_concurrent_lookups_of_a_push_do_not_each_claim_a_round():
     async with InProcessCluster() as cluster:
         told, _ = await handed_and_lost(cluster)
         began_at = cluster[C].clock.now()
