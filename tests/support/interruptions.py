@@ -54,7 +54,7 @@ def _dying(step, files):
         def run(*arguments, **options):
             if threading.current_thread() is thread and counts(*arguments) and next(taken) >= step:
                 if call is fdopen:
-                    os.close(arguments[0])  # the file has been created, and stays empty
+                    os.close(arguments[0])  # the killed command leaves an empty file behind
                 raise Killed
             return call(*arguments, **options)
 

@@ -1,6 +1,6 @@
-"""The JSON type of each log field. Elasticsearch rejects a line if one of its fields previously had a different type.
+"""Lists the JSON type of each log field. Elasticsearch rejects a line that changes a field's type, so types must be stable.
 
-The logs of every test cluster are checked when it stops. A field that is not listed here is a string or a list of strings.
+Every test cluster's logs are checked when the cluster stops. Unlisted fields must be strings or lists of strings.
 """
 
 import json

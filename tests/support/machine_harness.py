@@ -64,7 +64,7 @@ class Harness:
         return out
 
     def learn(self, change: Change) -> list[Effect]:
-        """Commits ``change``, as after a decision or catch-up."""
+        """Commits ``change``, as if the node had learned it from a decision or during catch-up."""
         self.record, _ = CommitOp(REPOSITORY, change).on(self.record)
         return self._grow(change)
 
@@ -74,7 +74,7 @@ class Harness:
         return self.feed(Committed(change, self.register, certificate))
 
     def foreign(self, op: Op) -> list[Effect]:
-        """Performs a write on behalf of the local voter, and notifies the coordinator."""
+        """Simulates a journal write by this node's voter, and notifies the coordinator of the write."""
         self.record, verdict = op.on(self.record)
         return self.feed(Written(op, verdict, self.record))
 
@@ -85,7 +85,7 @@ class Harness:
     def receive(
         self, message: TransportReply, sender: NodeId = B, now: float | None = None, *, known: Incarnations = ()
     ) -> list[Effect]:
-        """Delivers a reply. ``known`` lists the incarnations reported in the reply's envelope."""
+        """Delivers a reply to the machine. ``known`` lists the node incarnations that the sender reports."""
         return self.feed(Received(sender, message, known), now)
 
     def tick(self, now: float) -> list[Effect]:
@@ -101,7 +101,7 @@ def coordinator_harness(record: AcceptorRecord = RECORD, quorum: str = "majority
 
 
 def made(txn: str) -> Change:
-    """Returns the change proposed for ``submitted(txn)``. A repository's first branch becomes its HEAD."""
+    """Returns the change that the coordinator proposes for ``submitted(txn)``. The change also sets HEAD to the new branch."""
     plain = change(txn)
     first = replace(plain, requests=(replace(plain.requests[0], head=RefName(f"refs/heads/{txn}")),))
     return replace(first, value=REGISTER.value_after(first))

@@ -29,7 +29,7 @@ def _memoized(build: Callable[..., Any]) -> Callable[..., Any]:
     def shared(**arguments: Any) -> Any:
         key = tuple((name, _key_of(value)) for name, value in arguments.items())
         if key not in built:
-            built[key] = build(**arguments), arguments  # a reference to the arguments prevents reuse of their ids
+            built[key] = build(**arguments), arguments  # keep the arguments alive, so that Python cannot reuse their ids
         return built[key][0]
 
     return shared

@@ -47,14 +47,14 @@ VARYING: dict[str, str] = {
     "temporary folder": r"/tmp/[\w./-]+",
     "answers in time": r"(?<=committed on )3(?=/3 )",
 }
-"""Patterns of the values that may differ, by name. Node ports are mapped to 3001 to 3003 before the comparison."""
+"""Named patterns for values that change from run to run. Real node ports are replaced with 3001-3003 before the comparison."""
 
 _SEEN_INSTEAD = {
     "object name": r"\b[0-9a-f]{7,64}\b",  # one abbreviated ID in a thousand contains no digit
     "temporary folder": r"/[\w./-]+",
     "answers in time": "[23]",  # the quorum is two of three, so a slow node may be missing
 }
-"""Looser patterns for values that may have a different format in the actual output than in the page."""
+"""These looser patterns replace their ``VARYING`` counterparts when the actual output is matched."""
 
 _VARYING = re.compile("|".join(f"(?P<v{number}>{pattern})" for number, pattern in enumerate(VARYING.values())))
 
@@ -125,7 +125,7 @@ class Comparer:
         self.transactions.update({name: found[group] for name, group in names.items()})
 
     def _pattern(self, words: list[str]) -> tuple[str, dict[str, str]]:
-        """Returns a regular expression for the lines, and the capture group name for each transaction ID in the page."""
+        """Compiles the expected lines into a regex string. Also returns a map from transaction IDs to capture group names."""
         parts: list[str] = []
         names: dict[str, str] = {}
         for line in words:

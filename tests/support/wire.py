@@ -1,8 +1,8 @@
-"""Low-level helpers for raw pushes, response headers and peer envelopes, where stock git and the REST client are not enough.
+"""Low-level helpers for raw pushes, response headers and peer envelopes. Stock git and the REST client hide these details.
 
-A raw push can contain any commands, and any bytes as its pack, like a push from an old, broken or hostile client. The response
-is parsed as git parses it, into the report-status inside the side band and the ``remote:`` lines. ``push_body`` and
-``report_of`` are for tests that send the bytes themselves.
+A raw push can contain arbitrary commands and pack bytes, so it can imitate an old, broken or hostile client. Like git, this
+module splits the response into the report-status and the ``remote:`` lines. Tests that send the bytes themselves can use
+``push_body`` and ``report_of``.
 """
 
 import gzip

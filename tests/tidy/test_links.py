@@ -9,7 +9,7 @@ from markdown_it import MarkdownIt
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
 REFERENCE = re.compile(r"(?<![\w/])(docs/[\w/-]+\.md)(?:#([\w-]+)|, ['\"]?([A-Z][a-z ][\w -]*))?")
-"""Matches a page's path, optionally followed by ``#anchor`` or by a comma and a heading."""
+"""Matches references such as ``docs/<page>.md``, ``docs/<page>.md#anchor`` and ``docs/<page>.md, "Heading"``."""
 
 
 @cache

@@ -14,7 +14,7 @@ WRITTEN = {
     "log": ("info", "warning", "error", "exception"),
     "_log": ("warning", "error", "exception"),
 }
-"""The logged levels (node/common/logs.py): info and above for structlog, warning and above for the standard library."""
+"""The levels that reach the log (node/common/logs.py). structlog starts at info, and the standard library at warning."""
 
 
 def rows(part: str) -> Iterator[tuple[list[str], str]]:

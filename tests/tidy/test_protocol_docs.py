@@ -21,6 +21,6 @@ def test_diagrams_and_tables_match_the_code() -> None:
     assert generator().filled(text) == text, "run: python docs/generate_protocol.py"
 
 
-def test_every_state_is_explained() -> None:
+def test_every_state_has_a_description_in_the_protocol_docs() -> None:
     for name, part in generator().parts().items():
         assert "|  |" not in part, name

@@ -35,6 +35,6 @@ def test_every_cited_rule_exists() -> None:
     assert {rule: where for rule, where in everywhere.items() if rule not in defined()} == {}
 
 
-def test_every_rule_is_cited_by_the_product_and_by_a_test() -> None:
+def test_every_rule_is_cited_in_both_production_code_and_tests() -> None:
     assert defined() - (cited("node") | cited("api")).keys() == set()
     assert defined() - cited("tests").keys() == set()

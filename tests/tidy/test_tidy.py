@@ -46,7 +46,7 @@ def test_every_referenced_test_exists() -> None:
     assert named - tests == set()
 
 
-def test_architecture_shows_the_layers_of_the_import_contract() -> None:
+def test_the_documented_architecture_matches_the_import_contract() -> None:
     run(sys.executable, "docs/generate_architecture.py", "--check")
 
 

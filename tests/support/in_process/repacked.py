@@ -1,4 +1,4 @@
-"""Repositories for repack tests, either in a single store without a quorum or in an in-process cluster with real git."""
+"""Builds repositories for repack tests. They live in one store without a quorum, or in an in-process cluster with real git."""
 
 import os
 from dataclasses import replace
@@ -16,7 +16,7 @@ from tests.support.values.git import MAIN, NAME, Thing, created, history, pack_o
 
 
 async def with_pushes(objects: DiskObjects, count: int) -> tuple[Register, list[Thing]]:
-    """Creates a repository with one commit per pack. Returns its register and all its objects."""
+    """Creates a repository and pushes ``count`` commits, each in its own pack. Returns the register and all the objects."""
     register, things = await created(objects), history(count)
     for at in range(0, len(things), 3):
         register = await pushed(objects, register, pack_of(*things[at : at + 3]), {MAIN: things[at + 2].oid}, f"push-{at}")

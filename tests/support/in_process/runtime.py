@@ -212,7 +212,7 @@ class Box:
         return runtime
 
     async def crash(self) -> None:
-        """Simulates SIGKILL. Nothing more is written or sent, and pending notes and in-memory state are lost."""
+        """Simulates SIGKILL. The node stops writing and sending, and loses its memory, including deferred journal writes."""
         runtime = self.release()
         self._cluster.network.down.add(self.node)
         self.journal.failure = StorageError("killed")
@@ -349,7 +349,7 @@ class InProcessCluster:
         return await self[node].service.reads.read(name, consistency, at_least)
 
     async def main(self, node: NodeId, consistency: Consistency = Consistency.LINEARIZABLE, at_least: int = 0) -> int:
-        """Reads ``MAIN``, and returns the number of its target object."""
+        """Returns the number of the test object that ``MAIN`` points to, or 0 if the ref does not exist."""
         register = await self.read(node, NAME, consistency, at_least)
         return number(register.refs[MAIN].oid) if MAIN in register.refs else 0
 

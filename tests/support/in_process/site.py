@@ -1,4 +1,4 @@
-"""The web UI of real nodes in one process, with real git and real workers, and simulated browsers."""
+"""Serves the web UI to simulated browsers. The nodes run in one process, and use real git and real workers."""
 
 import re
 from collections.abc import AsyncIterator, Mapping

@@ -1,4 +1,4 @@
-"""A real node's SSH listener in the test's process, with real child processes, and a scriptable client."""
+"""Runs a node's real SSH listener inside the test process, and provides a scriptable client. Child processes are real too."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -40,7 +40,7 @@ def children() -> list[psutil.Process]:
 
 
 class SshSite:
-    """The users ada and bob each have a key file with their name in the folder. ada owns a repository with one commit."""
+    """An SSH test setup with the users ada and bob. Each has a key file in the folder. ada owns a one-commit repository."""
 
     def __init__(self, made: WebSite) -> None:
         self.site, self.folder, self.config = made, made.folder, made.cluster.config(A)

@@ -5,7 +5,7 @@ import time
 
 TICK_S = 0.02
 STEP_S_MAX = 0.05
-"""The clock advances by at most this much between two ticks."""
+"""The maximum time by which the loop's clock advances between two ticks."""
 
 
 def ignore_stalls() -> None:

@@ -34,7 +34,7 @@ class Commits:
         self._numbers = count(1)
 
     def on(self, parents: list[str], size_bytes: int = 60, object_format: ObjectFormat = ObjectFormat.SHA1) -> list[Commit]:
-        """Builds one child commit for each ID in ``parents`` (``ZERO`` for a root commit). All the commits share one pack."""
+        """Builds one commit on top of each commit in ``parents``, all in one pack. The parent ``ZERO`` yields a root commit."""
         objects: list[tuple[str, bytes]] = []
         oids = []
         for parent in parents:
@@ -51,7 +51,7 @@ class Commits:
 
 
 def format_of(repository: str) -> ObjectFormat:
-    """Returns the object format used in long runs for the given repository name or URL."""
+    """Derives the object format of a test repository from the suffix of its name or URL."""
     return ObjectFormat.SHA256 if repository.removesuffix(".git").endswith(SHA256_SUFFIX) else ObjectFormat.SHA1
 
 

@@ -1,4 +1,4 @@
-"""A cluster with three nodes in the home region, two in Europe, and accounts. All processes stop when the context exits."""
+"""Runs a test cluster with user accounts, three home nodes and two nodes in Europe. Leaving the context stops all processes."""
 
 import os
 import shutil
@@ -29,7 +29,7 @@ REGIONS = {HOME: 3, FAR: 2}
 
 
 class Deployment(Lab):
-    """A two-region cluster. Requests use an admin's token (``headers``), because clock jumps invalidate operator passwords."""
+    """A two-region cluster. ``headers`` contains an admin token, because a clock jump would invalidate an operator password."""
 
     def __init__(self, home: Home, environment: Mapping[str, str]) -> None:
         super().__init__(home, home.load())

@@ -1,7 +1,7 @@
-"""Pushes to a repository with an outpost. Every acknowledged commit must reach a branch or conflict ref in the home region.
+"""Checks that an outpost loses no pushes. Every acknowledged commit must reach a branch or conflict ref in the home region.
 
-Such a repository is not linearizable, so its operations are left out of the run's history. Every push adds one commit on top of
-the tip that its node has just listed. No client removes a commit, so any lost commit is the cluster's fault.
+A repository with an outpost is not linearizable, so its operations are left out of the run's history. For each push, the client
+asks a node for the tip and adds one commit to it. No client removes a commit, so any lost commit is the cluster's fault.
 """
 
 import asyncio
@@ -52,7 +52,7 @@ class Ledger:
         return outcome
 
     async def unmet(self, home_url: str, far_url: str, timeout_s: float = MEET_TIMEOUT_S) -> list[str]:
-        """Waits until the outpost matches the home region and no acknowledged commit is missing. Returns remaining problems."""
+        """Waits until both regions have the same refs and all acknowledged commits. Returns the problems left at timeout."""
         give_up_at = time.monotonic() + timeout_s
         async with GitSession(self.headers) as session:
             while (wrong := await self._difference(session, home_url, far_url)) and time.monotonic() < give_up_at:  # noqa: ASYNC110

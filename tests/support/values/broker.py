@@ -83,7 +83,7 @@ def keyrings(*names: str) -> dict[NodeId, Keyring]:
 def codec(
     node: NodeId, rings: Mapping[NodeId, Keyring], cluster: str = "test", epoch: JournalEpoch | None = None, **options: Any
 ) -> Codec:
-    """Returns the codec of a node that has not seen any peer yet. ``epoch`` is the node's journal epoch."""
+    """Returns a codec for ``node``, in its initial state with no peers seen. ``epoch`` sets the node's journal epoch."""
     epochs: Any = SimpleNamespace(
         epoch=epoch or JournalEpoch(1, f"journal of {node}", 1, f"{node}", 1),
         incarnations=(),

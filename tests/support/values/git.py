@@ -24,7 +24,7 @@ VOTERS = VoterSet.of([NodeId("node-1")])
 WHO = b"A <a@example.org> 1700000000 +0000"
 
 MEDIUM_BYTES, LARGE_BYTES = TINY_PACK_BYTES_MAX + 36_000, INLINE_PACK_BYTES_MAX + 10_000
-"""Sizes of incompressible test files. From level 3 on, a medium file is sent inside the prepare. A large file never is."""
+"""Sizes of incompressible test files. At cluster level 3 and above, a medium file fits in a ``Prepare``, unlike a large one."""
 
 _numbers = count(1)
 

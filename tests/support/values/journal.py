@@ -14,7 +14,7 @@ from node.protocol.model.quorum import VoterSet
 ME = NodeId("node-1")
 MEMBERS = VoterSet.of([ME, NodeId("node-2"), NodeId("node-3")])
 OTHERS = VoterSet.of([NodeId("node-7"), NodeId("node-8")])
-"""A voter set unlike the configured members, used to prove that a register takes its voters from its creation change."""
+"""These voters differ from the configured members. Tests use them to show that a register gets its voters at creation."""
 REPO = RepoId("alice/project")
 MAIN = RefName("refs/heads/main")
 

@@ -219,7 +219,7 @@ def test_a_request_can_change_only_a_limited_amount_of_data() -> None:
         edited(world, {"eve/new": {"protect": {f"refs/heads/{number}": {} for number in range(101)}}})
 
 
-def test_the_creator_is_recorded_only_for_new_jobs() -> None:
+def test_an_edit_does_not_change_the_recorded_creator_of_an_existing_job() -> None:
     job = {"issuer": "github", "sub": "repo:octo/web"}
     first = stamped(WORLD, edited(WORLD, {"acme/web": {"jobs": {"ci": job}}}), "bob/laptop")["acme/web"]
     assert isinstance(first, RepositoryRecord)

@@ -52,7 +52,7 @@ def test_an_ambiguous_url_is_refused_without_being_echoed(url: str) -> None:
 
 
 @given(st.lists(st.sampled_from([*"/@:?#\\.%[]; ", "//", "%2f", "..", "evil.org", "443", "80"]), max_size=6))
-def test_url_libraries_parse_a_hook_url_to_the_same_target(pieces: list[str]) -> None:
+def test_urllib_and_yarl_agree_on_the_host_and_port_of_a_hook_url(pieces: list[str]) -> None:
     try:
         target, path = split_url("https://ci.example.org" + "".join(pieces))
     except ValueError:
@@ -71,7 +71,7 @@ def test_an_invalid_hook_record_is_treated_as_unreadable(fields: dict[str, objec
     assert (snapshot.hooks, list(snapshot.unreadable)) == ({}, ["refs/tags/hook/ci"])
 
 
-def test_a_hook_is_stored_in_its_own_tag_and_its_url_path_is_not_logged() -> None:
+def test_the_path_of_a_hook_url_is_not_logged() -> None:
     assert name_of(tag_of("hook:ci")) == "hook:ci"
     snapshot = access({"hook:ci": HOOK, "ci": {"kind": "user"}})
     assert for_logs(snapshot.hooks["hook:ci"])["url"] == "https://ci.example.org"

@@ -1,4 +1,4 @@
-"""Tests how a change of access records is shown, and which accounts it affects."""
+"""Tests the log of access changes: how it describes a change, and which accounts it lists the change for."""
 
 import json
 
@@ -40,7 +40,7 @@ def test_each_record_is_shown_before_and_after_the_change() -> None:
 
 
 @pytest.mark.parametrize(("blobs", "words"), [({}, "missing on this node"), ({oid(NEWER): NEWER}, "cannot be read")])
-def test_a_missing_or_unreadable_record_is_reported_as_a_problem(blobs: dict[Oid, bytes], words: str) -> None:
+def test_the_log_reports_a_missing_or_unreadable_record(blobs: dict[Oid, bytes], words: str) -> None:
     (change,) = changes_of(written((tag_of("ada"), None, NEWER)), blobs)
     assert words in change.problem
 

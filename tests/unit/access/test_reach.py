@@ -1,4 +1,4 @@
-"""``Reach`` must include every name that a client may read. Otherwise listings would omit repositories."""
+"""``Reach`` must cover every repository that a client may read. Otherwise listings would be incomplete."""
 
 from itertools import product
 
@@ -21,7 +21,7 @@ RECORDS = {
 }
 
 
-def test_a_reach_lists_each_readable_name_once_and_in_order():
+def test_reach_covers_exactly_the_readable_names_in_order():
     access = Snapshot(RECORDS, groups={"ada": ["team"]})
     prefixes = ["", *(f"{owner}/" for owner in OWNERS)]
     for holder, prefix, after in product(("", "ada", "bob", "bob/c"), prefixes, ["", *NAMES]):

@@ -1,4 +1,4 @@
-"""Tests the allowed contents of a record, and the name of its tag."""
+"""Tests the validation of access records, and the names of the git tags that store them."""
 
 import json
 from types import SimpleNamespace

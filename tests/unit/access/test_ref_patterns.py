@@ -78,7 +78,7 @@ def test_a_malformed_pattern_is_refused_with_the_reason(pattern: str, reason: st
 
 
 @pytest.mark.parametrize("pattern", ["refs/heads/*-stable", "refs/heads/hotfix/**"])
-def test_only_plain_patterns_are_stored_below_level_3(pattern, tmp_path) -> None:
+def test_complex_wildcard_patterns_require_cluster_level_3(pattern, tmp_path) -> None:
     check_level(RepositoryRecord(protect={"refs/heads/hotfix/*": Protection(), "HEAD": Protection()}), 2)
     for record in (
         RepositoryRecord(protect={pattern: Protection()}),

@@ -132,7 +132,7 @@ def test_repository_tokens_still_work_after_the_owner_is_disabled() -> None:
     assert asked("bob/x-write", Right.WRITE, "bob/x", world) is Ruling.ALLOWED
 
 
-def test_the_access_list_of_a_repository_shows_each_holder_with_a_role_and_a_reason() -> None:
+def test_the_access_list_shows_who_has_which_role_and_why() -> None:
     records = {
         "ada": user("ada", admin=True),
         "bob": user("bob"),
@@ -220,13 +220,13 @@ def test_a_linked_login_acts_as_its_account() -> None:
         assert asked(stranger, Right.FETCH, "bob/x", LOGINS) is Ruling.UNIDENTIFIED
 
 
-def test_an_unlinked_login_is_refused_with_instructions_for_an_admin() -> None:
+def test_refusing_an_unlinked_login_explains_how_to_link_it() -> None:
     told = decide(LOGINS, signed("corp", "auth0|5; rm"), NOW, Right.FETCH, RepoId("bob/x")).reason
     assert "gitquorum user link NAME corp 'auth0|5; rm'" in told
     assert "gitquorum repo job bob/x NAME corp 'auth0|5; rm'" in told
 
 
-def test_a_job_gets_access_only_if_issuer_subject_and_all_claims_match() -> None:
+def test_a_ci_job_gets_access_only_if_all_its_token_claims_match() -> None:
     said = {"repository_id": "456", "event_name": "push", "ref": "refs/heads/main"}
     job = signed("github", SUBJECT, **said)
     for on, highest in (("acme/web", Right.WRITE), ("acme/docs", Right.READ), ("acme/api", Right.NONE)):

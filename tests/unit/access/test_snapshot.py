@@ -42,12 +42,12 @@ def test_a_snapshot_never_changes() -> None:
     assert before == access(WORLD)
 
 
-def test_the_tag_that_stores_keys_is_not_treated_as_a_record() -> None:
+def test_the_ssh_keys_tag_is_not_treated_as_a_record() -> None:
     assert Snapshot().updated({KEYS_TAG: b"any"}) == Snapshot()
 
 
 @pytest.mark.parametrize("tag", ["refs/tags/owner/eve", "refs/tags/repo/acme/api", "refs/tags/hook/ci"])
-def test_the_ruling_is_unknown_instead_of_denied_if_a_record_is_unreadable(tag: str) -> None:
+def test_an_unreadable_record_makes_access_unknown_rather_than_denied(tag: str) -> None:
     world = access(WORLD).updated({RefName(tag): b'{"kind":"user","from":"a newer version"}'})
     assert list(world.unreadable) == [tag]
     for secret in ("wrong", "bob-read"):

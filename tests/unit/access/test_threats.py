@@ -17,12 +17,12 @@ from tests.unit.access.worlds import ACCOUNTS, GROUPS, REPOSITORIES, World, worl
 
 
 def after(world: Snapshot, patch: dict[str, object]) -> Snapshot:
-    """Applies a patch and returns the new snapshot. The records use the register's encoding."""
+    """Applies a patch and returns the new snapshot. Changed records are encoded and decoded, as in real storage."""
     changed = edited(world, patch)
     return world.updated({tag_of(name): None if record is None else encode(record) for name, record in changed.items()})
 
 
-def test_only_a_secret_authenticates() -> None:
+def test_only_a_secret_is_accepted_as_a_password() -> None:
     """No value stored in a record, such as a hash, public key, subject or name, may work as a password."""
     key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5"
     records = {
@@ -56,7 +56,7 @@ def test_a_reused_name_does_not_inherit_old_rights() -> None:
     new = after(world, {"acme/web": None})
     for secret in ("bob-all", "acme/web-write"):
         assert decide(new, shows(secret), NOW, Right.FETCH, RepoId("acme/web")).answer is not Ruling.ALLOWED
-    # A grant to bob remains after his removal, and his name is never reused.
+    # Removing bob leaves his grant in place. This is harmless, because nobody can reuse his name.
     gone = after(world, {"bob": None})
     assert gone.repository("acme/web").grants == {"bob": "admin"}
     assert decide(gone, shows("bob-all"), NOW, Right.FETCH, RepoId("acme/web")).answer is Ruling.UNIDENTIFIED
@@ -72,7 +72,7 @@ def test_a_reused_name_does_not_inherit_old_rights() -> None:
     st.sampled_from(["read", "write", "all"]),
 )
 def test_a_token_cannot_create_a_token_with_more_rights(world: World, maker: str, holder: str, may: str) -> None:
-    """A client may create a token for ``holder`` only if the client already has all of the new token's rights."""
+    """A client may create a token only if the client already has every right that the new token would grant."""
     before = access(world)
     if decide(before, shows(maker), NOW, Right.ADMIN, check_name(holder)).answer is not Ruling.ALLOWED:
         return

@@ -1,4 +1,4 @@
-"""Tests problem documents, request IDs, media types and bodies, and the routing to smart HTTP and the direct endpoint."""
+"""Tests the application's error responses, request IDs, media types, request bodies and routing."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path

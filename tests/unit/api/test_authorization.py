@@ -280,7 +280,7 @@ async def test_a_fetch_fails_if_access_is_revoked_before_its_request_ends(
 
 
 async def test_private_and_absent_repositories_are_indistinguishable(service: FakeService, tmp_path: Path) -> None:
-    """The timing must also match, so the API may call the node only for the access check."""
+    """Response times must not reveal the difference either. So the API may call the node only to check access."""
     watched = Mock(wraps=service, access=service.access)
     app = app_of(watched, tmp_path)
     for secret in ("", "bob-all"):
@@ -296,7 +296,7 @@ async def test_private_and_absent_repositories_are_indistinguishable(service: Fa
 
 
 async def test_a_foreign_web_page_can_neither_read_nor_write(service: FakeService, tmp_path: Path) -> None:
-    """A malicious page in a developer's browser attacks the node with a form post, a stored password and DNS rebinding."""
+    """A malicious page runs in a developer's browser. It tries form posts, the browser's saved password, and DNS rebinding."""
     app, form = (
         app_of(service, tmp_path),
         [("Content-Type", "application/x-www-form-urlencoded"), ("Origin", "http://evil.example")],
@@ -353,7 +353,7 @@ async def log_of(service: FakeService, folder: Path, secret: str, query: str = "
 
 
 @pytest.mark.slow
-async def test_the_access_log_shows_only_records_editable_by_the_caller(service: FakeService, tmp_path: Path) -> None:
+async def test_the_access_log_shows_only_records_that_the_caller_may_edit(service: FakeService, tmp_path: Path) -> None:
     def changed(version: int, name: str, at_ms: int = NOW_MS + 1) -> RecordChange:
         record = WORLD.records[check_name(name)]
         return RecordChange(version, at_ms, "root/all", ME, check_name(name), None, record)

@@ -1,4 +1,4 @@
-"""Which host names a node accepts, for both REST and Git."""
+"""Tests which host names a node accepts in REST and Git requests."""
 
 from pathlib import Path
 

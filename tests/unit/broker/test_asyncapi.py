@@ -40,7 +40,7 @@ def references(node: object) -> Iterator[str]:
             yield from references(value)
 
 
-def test_every_reference_resolves_and_every_reply_is_on_its_channel() -> None:
+def test_every_reference_in_the_asyncapi_document_is_valid() -> None:
     page = document()
     for reference in references(page):
         found: Any = page
@@ -121,7 +121,7 @@ def test_the_schema_accepts_sealed_messages_and_rejects_corrupted_ones(word: str
 
 
 @pytest.mark.parametrize("word", [REQUESTS, REPLIES])
-def test_a_batch_matches_the_document_and_never_mixes_requests_with_replies(word: str) -> None:
+def test_the_schema_accepts_a_batch_only_on_the_matching_channel(word: str) -> None:
     payload = validator(word, "payload")
     requests = envelope(*(SAMPLES[kind.word] for kind in TRANSPORT_REQUESTS))
     replies = envelope(*(SAMPLES[kind.word] for kind in KINDS if kind not in TRANSPORT_REQUESTS))

@@ -140,7 +140,7 @@ def test_an_envelope_without_a_valid_message_is_refused() -> None:
 
 
 def test_only_heartbeats_are_accepted_from_an_older_journal_epoch() -> None:
-    """Messages from before the sender's latest start are outdated (R4)."""
+    """A message is outdated if it was sent before the sender's latest restart (R4)."""
     epoch = JournalEpoch(1, "journal", 5, "fifth-start", 30, 30)
     before, now = codec(ONE, epoch=replace(epoch, boot=4, boot_id="fourth-start", writes_at_boot=20)), codec(ONE, epoch=epoch)
     receiver = codec(TWO)
@@ -152,7 +152,7 @@ def test_only_heartbeats_are_accepted_from_an_older_journal_epoch() -> None:
 
 
 def test_an_envelope_carries_the_journal_epoch_at_the_time_of_sealing() -> None:
-    """A promise is journaled before its message is sealed, so the epoch's write count includes the promise (M5)."""
+    """A node journals a promise before it seals the message. So the write count in the envelope includes that promise (M5)."""
     sender = codec(ONE)
     for writes in (2, 3):
         sender.origins._epochs.epoch = JournalEpoch(1, "journal", 1, "start", writes)  # type: ignore[attr-defined]
@@ -189,7 +189,7 @@ def test_a_message_for_another_node_or_cluster_is_refused() -> None:
     assert reason_of(codec(TWO, "other"), data) == "wrong cluster"
 
 
-def test_an_envelope_replayed_with_a_rewritten_receiver_is_refused() -> None:
+def test_changing_the_receiver_of_an_envelope_breaks_the_signature() -> None:
     assert reason_of(codec(THREE), changed(sealed(Ping()), receiver="node-3")) == "bad signature"
 
 
@@ -205,7 +205,7 @@ def test_a_member_cannot_sign_for_another_node() -> None:
     assert reason_of(codec(TWO), sealed(Ping(), by=forger)) == "bad signature"
 
 
-def test_a_signature_has_only_one_valid_encoding_and_position() -> None:
+def test_a_reencoded_or_moved_signature_is_refused() -> None:
     data = sealed(Ping())
     signature = json.loads(data)["signature"]
     assert signature.endswith("==")
@@ -373,7 +373,7 @@ prepares = st.builds(
 @pytest.mark.slow
 @given(st.lists(prepares, min_size=1, max_size=3))
 @settings(max_examples=150, deadline=None)
-def test_arbitrary_prepares_round_trip_and_keep_their_positions(messages: list[Prepare]) -> None:
+def test_arbitrary_prepare_messages_round_trip_unchanged(messages: list[Prepare]) -> None:
     opened = [tagged.message for tagged in codec(TWO).open(sealed(*messages)).messages]
     assert opened == messages
     assert [each.change.position for each in opened if isinstance(each, Prepare)] == [each.change.position for each in messages]

@@ -1,4 +1,4 @@
-"""The brokers in a URL are tried in quick succession. The delay between rounds grows each time that all brokers fail."""
+"""A node tries all brokers in its URL in quick succession. If they all fail, it retries with an increasing delay."""
 
 import asyncio
 import errno
@@ -85,7 +85,7 @@ async def test_a_connection_that_breaks_during_a_call_is_reopened(monkeypatch: p
     assert (tries, link.reconnects) == (2, 1)
 
 
-async def test_a_problem_is_reported_with_the_broker_that_caused_it() -> None:
+async def test_a_connection_error_is_attributed_to_the_right_broker() -> None:
     async def hang_up(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.close()
         await writer.wait_closed()
@@ -145,7 +145,7 @@ async def test_stopping_a_link_during_a_handshake_closes_its_socket() -> None:
     assert not problems
 
 
-async def test_an_immediate_reset_is_treated_as_a_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_immediate_tcp_reset_counts_as_a_failed_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     """The reset arrives between ``connect`` and pika's first use of the socket."""
 
     def reset(_: socket.socket) -> None:
@@ -163,7 +163,7 @@ async def test_an_immediate_reset_is_treated_as_a_refusal(monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize("turns", range(8))
-async def test_closing_a_session_at_the_end_of_a_dns_lookup_opens_no_connection(turns, monkeypatch) -> None:
+async def test_a_session_does_not_connect_if_closed_right_after_its_dns_lookup(turns, monkeypatch) -> None:
     loop = asyncio.get_running_loop()
     problems: list[object] = []
     loop.set_exception_handler(lambda _, context: problems.append(context.get("exception")))

@@ -98,7 +98,7 @@ REQUEST = Opened(TWO, tuple(tag_all(claim("node-2"))))
 
 
 @simulated
-async def test_a_response_waits_up_to_a_second_for_outgoing_messages() -> None:
+async def test_a_response_is_delayed_up_to_a_second_to_collect_outgoing_messages() -> None:
     line = Line()
     transport, loop = await transport_over(line), asyncio.get_running_loop()
     began = loop.time()
@@ -109,7 +109,7 @@ async def test_a_response_waits_up_to_a_second_for_outgoing_messages() -> None:
 
 
 @simulated
-async def test_a_message_posted_just_as_a_response_times_out_is_not_lost() -> None:
+async def test_a_message_is_not_lost_if_it_races_with_the_response_timeout() -> None:
     """The message is posted just before the timeout in one run, and just after the timeout in the other."""
     line = Line()
     transport, loop = await transport_over(line), asyncio.get_running_loop()
@@ -127,7 +127,7 @@ async def test_a_message_posted_just_as_a_response_times_out_is_not_lost() -> No
 
 
 @simulated
-async def test_a_cancelled_response_carries_no_messages() -> None:
+async def test_a_message_is_sent_separately_if_the_pending_response_was_cancelled() -> None:
     line = Line()
     transport = await transport_over(line)
     waiting = asyncio.create_task(transport.receive(REQUEST))
@@ -140,7 +140,7 @@ async def test_a_cancelled_response_carries_no_messages() -> None:
 
 
 @simulated
-async def test_the_oldest_pending_response_is_sent_when_too_many_are_pending() -> None:
+async def test_the_oldest_response_is_sent_early_if_too_many_responses_are_waiting() -> None:
     transport = await transport_over(Line())
     waiting = [asyncio.create_task(transport.receive(REQUEST)) for _ in range(HELD_MAX + 2)]
     await asyncio.sleep(0.1)
@@ -152,7 +152,7 @@ async def test_the_oldest_pending_response_is_sent_when_too_many_are_pending() -
 
 @simulated
 @pytest.mark.parametrize(("takes_s", "answered"), [(STOP_S / 2, 1), (60.0, 0)])
-async def test_a_stopping_transport_flushes_its_messages_with_a_bounded_wait(takes_s: float, answered: int) -> None:
+async def test_stopping_waits_a_limited_time_for_unsent_messages(takes_s: float, answered: int) -> None:
     line = Line(takes_s)
     transport, loop = await transport_over(line), asyncio.get_running_loop()
     waiting = asyncio.create_task(transport.receive(REQUEST))

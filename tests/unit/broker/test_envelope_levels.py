@@ -1,4 +1,4 @@
-"""Which envelope versions a node sends and accepts in each stage of an upgrade."""
+"""Tests which envelope versions a node sends and accepts during an upgrade."""
 
 import json
 
@@ -30,7 +30,7 @@ def test_nodes_at_different_levels_exchange_only_heartbeats(levels):
     assert receiver.refused == {"wrong version": 1}
 
 
-def test_a_prepared_node_sends_the_new_envelope_version_only_after_receiving_that_version():
+def test_an_upgrading_node_sends_old_envelopes_until_it_receives_a_new_one():
     sender, receiver = pair(FINAL, Levels(HIGHEST, HIGHEST))
     assert json.loads(sealed(receiver, claim()))["v"] == 3
     receiver.open(sealed(sender, claim()))

@@ -112,7 +112,7 @@ async def test_a_connection_that_was_idle_too_long_is_not_reused(monkeypatch: py
         b"HTTP/1.1 103 Early Hints\r\nLink: </x>\r\n\r\n" + OK,
     ],
 )
-async def test_chunked_and_interim_responses_are_parsed_and_the_connection_is_kept(answer: bytes) -> None:
+async def test_a_connection_is_reused_after_a_chunked_or_1xx_response(answer: bytes) -> None:
     server = Server(answer)
     async with peer_of(server) as peer:
         assert await post(peer) == (200, b"yes")
@@ -276,7 +276,7 @@ async def test_sending_stops_if_the_server_refuses_a_large_request_early() -> No
 
 
 @pytest.mark.parametrize("days", [1, -1])
-async def test_a_tls_peer_is_accepted_if_its_certificate_is_valid_or_merely_expired(
+async def test_a_trusted_peer_certificate_is_accepted_even_if_it_has_expired(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, days: int
 ) -> None:
     certificate, key = certify(tmp_path, timedelta(days=days))

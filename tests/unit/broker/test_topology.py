@@ -44,7 +44,7 @@ def emitted() -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("queue_type", ["classic", "quorum"])
-def test_the_definitions_match_the_declarations_of_the_nodes(queue_type: QueueType) -> None:
+def test_the_broker_definitions_match_what_the_nodes_declare(queue_type: QueueType) -> None:
     parts = [for_node(node, 1000, queue_type) for node in MEMBERS]
     queues = {q.name: dict(q.arguments) for part in parts for q in (*part.queues, part.inspect) if q}
     bindings = {(b.source, b.queue, b.key) for part in parts for b in (*part.bindings, *part.inspect_bindings)}
@@ -65,7 +65,7 @@ def test_every_queue_has_the_requested_type_and_limits_on_length_bytes_and_age(q
         assert arguments["x-overflow"] == "drop-head"
 
 
-def test_quorum_queues_have_explicit_settings_and_inspecting_them_consumes_nothing() -> None:
+def test_quorum_queues_have_explicit_settings() -> None:
     for queue in definitions(MEMBERS, PASSWORDS, 1000, queue_type="quorum")["queues"]:
         arguments, shelf = queue["arguments"], queue["name"] in (INSPECT_QUEUE, DEAD_QUEUE)
         assert arguments["x-delivery-limit"] == (INSPECTIONS_MAX if shelf else DELIVERIES_MAX)
@@ -74,7 +74,7 @@ def test_quorum_queues_have_explicit_settings_and_inspecting_them_consumes_nothi
         assert ("x-dead-letter-strategy" in arguments) == ("x-dead-letter-exchange" in arguments) == (not shelf)
 
 
-def test_the_user_and_vhost_limits_are_high_enough_for_the_traffic() -> None:
+def test_broker_users_and_the_vhost_have_the_expected_limits() -> None:
     data = emitted()
     limits = {user["name"]: user["limits"] for user in data["users"]}
     for node in MEMBERS:
@@ -184,14 +184,14 @@ def test_passwords_are_stored_as_valid_salted_hashes() -> None:
     assert not any(secret in str(emitted()) for secret in PASSWORDS.values())
 
 
-def test_the_operator_is_read_only_and_has_sole_access_to_the_inspect_queue() -> None:
+def test_the_operator_can_read_the_inspect_queue_but_cannot_write() -> None:
     (entry,) = (p for p in emitted()["permissions"] if p["user"] == OPERATOR)
     assert re.search(entry["read"], INSPECT_QUEUE)
     assert not re.search(entry["read"], inbox(MEMBERS[0]))
     assert entry["configure"] == entry["write"] == "^$"
 
 
-def test_a_member_without_a_password_or_named_like_the_operator_is_refused() -> None:
+def test_every_node_needs_a_broker_password_and_an_unreserved_name() -> None:
     with pytest.raises(ValueError, match=r"no broker password for node\.2"):
         definitions(MEMBERS, {"node-1": "x", "node-3": "y"}, 10)
     with pytest.raises(ValueError, match="operator"):

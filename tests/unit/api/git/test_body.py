@@ -1,4 +1,4 @@
-"""Tests the decoding of request bodies, and that no client can exceed their time and size limits."""
+"""Tests how request bodies are decoded, and how their time and size limits are enforced."""
 
 import asyncio
 import gzip

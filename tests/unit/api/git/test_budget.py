@@ -42,7 +42,7 @@ async def test_concurrent_requests_that_arrive_in_pieces_do_not_block_each_other
 
 
 @simulated
-async def test_identical_requests_share_one_buffer_until_all_have_ended() -> None:
+async def test_identical_requests_share_one_buffer() -> None:
     budget = Budget(MOST, 1)
 
     async def gathered(share: Share, size: int) -> bytes:

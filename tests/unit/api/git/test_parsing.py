@@ -72,7 +72,7 @@ def test_a_damaged_command_list_raises_only_expected_errors(commands: list[Comma
         parse(bytes(data))
 
 
-def test_shallow_lines_capabilities_and_options_are_read() -> None:
+def test_the_push_parser_reads_shallow_lines_and_capabilities_and_options() -> None:
     head = pkt(b"shallow " + A.encode() + b"\n")
     capabilities = b"report-status-v2 side-band-64k atomic push-options quiet object-format=sha1 agent=git/2.39.5"
     data = head + encoded([Command("refs/heads/a", ZERO_OID, B)], capabilities, [b"ci.skip", b"a=b"])
@@ -109,7 +109,7 @@ def test_a_malformed_push_request_is_refused(data: bytes) -> None:
 
 
 @pytest.mark.parametrize("options", [[b"o"] * (PUSH_OPTIONS_MAX + 1), [b"o" * (PUSH_OPTION_BYTES_MAX + 1)]])
-def test_a_push_with_too_many_options_is_refused_and_the_excess_is_dropped(options):
+def test_a_push_is_refused_if_its_options_exceed_the_limits(options):
     request = PushRequestParser(10**6).feed(encoded([Command("refs/heads/a", A, B)], b"push-options", options))
     assert request.options == tuple(options[:-1])
     assert request.refusal == "at most 256 push options of 4096 bytes each"
@@ -151,7 +151,7 @@ def test_every_invalid_command_is_refused_with_its_reason() -> None:
     }
 
 
-def test_refs_over_the_request_limit_must_be_pushed_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_refs_beyond_the_limit_for_one_push_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.service.write.bad_refs.UPDATES_PER_REQUEST_MAX", 2)
     updates, refused = select([Command(f"refs/tags/{n}", ZERO_OID, A) for n in range(3)], 1)
     assert len(updates) == 2
@@ -216,7 +216,7 @@ def test_an_error_before_the_transaction_is_reported_for_every_ref(error: NodeEr
     assert lines_of(error, REF, OTHER) == [f"unpack {unpack}\n", f"ng {REF} {reason}\n", f"ng {OTHER} {reason}\n"]
 
 
-def test_a_committed_push_can_report_some_refs_as_refused() -> None:
+def test_a_push_report_can_contain_both_accepted_and_refused_refs() -> None:
     outcome = committed(TxnId("t1"), 42, ((OTHER, "fetch first"),))
     assert lines_of(outcome, REF, OTHER) == ["unpack ok\n", f"ok {REF}\n", f"ng {OTHER} fetch first\n"]
 
@@ -250,7 +250,7 @@ def test_well_formed_fetches_are_recognised() -> None:
     assert read_request(pkt(b"command=ls-refs\n") + b"0000", 2) == LsRefs()
 
 
-def test_a_client_may_name_its_object_format_before_its_command() -> None:
+def test_a_client_may_send_the_object_format_before_the_command() -> None:
     """git 2.30 (Debian 11) sends fetch requests in this order."""
     old = pkt(b"object-format=sha1") + pkt(b"command=fetch") + pkt(b"agent=git/2.30.2") + b"0001" + pkt(b"done\n") + b"0000"
     assert read_request(old, 2) == read_request(FETCH, 2)
@@ -287,7 +287,7 @@ def test_a_crafted_agent_string_cannot_poison_the_response_cache() -> None:
 
 
 def test_a_want_line_hidden_in_a_capability_changes_the_cache_key() -> None:
-    """git ignores unknown capabilities, so it does not see a request line that is hidden inside a capability."""
+    """git treats the embedded want line as an unknown capability and ignores it, so the two requests are not equivalent."""
     second = pkt(f"want {B}".encode())
     whole = read_request(pkt(f"want {A} ofs-delta\n".encode()) + second + b"0000" + pkt(b"done\n"), 0)
     less = read_request(pkt(f"want {A} ofs-delta{second.decode()}\n".encode()) + b"0000" + pkt(b"done\n"), 0)
@@ -311,7 +311,7 @@ def test_a_want_line_hidden_in_a_capability_changes_the_cache_key() -> None:
         (clone("side-band-64k"), None),
     ],
 )
-def test_the_parser_determines_the_prefix_for_progress_messages(asked: Objects, opening: bytes | None) -> None:
+def test_the_parser_predicts_which_bytes_must_precede_progress_messages(asked: Objects, opening: bytes | None) -> None:
     assert asked.opening == opening
 
 

@@ -95,7 +95,7 @@ def test_an_empty_line_is_valid() -> None:
     assert parsed([b"0004"]) == ([b""], b"")
 
 
-def test_bytes_after_the_lines_are_kept_for_the_next_reader() -> None:
+def test_bytes_after_the_flush_packet_remain_available() -> None:
     parser = PktParser(1000)
     parser.feed(pkt(b"a") + b"0000PACKxxxx")
     assert [parser.next_packet(), parser.next_packet()] == [b"a", Special.FLUSH]

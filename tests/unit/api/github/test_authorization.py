@@ -69,5 +69,5 @@ async def test_every_route_admits_exactly_the_authorized_clients(tmp_path):
         target = re.sub(r"\{\w+\}", "web", path.replace("{owner}", "acme"))
         for who, secret in COLUMNS.items():
             answer = await ask(app, method, target, headers={"Authorization": f"token {secret}"} if secret else {})
-            admitted = b"does not serve the contents" in answer.body  # this application has no workers
+            admitted = b"does not serve the contents" in answer.body  # admitted requests fail, as the test app has no workers
             assert (OK if admitted else answer.status) == row[who], (method, path, who)

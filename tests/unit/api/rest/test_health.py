@@ -34,7 +34,7 @@ async def test_health_reports_the_node_its_peers_and_its_broker(app: Any) -> Non
     assert datetime.fromisoformat(health["timestamp"]).utcoffset() == timedelta(0)
 
 
-async def test_a_suspected_peer_makes_health_degraded_but_still_returns_200(app: Any, service: FakeService) -> None:
+async def test_health_returns_200_and_degraded_if_a_peer_is_suspected(app: Any, service: FakeService) -> None:
     peer = PeerState(SECOND, "http://127.0.0.1:3002", "suspected", "no answer for 3 s")
     service.node = replace(service.status.state(), peers=(peer,))
     answer = await ask(app, "GET", "/health")
@@ -55,7 +55,7 @@ async def test_readiness_depends_on_the_role_parameter(
     assert ("retry-after" in answer.headers) == (write == 503)
 
 
-async def test_livez_does_not_depend_on_the_service(app: Any, service: FakeService) -> None:
+async def test_the_liveness_probe_succeeds_even_if_the_service_fails(app: Any, service: FakeService) -> None:
     service.error = RuntimeError("down")
     assert (await ask(app, "GET", "/livez")).json == {"status": "alive"}
 

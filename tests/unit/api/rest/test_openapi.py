@@ -16,12 +16,12 @@ OPERATIONS = [
 ]
 
 
-def test_the_committed_document_matches_the_code() -> None:
+def test_the_checked_in_openapi_document_matches_the_code() -> None:
     committed = ROOT / "docs" / "openapi.json"
     assert committed.read_text() == openapi.text(bare_app()), "run: python docs/generate_openapi.py"
 
 
-def test_the_document_lists_all_public_paths_and_no_internal_path() -> None:
+def test_the_openapi_document_lists_exactly_the_public_paths() -> None:
     one = "/repos/{owner}/{repo}"
     found = {(method.upper(), path) for path, methods in DOCUMENT["paths"].items() for method in methods}
     assert found == {
@@ -84,7 +84,7 @@ def test_the_document_lists_all_public_paths_and_no_internal_path() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("operation", OPERATIONS)
-def test_every_answer_has_a_description_a_request_id_and_a_valid_example(operation: dict[str, Any]) -> None:
+def test_every_response_is_fully_documented(operation: dict[str, Any]) -> None:
     for status, response in operation["responses"].items():
         assert response["description"], status
         assert "X-Request-Id" in response["headers"], status

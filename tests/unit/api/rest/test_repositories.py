@@ -1,4 +1,4 @@
-"""Tests REST with a fake node: statuses, bodies, headers, and which requests never reach the node."""
+"""Tests REST responses against a fake node. Also checks that invalid requests never reach the node."""
 
 from pathlib import Path
 from typing import Any
@@ -65,7 +65,7 @@ async def test_a_duplicate_name_is_409_regardless_of_letter_case(app: Any, again
     assert answer.json["type"] == "/problems/repository-exists"
 
 
-async def test_an_aborted_creation_is_503_with_the_votes_and_retry_after(app: Any, service: FakeService) -> None:
+async def test_an_aborted_creation_returns_503_and_lists_the_votes(app: Any, service: FakeService) -> None:
     service.fate = OutcomeKind.ABORTED
     answer = await create(app)
     assert answer.status == 503
@@ -94,14 +94,14 @@ async def test_a_retry_with_the_same_key_gets_the_original_response(app: Any, se
     assert len(service.entries[RepoId("alice/project")]) == 1
 
 
-async def test_a_key_used_with_another_repository_is_422(app: Any, service: FakeService) -> None:
+async def test_reusing_an_idempotency_key_for_another_repository_is_422(app: Any, service: FakeService) -> None:
     await create(app, **{"Idempotency-Key": "k1"})
     answer = await create(app, "alice/other", **{"Idempotency-Key": "k1"})
     assert (answer.status, answer.json["type"]) == (422, "/problems/key-reused")
     assert RepoId("alice/other") not in service.registers
 
 
-async def test_a_key_reused_with_other_content_is_422_even_on_another_node(service: FakeService, tmp_path: Path) -> None:
+async def test_another_node_also_detects_a_misused_idempotency_key(service: FakeService, tmp_path: Path) -> None:
     await create(create_app(service, make_config(tmp_path)), **{"Idempotency-Key": "k1"})
     other = create_app(service, make_config(tmp_path))
     body = {"repo_id": "alice/project", "head": "refs/heads/trunk"}
@@ -248,7 +248,7 @@ async def test_every_repository_response_includes_the_repository_version(app: An
     assert (answer.status, answer.headers["x-gitquorum-version"]) == (503, "2")
 
 
-async def test_requesting_a_version_missing_from_the_node_is_503_with_retry_after(app: Any) -> None:
+async def test_a_node_behind_the_requested_version_returns_503(app: Any) -> None:
     await create(app)
     answer = await ask(app, "GET", "/repos/alice/project", headers={"X-Gitquorum-Min-Version": "2"})
     assert (answer.status, answer.json["type"]) == (503, "/problems/version-not-reached")
@@ -363,7 +363,7 @@ async def test_an_unknown_transaction_is_404_and_a_malformed_id_is_422(app: Any)
     ("error", "slug"),
     [(Busy("full"), "busy"), (DiskRefused("ENOSPC"), "storage-failed"), (RuntimeError("secret"), "internal-error")],
 )
-async def test_an_exception_becomes_a_problem_that_does_not_leak_its_text(
+async def test_an_error_response_does_not_leak_the_exception_text(
     app: Any, service: FakeService, error: Exception, slug: str
 ) -> None:
     service.error = error
@@ -374,14 +374,14 @@ async def test_an_exception_becomes_a_problem_that_does_not_leak_its_text(
     assert "retry-after" in answer.headers
 
 
-async def test_a_response_rebuilt_from_history_uses_the_certified_votes(service: FakeService, tmp_path: Path) -> None:
+async def test_a_replayed_response_takes_its_votes_from_the_certificate(service: FakeService, tmp_path: Path) -> None:
     app = create_app(service, make_config(tmp_path, node_id="node-3"))
     await service.names.create(RepositoryName("a", "b"), by=Credential(), head=None, key="k")
     answer = await create(app, "a/b", **{"Idempotency-Key": "k"})
     assert (answer.json["committed_on"], answer.json["peers_confirmed"]) == (["node-1", "node-2"], 1)
 
 
-async def test_an_unknown_outcome_is_resolved_using_the_base_version_in_its_url(app: Any, service: FakeService) -> None:
+async def test_a_transaction_lookup_uses_the_base_version_from_the_url(app: Any, service: FakeService) -> None:
     txn, base = TxnId("tx-1"), Base(RepoId("alice/project"), 41)
     address = transaction_path(Outcome(OutcomeKind.UNKNOWN, txn, base=base))
     assert address == "/transactions/tx-1?repo=alice/project&base=41"

@@ -1,4 +1,4 @@
-"""Clients may cache REST reads with ``ETag`` and 304. Permissions are checked first."""
+"""Clients may cache REST responses by ``ETag``. The server checks permissions before it returns 304."""
 
 from pathlib import Path
 from typing import Any

@@ -50,7 +50,7 @@ async def steps(cluster: InProcessCluster, node: NodeId, txn: TxnId, base: Base 
     ids=["no base", "own, old", "own, newest", "own, absent", "private"],
 )
 @simulated
-async def test_a_hidden_transaction_is_looked_up_like_a_nonexistent_one(node: NodeId, base: Base | None) -> None:
+async def test_hidden_and_nonexistent_transactions_are_indistinguishable(node: NodeId, base: Base | None) -> None:
     async with InProcessCluster(access="tokens", access_max_age_s=600) as cluster:
         hidden = await furnish(cluster)
         await steps(cluster, node, NONE, base)  # the first query makes this node the coordinator

@@ -1,4 +1,4 @@
-"""Compressed page bodies are reused between viewers. Each response must still be a single gzip stream."""
+"""The server compresses a page body once and reuses it for other viewers. Each response must still be one gzip stream."""
 
 import gzip
 import random

@@ -39,7 +39,7 @@ WORLD: dict[str, dict[str, Any]] = {
 
 
 class Secrets:
-    """A credential store with a token for ``ada``, who can also act as an operator."""
+    """A fake credential store that contains an operator password and the token of the user ``ada``."""
 
     def secret(self, url: str) -> str:
         return "gqo_operator"
@@ -77,7 +77,7 @@ def test_a_new_account_gets_a_token_and_its_git_credentials_are_printed(node: Ac
     assert not node.record("dave").get("admin")
 
 
-def test_a_new_admin_takes_ownership_of_existing_repositories_in_their_namespace(node: AccessNode, capsys: Capture) -> None:
+def test_a_new_user_becomes_the_owner_of_repositories_under_that_name(node: AccessNode, capsys: Capture) -> None:
     added = users.add(node.url, "carol", Output(), admin=True)
     assert node.record("carol")["admin"]
     assert added["repositories"] == ["carol/old"]
@@ -98,7 +98,7 @@ def test_an_invalid_name_is_refused_before_any_request(node: AccessNode, name: s
     assert not node.asked
 
 
-def test_disabling_a_user_lists_the_tokens_possibly_known_to_that_user(node: AccessNode, capsys: Capture) -> None:
+def test_disabling_a_user_lists_tokens_that_the_user_may_know(node: AccessNode, capsys: Capture) -> None:
     users.disable(node.url, "bob", Output())
     assert node.record("bob")["disabled"]
     said = capsys.readouterr().out
@@ -110,7 +110,7 @@ def test_disabling_a_user_lists_the_tokens_possibly_known_to_that_user(node: Acc
     assert "disabled" not in node.record("bob")
 
 
-def test_revoking_access_lists_the_credentials_created_by_the_user(node: AccessNode, capsys: Capture) -> None:
+def test_a_revocation_lists_the_credentials_that_the_user_created(node: AccessNode, capsys: Capture) -> None:
     job = {"issuer": "github", "sub": "repo:bob/evil", "by": "bob/read"}
     change(node.url, {"alice/project": {"jobs": {"mine": job}}}, "", check_with="")
     tokens.revoke(node.url, Holder("bob"), "read", Output())
@@ -133,7 +133,7 @@ def test_a_new_secret_is_shown_even_if_the_node_stops_responding(
     assert "Password: gqt_" in capsys.readouterr().out
 
 
-def test_removal_asks_for_confirmation_and_the_name_is_never_reused(node: AccessNode) -> None:
+def test_removing_a_user_requires_confirmation(node: AccessNode) -> None:
     with refused(Exit.FAILED, "bob was not removed"):
         users.remove(node.url, "bob", Recorder(), lambda question: False)
     assert node.record("bob")["kind"] == "user"
@@ -157,7 +157,7 @@ def test_admin_status_can_be_granted_and_revoked(node: AccessNode) -> None:
     assert not node.record("bob").get("admin")
 
 
-def test_a_company_login_is_linked_and_unlinked(node: AccessNode, capsys: Capture) -> None:
+def test_a_company_login_can_be_linked_to_an_account_and_unlinked(node: AccessNode, capsys: Capture) -> None:
     users.link(node.url, "bob", "corp", "00u1", Output())
     assert capsys.readouterr().out == "bob can sign in with corp\n"
     assert node.record("bob")["links"] == {"corp": "00u1"}
@@ -185,7 +185,7 @@ def test_a_group_has_members_with_roles(node: AccessNode, capsys: Capture) -> No
         groups.add(node.url, "team", Recorder())
 
 
-def test_removal_requires_an_existing_name_of_the_right_kind(node: AccessNode) -> None:
+def test_only_an_existing_user_or_group_can_be_removed(node: AccessNode) -> None:
     before = node.snapshot.records
     for remove, name, said in (
         (groups.remove, "bob", "bob is a user, not a group"),
@@ -219,7 +219,7 @@ def test_token_commands_default_to_the_current_user_even_for_an_operator(node: A
     assert node.asked[-1].headers["Authorization"] == "Bearer gqo_operator"
 
 
-def test_a_caller_without_a_token_must_specify_the_token_holder(node: AccessNode) -> None:
+def test_an_operator_without_a_token_must_name_the_token_owner(node: AccessNode) -> None:
     class Operator(Secrets):
         def own(self, url: str) -> str:
             return ""
@@ -230,7 +230,7 @@ def test_a_caller_without_a_token_must_specify_the_token_holder(node: AccessNode
         whose(node.url, "ada", "alice/project")
 
 
-def test_a_token_is_replaced_only_by_rotation_and_keeps_its_rights(node: AccessNode) -> None:
+def test_a_token_can_be_replaced_only_by_rotating_it(node: AccessNode) -> None:
     bob = Holder("bob")
     with refused(Exit.FAILED, "to replace it: gitquorum token rotate read --user bob"):
         tokens.create(node.url, bob, "read", Recorder(), may="all", days=None)
@@ -288,7 +288,7 @@ def test_a_mass_revocation_revokes_the_tokens_of_the_caller_last(node: AccessNod
 
 
 def test_a_token_created_during_a_mass_revocation_is_reported(node: AccessNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The command must also recheck holders that had a token before the revocation began."""
+    """bob gets a new token right after his old tokens are revoked, so the command must check him again."""
 
     def made_meanwhile(url: str, portion: dict[str, Any], failed: str, *, check_with: str) -> None:
         records.change(url, portion, failed, check_with=check_with)
@@ -323,7 +323,7 @@ def test_a_new_grant_is_listed_with_its_reason(node: AccessNode, capsys: Capture
     assert "grants" not in node.record("alice/project")
 
 
-def test_repo_edit_sets_the_default_branch_first_and_changes_only_the_given_settings(node: AccessNode) -> None:
+def test_repo_edit_changes_only_the_given_settings(node: AccessNode) -> None:
     node.answer("PATCH /repos/alice/project", 200, {"version": 3})
     settings.edit(node.url, "alice/project", Recorder(), {"public": True, "about": None, "archived": None}, "develop")
     patches = [(each.path, json.loads(each.body)) for each in node.asked]
@@ -347,7 +347,7 @@ def test_a_branch_can_be_protected_using_its_short_name(node: AccessNode, capsys
     assert set(node.record(name)["protect"]) == {"refs/heads/main"}
 
 
-def test_admitting_a_job_again_replaces_its_claims(node: AccessNode, capsys: Capture) -> None:
+def test_authorizing_a_ci_job_again_replaces_its_required_claims(node: AccessNode, capsys: Capture) -> None:
     name, job = "alice/project", {"issuer": "github", "subject": "repo:octo/web"}
     jobs.admit(node.url, name, "deploy", Recorder(), **job, claims=["repository_id=456", "event_name=push"], may="write")
     jobs.admit(node.url, name, "deploy", Recorder(), **job, claims=["repository_id=457"], may="read")
@@ -454,10 +454,10 @@ def test_an_import_restores_what_was_exported(node: AccessNode, capsys: Capture,
     assert node.record("eve") == {"kind": "removed"}
 
 
-def test_importing_an_older_file_disables_users_and_skips_missing_names(
+def test_an_import_skips_accounts_and_repositories_that_no_longer_exist(
     node: AccessNode, capsys: Capture, tmp_path: Path
 ) -> None:
-    """After a restore, the imported file may be out of date. Users must still be disabled even if a repository is missing."""
+    """After a restore, the file may mention a repository that is gone. The import must still disable users."""
     wanted = {
         **WORLD,
         "bob": {**user("bob"), "disabled": True},
