@@ -37,10 +37,10 @@ CALM_S = 20.0
 """Everything must settle within this time after the faults end."""
 
 HANDOVER_SEEDS = 10**9
-"""Seeds at or above this value use only the profiles with handovers."""
+"""Seeds from this value upward select only fault profiles that include handovers."""
 
 REGION_SEEDS = 2 * 10**9
-"""Seeds at or above this value use only the profile with read replicas."""
+"""Seeds from this value upward select the fault profile that includes read replicas."""
 
 Log = Callable[[float, NodeId, str], None]
 
@@ -66,7 +66,7 @@ class Schedule:
         first = VoterSet.of(NodeId(f"node-{n}") for n in range(1, (voters or size) + 1))
         history = [creation(first)] if rng.random() < 0.9 else []
         losses = rng.choice(profile.amnesia)
-        timing = Timing(turn_s=0.0) if seed % 3 == 0 else Timing()  # without turns, nodes overtake each other more often (C7)
+        timing = Timing(turn_s=0.0) if seed % 3 == 0 else Timing()  # turn_s=0 makes nodes preempt each other more often (C7)
         self.sim = Simulator(
             size,
             self.conditions,
@@ -88,7 +88,7 @@ class Schedule:
         """Nodes whose clients may have to wait longer, because the node is paused or its clock is wrong."""
         self._slept: set[NodeId] = set()
         self._stepped: set[NodeId] = set()
-        """Nodes with clock faults: in ``_slept`` the boot clock stood still, and in ``_stepped`` the wall clock was changed."""
+        """``_slept`` lists the nodes whose boot clock stood still. ``_stepped`` lists the nodes whose wall clock jumped."""
         self.served = 0
         faults: dict[Fault, Callable[[NodeId], object]] = {
             Fault.HANDOVER_PUSH: self._push,
@@ -118,7 +118,7 @@ class Schedule:
         self._plan()
         self.sim.run(self.profile.faults_s)
         rng, sim = self._rng, self.sim
-        lost = any(self._in_amnesia(name) for name in self._names)  # if so, no further node may fail
+        lost = any(self._in_amnesia(name) for name in self._names)  # while a node has lost data, no other node may fail
         dead = []
         if sim.quorum == "majority" and rng.random() < 0.3 and not lost:
             dead = self._moves.may_stay_dead() if sim.placed else rng.sample(self._names, self._spare)
@@ -247,7 +247,7 @@ class Schedule:
         node = sim.nodes[name]
         fault = Fault.SNAPSHOT if name in self._snapshots else rng.choice((Fault.WIPE, Fault.WIPE, Fault.FLIP))
         if fault is Fault.SNAPSHOT and self._snapshots[name].epoch == node.disk.epoch:
-            return False  # nothing would be lost
+            return False  # restoring this snapshot would lose no data
         if node.up:
             node.crash()
         sim.invariants.destroyed(name, node.disk)
@@ -326,7 +326,7 @@ class Schedule:
 
     def _wall(self, name: NodeId | None = None) -> None:
         node = self.sim.nodes[name or self._any()]
-        if node.name in self._slept:  # bounded reads need at least one working clock (B2)
+        if node.name in self._slept:  # a bounded read needs a correct boot clock or a correct wall clock (B2)
             return
         self._stepped.add(node.name)
         node.wall_skew_s = self._rng.uniform(-1e6, 1e6)
@@ -493,7 +493,7 @@ class Schedule:
         self._learn_of_others(self._any())
 
     def _learn_of_others(self, name: NodeId) -> None:
-        """Simulates the runtime's summaries: the node learns another node's latest version, and fetches the missing history."""
+        """Simulates anti-entropy. The node learns a peer's latest version, and fetches the history that it lacks."""
         node = self.sim.nodes[name]
         other = self.sim.nodes[self._any()]
         if self.sim.placed and self.conditions.calm:  # with many nodes, picking peers at random would take too long
@@ -503,8 +503,8 @@ class Schedule:
             node.catch_up(position.version, (other.name,), position)
 
     def _find_voters(self, node: Node) -> None:
-        """Stands in for the rebalancer: a voter that cannot reach a majority queries the nodes on which the repository should
-        be placed. In the simulation, those are always the current voters."""
+        """Simulates the rebalancer. If a voter cannot reach a majority, it queries the nodes that should store the repository.
+        In the simulation, those nodes are always the current voters."""
         nodes = self.sim.nodes
         known = node.register.voters.nodes if node.open else ()
         if node.name in known and sum(nodes[name].up for name in known) < node.register.voters.majority:
@@ -515,7 +515,7 @@ class Schedule:
     # ------------------------------------------------------------ the end
 
     def _end_faults(self, dead: list[NodeId]) -> None:
-        """Ends all faults, except that ``dead`` nodes do not come back. The others must settle everything and continue."""
+        """Ends all faults, but keeps the ``dead`` nodes down. The other nodes must finish all pending work and keep serving."""
         sim, conditions = self.sim, self.conditions
         conditions.calm, conditions.fragile = True, False
         conditions.cut.clear()
@@ -605,7 +605,7 @@ class Schedule:
             sim.run(sim.now + 1.0)
             outcomes = sim.invariants.outcomes.get(txn, [])
             if outcomes and outcomes[-1].kind is OutcomeKind.ABORTED and name not in sim.invariants.reference.voters.nodes:
-                continue  # a handover replaced this node; a restarted peer reported that during the claim (P15)
+                continue  # while claiming a round, this node learned from a restarted peer that it is no longer a voter (P15)
             if not outcomes or outcomes[-1].kind is not OutcomeKind.COMMITTED:
                 raise Broken(f"without faults, {txn} of {name} has the outcomes {outcomes}")
             if self._rng.random() < 0.7:

@@ -15,10 +15,10 @@ from tests.simulation.runner import COUNTED, ENOUGH, OF_REGIONS, Report, replay_
 from tests.simulation.schedule import HANDOVER_SEEDS, REGION_SEEDS
 
 RARE = (111, 129, 265, 270, 456)
-"""Seeds for rare faults that do not occur in the first hundred seeds. If this list is outdated, the test just runs longer."""
+"""These seeds trigger rare faults that the first hundred seeds miss. An outdated list only makes the test slower."""
 
 
-def test_the_invariants_hold_under_every_kind_of_fault_and_outcome() -> None:
+def test_no_kind_of_fault_breaks_an_invariant() -> None:
     report, missing = Report(), {*COUNTED, "committed", "aborted", "rejected", "unknown"} - OF_REGIONS
     for seed in chain(RARE, range(ENOUGH)):
         report.add(run_block([seed]))

@@ -36,8 +36,8 @@ async def ask(
     then: str = "silence",
     sent: Callable[[dict[str, Any]], Awaitable[None]] | None = None,
 ) -> Answer:
-    """Sends a request, with ``body`` in the given pieces. ``then`` sets what the client does after the last piece: ``silence``
-    (the body is complete), ``hang up``, or ``stall`` (more data is announced but never sent)."""
+    """Sends a request, whose ``body`` may be split into pieces. ``then`` chooses how the body ends: ``silence`` completes it,
+    ``hang up`` disconnects, and ``stall`` announces more data but never sends it."""
     given = list(headers.items() if isinstance(headers, Mapping) else headers)
     if json_body is not None:
         body = json.dumps(json_body).encode()

@@ -80,7 +80,7 @@ class Conditions:
     journal_s = 0.001
     direct_s = 0.005
     fragile = True
-    """Whether the simulator calls the ``crashes`` method."""
+    """If false, the simulator never calls ``crashes()``."""
     far = FAR
     """A node that is more than this many versions behind catches up from a snapshot (K9)."""
 
@@ -108,11 +108,11 @@ class Conditions:
         return True
 
     def journal_delays(self, node: NodeId) -> tuple[float, float]:
-        """Returns the delay until a write is in the log, and the additional delay until it is fsynced and reported."""
+        """Returns two delays for a write: the time to reach the log, and then the time to fsync it and report the result."""
         return self.journal_s, 0.0
 
     def linger(self) -> float:
-        """How long a queued commit waits to be batched with another write (J1)."""
+        """How long a queued commit waits for another write, so that the two can be batched (J1)."""
         return 0.02
 
     def disk_fault(self, node: NodeId) -> Fault:
@@ -123,7 +123,7 @@ class Conditions:
         return self.direct_s
 
     def answer_delay(self) -> float:
-        """The delay of the answer to a query over direct HTTP."""
+        """How long the answer to a direct HTTP query takes to arrive."""
         return 0.0
 
     def download_delay(self, node: NodeId) -> float:
@@ -135,7 +135,7 @@ class Conditions:
         return 0.1
 
     def lie(self) -> Lie | None:
-        """How the next snapshot or page of skipped history is falsified, if at all."""
+        """Chooses how to falsify the next snapshot or backfilled history page. ``None`` means that the peer is honest."""
         return None
 
     def apply_delay(self) -> float:
@@ -143,12 +143,12 @@ class Conditions:
         return 0.0
 
     def may_stage(self, node: NodeId) -> bool:
-        """Whether ``node`` can download objects now. If not, the node retries, and votes no if the retries keep failing."""
+        """Whether ``node`` can download objects now. A node retries a failed download, and eventually votes no."""
         return True
 
     def crashes(self, sim: "Simulator", node: NodeId, before: Effect | Written | Pending) -> bool:
-        """Whether ``node`` crashes just before it performs this effect, syncs this write or learns the write's result. An
-        implementation that returns true must have crashed the node already."""
+        """May crash ``node``, and returns True if it did. The simulator calls this before the node performs an effect, fsyncs
+        a write, or learns the result of a write."""
         return False
 
     def spread(self, node: NodeId) -> float:

@@ -1,7 +1,7 @@
-"""A test node's side of hand-offs (C9–C12). It stands in for ``replica/delegation.py`` and ``service/cluster/delegated.py``.
+"""Implements hand-offs for a test node (C9–C12), in place of ``replica/delegation.py`` and ``service/cluster/delegated.py``.
 
-The runtime sends both messages over direct HTTP. Here they travel in envelopes, so they are lost, delayed, duplicated and
-replayed like all others. ``Returned`` stands for the reply, because it also names the request that the reply belongs to.
+A real node sends a hand-off and its reply over direct HTTP. Here they travel in envelopes, so they can be lost, delayed,
+duplicated and replayed like any other message. The ``Returned`` event serves as the reply, because it identifies the request.
 """
 
 from typing import TYPE_CHECKING
@@ -25,9 +25,9 @@ class Delegation:
     def __init__(self, node: "Node") -> None:
         self._node = node
         self._waiting: dict[TxnId, tuple[NodeId, TxnId]] = {}
-        """The sender and attempt ID of each unanswered request handed off to this node."""
+        """Maps each hand-off that this node has yet to answer to its sender and attempt ID."""
         self._lookups: list[tuple[int, tuple[TxnId, ...]]] = []
-        """For each open lookup, a snapshot taken on its arrival: this node's last round, and all attempts handed off so far."""
+        """The pending lookups. Each entry records this node's last round and all handed-off attempts at the lookup's start."""
 
     @property
     def handed(self) -> list[Handed]:
@@ -41,7 +41,7 @@ class Delegation:
             node.after(node.sim.conditions.direct_delay(), node.feed, Returned(effect.txn, None))
 
     def receive(self, sender: NodeId, message: Delegate) -> None:
-        """Submits the request, unless this node is behind the sender or an earlier attempt is still pending."""
+        """Submits a handed-off request. Sends it back instead if this node lags the sender or the request is pending here."""
         node, request = self._node, message.request
         if node.register.position.version < message.committed.version or request.txn in self._waiting:
             node._transmit(sender, Returned(try_of(message), None))
@@ -52,7 +52,7 @@ class Delegation:
         node.feed(handed_in(message, node.clock() + prepare_s, node.clock() + 2 * prepare_s))
 
     def returns(self, answer: Answer) -> bool:
-        """Returns the answer to the node that handed off the request. The result is false if the request has a local client."""
+        """Sends the answer to the node that handed off the request. Returns False if the request came from a local client."""
         if answer.submitted not in self._waiting:
             return False
         sender, txn = self._waiting.pop(answer.submitted)
@@ -60,15 +60,15 @@ class Delegation:
         return True
 
     def look_up(self) -> None:
-        """Asks for the outcome of every attempt handed off so far by any node (C12)."""
+        """Starts a lookup, which determines the outcome of every attempt that any node has handed off so far (C12)."""
         node = self._node
-        if node.coordinator._ending is None:  # the coordinator has dropped the earlier lookups, because it stopped voting
+        if node.coordinator._ending is None:  # when the coordinator stops voting, it drops its pending lookups
             self._lookups = []
         self._lookups.append((node.coordinator.last_round, tuple(node.sim.invariants.handed)))
         node.feed(EndRounds())
 
     def rounds_ended(self, effect: RoundsEnded) -> None:
-        """Answers the first lookup, which triggered the claim, and any other lookups that arrived before that claim."""
+        """Answers the lookups that arrived before this node claimed its round. The first of them triggered that claim."""
         sim, (first, *others) = self._node.sim, self._lookups
         for _, tries in (first, *(each for each in others if each[0] < effect.in_round)):
             sim.occasions[Occasion.LOOKED_UP] += bool(tries)
@@ -76,7 +76,7 @@ class Delegation:
         self._lookups = []
 
     def count(self, before: list[Handed], event: Event) -> None:
-        """Counts the hand-offs ended by this event, grouped by how they ended."""
+        """Updates the outcome counters for each hand-off that ``event`` has ended."""
         occasions = self._node.sim.occasions
         for each in before:
             if any(each is other for other in self.handed):

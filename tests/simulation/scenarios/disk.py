@@ -33,7 +33,7 @@ class Loss(Enum):
     """How a crash affects the writes that are not fsynced yet (the tail)."""
 
     NOTHING = "nothing"
-    """Only the process died: the kernel writes the whole tail."""
+    """No write is lost. Only the process died, so the kernel still flushes its cache."""
     SUFFIX = "suffix"
     """Some of the last writes are lost."""
     TORN = "torn"
@@ -64,11 +64,11 @@ class Disk:
     history: list[HistoryEntry | None] = field(default_factory=list)
     """The committed changes. An entry is ``None`` if a snapshot has skipped that version (K10)."""
     stage: dict[str, set[Digest]] = field(default_factory=dict)
-    """The staged packs by owner. An owner is a change (identified by its digest), a running request, or a snapshot."""
+    """Maps each owner to its staged packs. An owner is a change's digest, a running request, or a snapshot."""
     loose: set[str] = field(default_factory=set)
-    """Stages whose files are not fsynced."""
+    """The keys of ``stage`` whose packs are not fsynced yet."""
     objects: set[Digest] = field(default_factory=set)
-    """The packs listed in the register. A replaced pack is removed at the commit, which is sooner than on a real node."""
+    """The packs listed in the register. Unlike a real node, this disk removes a replaced pack as part of the commit."""
     files: set[LargeFile] = field(default_factory=set)
     """The large files that are fsynced."""
     applied: int = 0
@@ -83,9 +83,9 @@ class Disk:
     """The identity of this journal and its write count (R4)."""
     member_record: MemberRecord = field(default_factory=lambda: MemberRecord(MemberState.MEMBER))
     enrolled: dict[NodeId, tuple[int, str]] = field(default_factory=dict)
-    """For each peer, the new incarnation granted by this node, and the ID of the peer's rejoin attempt."""
+    """Maps a rejoining peer to the incarnation that this node granted it, and to the ID of its rejoin attempt."""
     set_back: bool = False
-    """Whether a fault has rolled this disk back without any node noticing yet. Simulated nodes must not read this field."""
+    """True if a fault has rolled this disk back and no node has noticed yet. Simulated nodes must not read this field."""
     attempt: str = ""
     """The name of the last attempt to rejoin."""
     unrestored: bool = False
@@ -182,7 +182,7 @@ class Disk:
         return settled
 
     def lose_loose(self) -> int:
-        """Drops the stages and refs that were not fsynced, as a power cut does."""
+        """Simulates a power cut by dropping the staged packs and ref updates that were not fsynced."""
         lost = len(self.loose) + (self.applied > self.marked)
         for owner in self.loose:
             self.stage.pop(owner, None)

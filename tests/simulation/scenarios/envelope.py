@@ -20,7 +20,7 @@ class Envelope:
     epoch: JournalEpoch | None
     """The sender's journal epoch when the envelope was sealed (M5). It is ``None`` in clusters where no disk is lost."""
     known: Incarnations
-    """The newer incarnations granted by the sender to other nodes."""
+    """The new incarnation numbers that the sender has granted to rejoining nodes."""
 
     def __str__(self) -> str:
         return ", ".join(map(describe, self.messages))

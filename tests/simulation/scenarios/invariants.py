@@ -68,13 +68,13 @@ class Invariants:
         self.handed: list[TxnId] = []
         """Every push attempt that was handed off."""
         self._closed: dict[TxnId, int] = {}
-        """For each handed-off attempt covered by a lookup, the last version that may contain the attempt (C12)."""
+        """Maps a handed-off attempt to the last version in which it may commit, as determined by a lookup (C12)."""
         self._promised: dict[tuple[NodeId, int], Ballot] = {}
         """The highest ballot promised in a message, by node and incarnation."""
         self._voted: dict[tuple[NodeId, int], Ballot] = {}
         self._change_of: dict[TxnId, Digest] = {}
         self._destroyed: dict[NodeId, tuple[int, set[Digest]]] = {}
-        """The former content of destroyed disks: the committed version, and the accepted changes."""
+        """Maps a node to the committed version and accepted changes that its disk stored before it was destroyed."""
         self.acknowledged: dict[int, Position] = {}
         self._acknowledged_at: dict[int, float] = {}
         self.outcomes: dict[TxnId, list[Outcome]] = {}
@@ -85,11 +85,11 @@ class Invariants:
         self.reads = 0
         self.reference = ReferenceModel(sim.voters)
         self.skipped: set[str] = set()
-        """In-doubt requests whose node skipped their version by installing a snapshot. Their final outcome is ``unknown``."""
+        """In-doubt requests whose outcome stays ``unknown``, because their node installed a snapshot and skipped history."""
         self.judged: dict[str, int] = {}
-        """For each request, the version of the repository list used to check the request (N5)."""
+        """Each request is checked against one version of the repository list (N5). This maps the request to that version."""
         self.spoilt = False
-        """Whether a fault has changed a value in memory, in which case alarms are expected."""
+        """True if a fault has corrupted a value in memory. Nodes are then expected to raise alarms."""
 
     # ------------------------------------------------------------ disks
 
@@ -111,7 +111,7 @@ class Invariants:
         self._sim.occasions[Occasion.SKIPPED] += after.committed.version > before.committed.version + 1
 
     def agrees(self, node: NodeId, register: Register, disk: Disk) -> None:
-        """Checks that a node voting yes has all packs listed in its register."""
+        """Checks that a node which votes yes has stored every pack that the register lists."""
         for each in register.packs.values():
             if each.version > self.reference.deleted_at_version and not disk.holds((each.pack,)):
                 raise Broken(f"{node} says yes at version {register.position.version} without the pack of {each.version}")
@@ -127,8 +127,8 @@ class Invariants:
             self._voted[key] = max(self._voted.get(key, NO_BALLOT), reply.ballot)
 
     def woken(self, node: NodeId, incarnation: int, record: AcceptorRecord, departed: int) -> None:
-        """Checks that a restarted node's record contains every promise and vote sent in this incarnation. Promises and votes
-        from the node's former voter sets are exempt."""
+        """Checks that a restarted node remembers every promise and vote that it sent in this incarnation. The node may forget
+        the promises and votes that it sent as a member of an earlier voter set."""
         key = (node, incarnation)
         if (told := self._promised.get(key, NO_BALLOT)) > record.promised and told.set_number >= departed:
             raise Broken(f"{node} promised {told}, and wakes with {record.promised}: a promise fell")
@@ -158,7 +158,7 @@ class Invariants:
             raise Broken(f"{node} drops its copy, and {copies} whole ones are left for {len(register.voters.nodes)} voters")
 
     def restored_without_copy(self, node: NodeId, voters: VoterSet) -> None:
-        """Checks a restored node that is not among ``voters``. Once this check passes, another node may lose its disk."""
+        """Checks that a majority of ``voters`` know of their handover before a non-voter counts as restored."""
         version = min(version for version, each in self.reference.in_force.items() if each.number == voters.number)
         having = 0
         for name in voters.nodes:
@@ -169,7 +169,7 @@ class Invariants:
             raise Broken(f"{node} counts as restored, and only {having} of the new voters know of their handover")
 
     def _holders(self, position: Position, voters: VoterSet | None = None) -> int:
-        """Counts the ``voters`` whose disks store ``position``. ``voters`` defaults to the set that decides this version."""
+        """Counts the voters that have ``position`` on disk. By default, it checks the voters that decide this version."""
         voters = voters or self.reference.in_force[position.version - 1]
         return sum(self._holds(name, self._sim.nodes[name].disk, position) for name in voters.nodes)
 
@@ -236,7 +236,7 @@ class Invariants:
                 raise Broken(f"{names(change)} {wrong}")
 
     def closed(self, tries: Iterable[TxnId], version: int) -> None:
-        """Records a lookup's result: each of ``tries`` is aborted unless it is in the history up to ``version``."""
+        """Records the result of a lookup. An attempt in ``tries`` counts as aborted unless it committed by ``version``."""
         for txn in tries:
             self._closed[txn] = min(version, self._closed.get(txn, version))
             if (at := self._in_history.get(stem(txn), 0)) > version and txn in self._digests[at].txns:

@@ -1,9 +1,9 @@
-"""Decides whether a test node may answer, and runs its rejoin after disk loss, like ``node/membership/`` (R4). The state
-machine is the real one (``node/protocol/recovery/rejoin.py``).
+"""Decides whether a test node may answer requests, and rejoins the node after disk loss, like ``node/membership/`` (R4). It
+uses the real state machine (``node/protocol/recovery/rejoin.py``).
 
-All of this applies only if ``Simulator.amnesia`` is set. Before a starting node sends anything else, it asks each peer for the
-node's latest journal state as recorded by that peer. A node with a new journal learns that its cluster was founded without
-that journal. If a peer has seen a newer state than the node's journal now has, the node marks itself as rejoining.
+This module is active only if ``Simulator.amnesia`` is set. A starting node first asks each peer which state of the node's
+journal the peer saw last. If the node's journal is new, the answers reveal that the cluster was founded without it. If a peer
+has seen a newer state than the journal now contains, the node marks itself as rejoining.
 
 Every message, including a request, carries the sender's state. The receiver remembers that state until its process ends (a real
 node writes it to disk every few seconds). The simulation checks that a rollback is detected whenever an answering peer has
@@ -56,9 +56,9 @@ if TYPE_CHECKING:
 
 HELLO_S = 1.0
 HEARTBEAT_S = 0.5
-"""The delay until a heartbeat tells a node that its messages are being refused as outdated."""
+"""If a peer refuses a node's messages as outdated, a heartbeat informs the node after this delay."""
 KNOCK_S = 0.5
-"""The pause between hello messages. A node sends them as long as its new journal has no record of the cluster."""
+"""The pause between hello messages. A node with a new journal repeats them until it has learned about the cluster."""
 RESTORE_PAUSE_S = 0.5
 
 
@@ -95,7 +95,7 @@ class Membership:
             node.after(HELLO_S, self._consider)
 
     def _hello(self) -> None:
-        """Asks each peer once for its member record, and for this node's latest epoch as recorded by that peer."""
+        """Asks each peer for two things: the peer's member record, and the last epoch that the peer saw from this node."""
         sim, node = self._node.sim, self._node
         for peer in self._others:
             sim.after(sim.conditions.direct_delay(), self._greet, peer, node.epoch)
@@ -125,7 +125,7 @@ class Membership:
             self._consider()
 
     def _had_more(self, arrived: JournalEpoch | None) -> bool:
-        """Whether the disk was rolled back, meaning that its write count at boot was lower than in the epoch ``arrived``."""
+        """Detects a disk rollback. Returns True if the epoch ``arrived`` counts more writes than the disk had at boot."""
         epoch = self._node.disk.epoch
         return arrived is not None and (arrived.incarnation, arrived.writes) > (epoch.incarnation, epoch.writes_at_boot)
 
@@ -162,7 +162,7 @@ class Membership:
             self._rejoin()
 
     def accepts(self, sender: "Node", envelope: Envelope) -> bool:
-        """Records the sender's state. Returns False if the sender's epoch is outdated, so the envelope must be ignored."""
+        """Records the sender's epoch. Returns False if that epoch is outdated, and the caller must then ignore the envelope."""
         self.learn(envelope.known)
         epoch = envelope.epoch
         if epoch is None:
@@ -182,7 +182,7 @@ class Membership:
         return merged(self._node.disk.incarnations, self._reported) if self._reported else self._node.disk.incarnations
 
     def refused(self, peer: "Node") -> bool:
-        """Called when ``peer`` refuses this node's message as outdated. Schedules the heartbeat that reports the refusal."""
+        """Schedules a heartbeat, which tells this node that ``peer`` has refused its message as outdated."""
         node = self._node
         if node.member and not self._heartbeat:
             self._heartbeat = True
@@ -212,7 +212,7 @@ class Membership:
     # ------------------------------------------------------------ answers to a rejoining node
 
     def enrol(self, sender: NodeId, message: Enrol) -> Enrolment:
-        """Grants an incarnation: first persists it, then notifies the state machines. A read-only request changes nothing."""
+        """Grants the requested incarnation if it is new. Persists the grant before it notifies the state machines."""
         node, disk = self._node, self._node.disk
         known = disk.enrolled.get(sender, (FIRST, ""))
         if message.incarnation > known[0]:
@@ -228,7 +228,7 @@ class Membership:
     def page(self, sender: NodeId, message: AcceptorRecords) -> AcceptorPage:
         disk = self._node.disk
         enrolment = self.enrol(sender, Enrol(message.incarnation, message.life))
-        # A node that asks for specific repositories has already been granted its incarnation by a majority (P14).
+        # If the request names repositories, a majority has already granted the sender's incarnation (P14).
         granted = enrolment.newest == message.incarnation if message.repositories else enrolment.granted
         known = disk.record.promised.round > 0 or disk.record.committed.version > 0
         record = disk.record
@@ -299,7 +299,7 @@ class Membership:
             self._feed(Answered(peer.name, answer))
 
     def believes(self, peer: "Node", answer: Enrolment | AcceptorPage) -> bool:
-        """Records the epochs in a peer's answer. Returns False if the answer is lost or comes from an outdated epoch."""
+        """Records the epochs in a peer's answer. Returns False if the answer was lost or the peer's epoch is outdated."""
         if not self.in_reach(peer):
             return False
         if isinstance(answer, AcceptorPage):
@@ -366,7 +366,7 @@ class Membership:
         node.sim.log(node.name, f"rejoining: took a snapshot of version {record.committed.version}")
 
     def _take_over(self, wanted: Restore) -> str:
-        """Adopts ``promised`` and ``accepted`` with their ballots, without sending a vote."""
+        """Restores the promise and the accepted change from ``wanted``, including their ballots. Sends no vote."""
         node, disk = self._node, self._node.disk
         accepted = wanted.accepted
         change = accepted.change if accepted is not None else None
@@ -386,7 +386,7 @@ class Membership:
         return ""
 
     def keep(self, incarnations: Incarnations) -> None:
-        """Adopts the incarnations reported by the source nodes, including any granted by this node before its data loss."""
+        """Stores the incarnations that peers report. This also recovers the grants that this node lost with its data."""
         disk = self._node.disk
         for peer, number in incarnations:
             if peer != self._node.name and number > disk.enrolled.get(peer, (FIRST, ""))[0]:

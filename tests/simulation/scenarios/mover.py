@@ -50,7 +50,7 @@ class Mover:
         return peer is self._node or (self._node.reaches(peer) and peer.paused_until <= peer.sim.now)
 
     def leave(self) -> None:
-        """Drops the node's copy of the repository, if allowed. The node then restarts to end all work on the repository."""
+        """Drops the node's copy of the repository, if allowed. Restarts the node to cancel its pending work."""
         node, sim, register = self._node, self._node.sim, self._node.register
         if node.name in register.voters.nodes or not register.position.version or node.disk.tail or node.disk.failed:
             return

@@ -113,7 +113,7 @@ class Reader:
         return question.closed
 
     def majority(self, voters: VoterSet) -> int:
-        """The number of answers that are needed: always a majority, whatever the configured quorum is."""
+        """Returns how many answers a query needs. A query always needs a majority, regardless of the configured quorum."""
         return voters.majority
 
     def _give_up(self, question: Question) -> None:

@@ -30,12 +30,12 @@ class ReferenceModel:
         self._refs: dict[RefName, Ref] = {}
         self._packs: dict[str, Listed] = {}
         self._joined: dict[str, set[str]] = {}
-        """The objects of each joined or swept pack. A pushed pack contains a single object, which is named after the pack."""
+        """Maps a pack from a repack or sweep to its objects. A pushed pack has just one object, with the same name."""
         self._marked = 0
         self._stays: dict[int, set[str]] = {}
-        """For each garbage collection mark, the objects that were reachable from refs at that time."""
+        """Maps the version of each GC mark phase to the objects that were reachable at that version."""
         self._had: set[str] = set()
-        """Every object added since the repository was created. Ref values outside this set are not treated as objects."""
+        """Every object added since the repository was created. A ref value counts as an object only if it is in this set."""
         self._files: dict[Digest, ListedFile] = {}
         self._dropped = 0
         self._locks: dict[str, Lock] = {}
@@ -88,7 +88,7 @@ class ReferenceModel:
             return "leaves a pointer without its large file"
         if change.kind is ChangeKind.PACK and after != before:
             return "joins packs, and the repository has other objects than before"
-        prepared = change.txns == ("t0",)  # ``values.creation`` does not state a resulting value
+        prepared = change.txns == ("t0",)  # the change from ``values.creation`` has no value to compare
         return "" if prepared or change.value == value else "names another value than all history leads to"
 
     def _hand_over(self, new: VoterSet) -> str:

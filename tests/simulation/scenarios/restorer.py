@@ -1,4 +1,4 @@
-"""Restores the repository on a test node that has rejoined. Until then the node has no state machine for it (P6, P14).
+"""Restores the repository on a test node that has rejoined. The repository has no state machine until it is restored (P6, P14).
 
 The decision logic is the real one (``node/protocol/recovery/rejoin_repository.py``). Peers answer at different times, and any
 answer may be lost.
@@ -20,7 +20,7 @@ ROUND_S = 0.5
 
 
 class Restorer:
-    """Queries the peers until the repository is restored or the node crashes."""
+    """Queries a node's peers until the repository is restored. Stops early if the node crashes."""
 
     def __init__(self, node: "Node") -> None:
         self._node = node

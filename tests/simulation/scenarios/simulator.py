@@ -57,13 +57,13 @@ class Simulator:
         self.invariants = Invariants(self)
         self.on_log = on_log
         self.hand_offs = False
-        """Whether pushes may be handed off to the round's owner, as in clusters at level 3 or higher (C9)."""
+        """Whether a node may hand off a push to the owner of the round (C9). Real clusters allow this from level 3."""
         self.forgers = False
-        """Whether messages may be forged. If so, an invalid certificate is refused instead of failing the test."""
+        """True if the test forges messages. An invalid certificate is then refused, and does not fail the test."""
         self.amnesia = amnesia
-        """Whether disks may be lost. If so, a starting node asks each peer for the last epoch received from this node (R4)."""
+        """True if disks may be lost. A starting node then asks its peers for its last known epoch (R4)."""
         self.unnoticed = self.rejoined = self.attempts = 0
-        """Three counters: rollbacks unnoticed by all reachable nodes, completed rejoins, and requested incarnations."""
+        """These count the disk rollbacks that no reachable node noticed, the completed rejoins, and the rejoin attempts."""
         self._heap: list[tuple[float, int, Callable[..., object], tuple[Any, ...]]] = []
         self._count = 0
         self._values: dict[tuple[int, int], tuple[Register, Change, Register]] = {}

@@ -1,4 +1,4 @@
-"""Clients push continuously to one repository through all nodes, and each node must get its turn (C7) or hand off (C9)."""
+"""Clients push continuously to one repository through all nodes. Each node must get a turn (C7) or hand its pushes off (C9)."""
 
 import random
 from collections import Counter

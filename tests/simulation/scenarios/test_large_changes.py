@@ -13,7 +13,7 @@ from tests.simulation.scenarios.script import Script, ScriptedConditions
 from tests.simulation.scenarios.simulator import Simulator
 
 LARGE = "branches node-1 large 40"
-"""A push with eight times as many refs as fit within the normal deadline. In production that would be 20,000 refs."""
+"""This push has eight times more refs than the normal deadline allows for. It corresponds to 20,000 refs in production."""
 READS = "; ".join(["run 0.5; read node-2; run 0.5; read node-3"] * 20)
 
 
@@ -58,7 +58,7 @@ def test_a_large_change_commits_within_its_extended_deadline(meanwhile: str) -> 
     assert re.search(r"ANSWER large\S* committed", transcript)
 
 
-def test_a_large_change_is_aborted_if_it_arrives_late_during_constant_reads(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_constant_reads_abort_a_slow_large_change(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Slow, "kinds", (Prepare, Promise))
     transcript = played(f"{LARGE}; {READS}; run 20; push node-2 small x - a; run 1")
     assert re.search(r"ANSWER large\S* aborted", transcript)

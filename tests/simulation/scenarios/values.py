@@ -87,7 +87,7 @@ def delegate(effect: HandOff, committed: Position) -> Delegate:
 
 
 def handed_in(message: Delegate, deadline_at: float, patient_until: float = 0.0) -> Submitted:
-    """Converts a received hand-off into the request to be submitted by the round's owner."""
+    """Converts a hand-off message into the request that the receiving node submits."""
     return Submitted(
         message.kind,
         message.request,

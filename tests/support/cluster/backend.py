@@ -55,7 +55,7 @@ http {{
 class Backend:
     root: Path
     url: str
-    """The URL that needs no credentials."""
+    """The server's URL for anonymous access."""
     password_url: str
     """The URL that requires the user ``bench`` and ``PASSWORD``."""
 
@@ -87,7 +87,7 @@ def http_backend(root: Path, workers: int) -> Iterator[Backend]:
 
 @contextmanager
 def _running(home: Path, name: str, *arguments: str) -> Iterator[None]:
-    """Runs a program in its own session, just as nodes are run."""
+    """Runs a program in a new process session, because nodes also run that way."""
     binary = shutil.which(name, path=f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin")
     if binary is None:
         raise SystemExit(f"{name} is missing; on Debian or Ubuntu run: sudo apt-get install nginx-light fcgiwrap")

@@ -31,7 +31,7 @@ START_TIMEOUT_S = 180.0
 
 
 def broker_definitions(queue_type: QueueType = "classic") -> dict[str, Any]:
-    """Returns the real definitions, without the queues of ``GHOST``, plus an administrator for cleanup between tests."""
+    """Returns the product's RabbitMQ definitions. Omits the queues of ``GHOST``, and adds an admin user for test cleanup."""
     data = definitions(MEMBERS, PASSWORDS, 1000, queue_type=queue_type)
     ghostly = {inbox(GHOST), replies(GHOST)}
     data["queues"] = [queue for queue in data["queues"] if queue["name"] not in ghostly]
@@ -75,7 +75,7 @@ class Broker(ABC):
 
     @abstractmethod
     def close(self) -> None:
-        """Stops the broker. An external broker keeps running, and only the tests' additions are removed."""
+        """Stops the broker. If the broker is external, this only removes what the tests have created on it."""
 
     def kill(self) -> None:
         """Kills the broker with SIGKILL."""
@@ -108,7 +108,7 @@ class Broker(ABC):
         return found
 
     def purge(self, queue_type: QueueType = "classic") -> None:
-        """Resets the queues to ``broker_definitions`` and empties them, undoing any changes by a test."""
+        """Recreates any queues that differ from ``broker_definitions``, and empties all queues."""
         wanted = broker_definitions(queue_type)
         arguments = {queue["name"]: queue["arguments"] for queue in wanted["queues"]}
         for queue in self.api(f"queues/{VHOST}?columns=name,arguments"):
@@ -157,7 +157,7 @@ class LocalBroker(Broker):
 
 
 class DockerBroker(Broker):
-    """testcontainers' RabbitMQ."""
+    """Runs RabbitMQ in Docker, using the testcontainers library."""
 
     def __init__(self, folder: Path, image: str) -> None:
         amqp, management = free_ports(2)

@@ -40,7 +40,7 @@ class Distance:
             direction.delay_s = self._delay_s
 
     def to(self, port: int) -> int:
-        """Returns a new port that forwards to ``port`` with the delay."""
+        """Starts a relay that forwards traffic to ``port`` with a delay. Returns the relay's port."""
         there, back = (Direction(delay_s=self._delay_s, bits_per_s=self._bits_per_s) for _ in range(2))
         self._directions += there, back
         self._relays.append(Relay(lambda: ("127.0.0.1", port), there, back))

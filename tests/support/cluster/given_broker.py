@@ -1,4 +1,4 @@
-"""Uses an external broker that was given by URL, and restores its original state afterwards.
+"""Runs tests on an external broker at a given URL, and restores the broker's original state afterwards.
 
 ``GivenBroker`` creates the vhost ``gitquorum`` and the nodes' users, and removes them afterwards. It refuses to run if they
 exist and were not created by a test. ``GivenVhost`` hosts a whole cluster, whose nodes all log in as the user in the URL.
@@ -22,7 +22,7 @@ MADE_BY_TESTS = "made by the tests of gitquorum; may be deleted"
 
 
 class GivenBroker(Broker):
-    """Creates a vhost and users on an external broker, whose URL must belong to an administrator."""
+    """Creates a vhost and users on an external broker. The user in the broker's URL must be an administrator."""
 
     def __init__(self, source: Source) -> None:
         assert source.management is not None
@@ -88,7 +88,7 @@ class GivenVhost:
 
 
 def make_vhost(master: Management, name: str) -> None:
-    """Creates an empty vhost, replacing any left over from an earlier run.
+    """Creates an empty vhost. If an earlier run left a vhost with this name, deletes that vhost first.
 
     Raises:
         SourceRefused: the vhost exists, and was not created by a test.

@@ -47,7 +47,7 @@ ABORT_S = 0.6
 NODES = (1, 2, 3)
 READY_TIMEOUT_S = 60.0
 PATIENCE_S = 60.0
-"""The timeout for events without a guaranteed time limit. The product's guaranteed limits are asserted separately."""
+"""The default timeout for waiting. Where the product guarantees a time limit, tests assert that limit separately."""
 UP_TIMEOUT_S = 300.0
 """Longer than the internal timeouts of ``gitquorum up``, so that the command can report what went wrong."""
 LOCAL = {"X-Gitquorum-Consistency": "local"}
@@ -219,9 +219,9 @@ class Cluster:
     settings: Mapping[str, str] = field(default_factory=dict)
     """Environment variables for every command, which the nodes inherit."""
     broken: bool = False
-    """Whether ``heal`` has failed."""
+    """True if ``heal()`` could not restore the cluster."""
     _tainted: dict[int, str] = field(default_factory=dict)
-    """The nodes disturbed by a test since ``up``, each with the kind of disturbance."""
+    """Maps a node to the fault that a test has inflicted on it, such as "killed" or "paused"."""
     _broker_tainted: bool = False
     _vhost: GivenVhost | None = None
     _marks: dict[int, int] = field(default_factory=dict)
@@ -289,12 +289,12 @@ class Cluster:
         if self._broker_tainted:
             self.broker_start()
         for node in NODES:
-            if self._alarmed(node):  # a node reports an alarm until it is restarted
+            if self._alarmed(node):  # only a restart clears an alarm
                 self.kill(node)
         if self._tainted or not self.ready():
             self.broken = True
             self.up()
-            self.wait_ready()  # ``up`` waits for a quorum only
+            self.wait_ready()  # ``up`` returns as soon as a quorum is ready
             self.broken = False
             self._tainted.clear()
         self._marks = {node: self._log(node).stat().st_size for node in NODES}
@@ -332,7 +332,7 @@ class Cluster:
     def cli(self, *arguments: str, ok: bool = True, timeout_s: float = 60.0, env: Mapping[str, str] | None = None) -> Ran:
         """Runs ``gitquorum …`` on this cluster. The cluster has no access control, so that tests need no accounts."""
         kept = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
-        given = {"COLUMNS": "200", "GITQUORUM_ACCESS": "open", "GITQUORUM_PLAINTEXT": "true"}  # a broker URL may be remote
+        given = {"COLUMNS": "200", "GITQUORUM_ACCESS": "open", "GITQUORUM_PLAINTEXT": "true"}  # allows a non-TLS remote broker
         given["GITQUORUM_JOIN_PACKS"] = "0"  # a repack caused by an earlier test could trigger a later test's fault point
         given["GITQUORUM_TRASH_DAYS"] = "0"  # tests expect a deletion to free the disk
         environment = {**kept, **given, **self.settings, **(env or {})}
@@ -350,7 +350,7 @@ class Cluster:
     # ------------------------------------------------------------ failures
 
     def tainted(self, node: int) -> None:
-        """Records that a test killed the node without calling ``kill``."""
+        """Marks the node as killed. Tests call this if they kill a node without using ``kill()``."""
         self._tainted[node] = "killed"
 
     def kill(self, *nodes: int) -> None:
@@ -398,7 +398,7 @@ class Cluster:
         self._tainted.pop(node, None)
 
     def unread_connections(self, node: int) -> int:
-        """Counts this process's connections to the node that contain unread bytes. Ignores peer connections."""
+        """Counts the connections from this process on which the node has unread bytes. Ignores peer connections."""
         port, mine = self.base_port + node - 1, {each.laddr.port for each in psutil.Process().net_connections("tcp")}
         rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
         return sum(
@@ -419,7 +419,7 @@ class Cluster:
         return "kill -KILL " + " ".join(str(self.pid(node)) for node in nodes)
 
     def broker_kill(self) -> None:
-        """Kills the broker's process or container with SIGKILL, as ``gitquorum broker kill`` does."""
+        """Runs ``gitquorum broker kill``, which sends SIGKILL to the broker's process or container."""
         self._broker_tainted = True
         self.cli("broker", "kill")
 
@@ -517,7 +517,7 @@ class Cluster:
         return int(self.local(node, f"/repos/{name}").body["version"])
 
     def agree(self, name: str, *nodes: int, timeout_s: float = PATIENCE_S) -> int:
-        """Waits until these replicas are current, with equal digests and histories; returns the version."""
+        """Waits until the replicas on ``nodes`` are up to date and have equal digests and histories. Returns their version."""
         asked = nodes or NODES
         histories: list[list[tuple[int, str, list[str]]]] = []
 
@@ -550,7 +550,7 @@ class Cluster:
     # ------------------------------------------------------------ the disk
 
     def bare(self, node: int, name: str) -> Path:
-        """Returns the repository's folder. The folder may lag by a second (F2), so a size query first forces an update."""
+        """Returns the repository's folder. First makes the node update the folder, which may otherwise lag by a second (F2)."""
         if self._tainted.get(node) != "paused":
             with suppress(NodeSilent):
                 self.local(node, f"/repos/{name}")
@@ -579,8 +579,8 @@ class Cluster:
 
     @contextmanager
     def leaving_nothing(self, *, stage: bool = True, timeout_s: float = 20.0) -> Iterator[None]:
-        """Checks that the ``with`` block leaves no file on any node outside the repositories. The timeout is under a minute,
-        because after a minute a node removes leftover staged packs anyway."""
+        """Checks that the ``with`` block leaves no stray files outside the repositories. The timeout must be under a minute,
+        because a node removes stray staged packs by itself after that time."""
         before = {node: self.leftovers(node, stage=stage) for node in NODES}
         yield
         for node in NODES:
@@ -624,8 +624,8 @@ def tail(path: Path, lines_max: int) -> str:
 def free_port_range(count_: int) -> int:
     """Returns the first of ``count_`` consecutive free ports, below the kernel's ephemeral range.
 
-    Node ports have an even thousands digit (as in 20xxx), so metrics ports (1000 higher) never collide with another test's
-    nodes. A port is unbound while its node is starting or killed, so this process locks each port that it hands out."""
+    Node ports have an even thousands digit (as in 20xxx), and metrics ports are 1000 higher, so the two kinds never collide.
+    This process locks each port that it hands out, because a node that is starting or killed leaves its port unbound."""
     chance = random.SystemRandom()
     while True:
         first = chance.randrange(12_000, 30_000, 2 * METRICS_ABOVE) + chance.randrange(METRICS_ABOVE - SSH_ABOVE - count_)

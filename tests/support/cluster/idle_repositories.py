@@ -60,7 +60,7 @@ def name_of(number: int) -> str:
 
 
 def seed(cluster: Lab) -> None:
-    """Prepares a running cluster for ``list_idlers``, which needs the same repository list on all nodes."""
+    """Makes the repository list identical on all nodes of a running cluster, as ``list_idlers`` requires."""
     cluster.create(SEED)
     assert all(request(node.url, "GET", "/-/trash").ok for node in cluster.nodes)
 
@@ -78,8 +78,8 @@ async def list_idlers(
     per_change: int = UPDATES_PER_REQUEST_MAX,
     keys: Keys | None = None,
 ) -> None:
-    """Adds the idle repositories to the repository list. Each entry reuses the blob of the repository named by ``like``,
-    because real entries with the same voters also share a blob. The changes have certificates if ``keys`` are given."""
+    """Adds the idle repositories to the repository list. Entry ``n`` shares its blob with the repository ``like(n)``, just as
+    real entries with the same voters share a blob. If ``keys`` are given, the changes get certificates."""
     journal = SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster)
     try:
         register = (await journal.load(REGISTER.key, config.voters)).register
@@ -100,8 +100,8 @@ async def list_idlers(
 
 
 async def list_idlers_in_bulk(configs: Sequence[Config], numbers: range) -> None:
-    """Like ``list_idlers`` for all nodes, but ten times as fast. It writes only the rows of the refs and no history, so no node
-    could catch up or rejoin afterwards. If a node has an index of the list, the index is updated too."""
+    """Has the effect of ``list_idlers`` on every node, but is ten times as fast. It writes refs but no history, so no node can
+    catch up or rejoin afterwards. It also updates each node's index of the repository list, if the node has one."""
     async with AsyncExitStack() as stack:
         journals = [SqliteJournal.open(each.data_dir, node=each.me, cluster=each.cluster) for each in configs]
         for journal in journals:
@@ -115,7 +115,7 @@ async def list_idlers_in_bulk(configs: Sequence[Config], numbers: range) -> None
         prefixes = [term.removesuffix(SEED) for term in terms_of(SEED, Entry(Listing(configs[0].voters.nodes)))]
         in_order = (number for owner in range(OWNERS) for number in numbers[owner::OWNERS])
         writing: asyncio.Future[list[None]] | None = None
-        while names := list(map(name_of, islice(in_order, BULK_PAGE))):  # a page is computed while the last one is written
+        while names := list(map(name_of, islice(in_order, BULK_PAGE))):  # overlaps with the write of the previous page
             sums = {(tag := ENTRY_PREFIX + name): row_sum("refs", REGISTER.key, tag, blob, None) for name in names}
             checksum, total = reduce(xor, sums.values()), sum(entry_hash(tag, value) for tag in sums)
             totals = Totals(totals.rows + len(sums), totals.checksum ^ checksum, (totals.total + total) % MODULUS)

@@ -57,9 +57,9 @@ class Lab:
         return Target(self.node(number).id, self.node(number).url)
 
     def lost(self, number: int, repository: str, pushed: Iterable[Pushed]) -> int:
-        """Counts the acknowledged pushes that are missing from this node's own history after a strong read.
+        """Counts the acknowledged pushes that are missing from this node's own history.
 
-        A push is acknowledged once a quorum stores it, so this node may lag briefly. The read forces the node to catch up."""
+        A push needs only a quorum, so this node may lag briefly. A strong read therefore makes the node catch up first."""
         answer = request(self.node(number).url, "GET", f"/repos/{repository}")
         assert answer.ok, answer
         history = NodeHistory(self.target(number), repository)

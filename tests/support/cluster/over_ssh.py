@@ -33,7 +33,7 @@ class SshCluster(Cluster):
         return f"ssh://git@127.0.0.1:{self.ssh_port(node)}/{name}.git" if name else super().url(node)
 
     def create(self, node: int = 1, label: str = "r") -> str:
-        """Creates a repository with no protected refs, to match a cluster without access control."""
+        """Creates a repository with no protected refs, so that it behaves as it would without access control."""
         name = super().create(node, label)
         patch = {name: {"protect": {pattern: {"force": ["write"]} for pattern in ("HEAD", "refs/tags/*")}}}
         wait(lambda: request(self.url(node), "PATCH", "/access", body=patch).status == 200, PATIENCE_S, "its rules are set")

@@ -52,11 +52,11 @@ class Source:
     url: str = field(default="", repr=False)
     """The broker's URL, including the password."""
     management: Management | None = None
-    """The management API, if the URL's user is an administrator."""
+    """A client for the management API. It is set only if the user in ``url`` is an administrator."""
 
     @property
     def killable(self) -> bool:
-        """Whether tests may kill this source's brokers, and let ``gitquorum up`` create a broker user for each node."""
+        """Whether tests may kill brokers from this source. ``gitquorum up`` may then also create one broker user per node."""
         return self.kind != "url"
 
 
@@ -72,7 +72,7 @@ class Sources:
 
     @property
     def users(self) -> Source | None:
-        """The source for tests that need administrator rights to create users and inspect queues."""
+        """Returns a broker source that gives tests administrator rights, so that they can create users and inspect queues."""
         return self.first if self.first and (self.first.killable or self.first.management) else self.own
 
     def missing(self) -> str:

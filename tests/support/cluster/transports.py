@@ -52,7 +52,7 @@ async def nothing(sender: NodeId, message: object) -> None:
 
 
 class MessagingNode:
-    """A node that only exchanges messages. It answers requests with its handler, and awaits the replies to its own requests.
+    """A node that only sends and answers requests. It passes each incoming request to ``handler``.
 
     Like a real node, it answers all messages of a delivery together, in the next iteration of the event loop."""
 
@@ -182,8 +182,8 @@ class DirectCluster:
 
 @asynccontextmanager
 async def direct_cluster() -> AsyncIterator[DirectCluster]:
-    """Yields a cluster whose message timeouts are longer than any test. A test that relies on a timeout therefore always fails,
-    and a stalled machine cannot change the result."""
+    """Yields a cluster whose message timeouts never expire during a test. So a slow machine cannot change a test's result, and
+    a test that depends on a timeout always fails."""
     ports = free_ports(len(MEMBERS))
     cluster = DirectCluster(urls={node: f"http://127.0.0.1:{port}" for node, port in zip(MEMBERS, ports, strict=True)})
     with patch.multiple("broker.direct", HOLD_S=2 * PATIENCE_S, SEND_TIMEOUT_S=3 * PATIENCE_S):

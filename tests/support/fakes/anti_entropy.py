@@ -1,4 +1,4 @@
-"""Implements ``ports.Followed`` and ``ports.Tree`` for the in-memory journal. Their data survives a node restart."""
+"""Implements ``ports.Followed`` and ``ports.Tree`` for the in-memory journal. The stored data survives a node restart."""
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence

@@ -13,11 +13,11 @@ from node.protocol.recovery.founding import merge_founders
 from node.protocol.recovery.incarnations import FIRST, Incarnations, merged
 
 Rows = Callable[[], Iterable[tuple[RepoId, AcceptorRecord, VoterSet | None, bool]]]
-"""Lists a tuple for each repository, in key order: (key, record, voters or ``None`` if never created, set-aside flag)."""
+"""Yields (key, record, voters, is_set_aside) for each repository, by key. ``voters`` is ``None`` if it was never created."""
 
 
 class MemoryEpochs:
-    """Each write awaits ``turn``, a callback that yields to other tasks and raises any injected disk error."""
+    """Stores epochs in memory. Each write awaits ``turn()``, which lets other tasks run and may raise an injected error."""
 
     def __init__(self, journal: str, rows: Rows, turn: Callable[[], Awaitable[None]], drop: Callable[[RepoId], None]) -> None:
         self.epoch = JournalEpoch(FIRST, journal, 1, f"{journal}, start 1", 0)

@@ -116,7 +116,7 @@ class SeededEntropy:
 # ---------------------------------------------------------------- the network
 
 Rule = Callable[[NodeId, NodeId, Message], float | None]
-"""Takes (sender, receiver, message), and returns the delay in seconds, or ``None`` to drop it. Also applies to replies."""
+"""Maps (sender, receiver, message) to a delay in seconds. ``None`` drops the message. The rule also applies to replies."""
 
 
 @dataclass(slots=True)
@@ -161,12 +161,12 @@ class Network:
                 place.transport.changed.set()
 
     def attach(self, node: NodeId, direct: DirectHandler, download: DownloadHandler, origins: Origins | None = None) -> None:
-        """Registers a node's handlers. ``origins`` supplies its journal epoch; the default accepts all answers."""
+        """Registers a node's handlers. ``origins`` supplies the node's journal epoch. If omitted, epochs are not checked."""
         place = self.places.setdefault(node, _RunningNode())
         place.direct, place.download, place.origins = direct, download, origins
 
     async def carry(self, sender: NodeId, to: NodeId, message: Message) -> _RunningNode:
-        """Returns when the message has arrived. If the message is lost, this never returns."""
+        """Waits until the message arrives. If the message is lost, the call blocks forever."""
         if sender in self.down or to in self.down or to not in self.places:
             raise PeerUnreachable(f"{to} refused the connection")
         self.sent[sender, type(message).__name__] += 1
@@ -355,7 +355,7 @@ class FakeQuarantine:
         return tuple(updates), {}
 
     async def descends(self, old: Oid, new: Oid) -> bool | None:
-        """Treats an object as a descendant of all objects with lower IDs. Object ``old`` exists only if a ref points to it."""
+        """Treats ``new`` as a descendant of ``old`` if its ID is not lower. Returns ``None`` if no ref points to ``old``."""
         self._store.check("descends")
         repository = self._store.repositories.get(self._name)
         return old <= new if repository and old in repository.refs.values() else None
@@ -427,7 +427,7 @@ class FakeObjects:
         self.failures: dict[str, Exception] = {}
         """Maps a method name to the exception to raise from that method."""
         self.suspicions: dict[str, Suspicion] = {}
-        """Maps each repository to the files that were changed on disk by another program."""
+        """Maps a repository to those of its files that another program has modified."""
         self.free = 1 << 40
         self.streams_open = 0
         self.files = MemoryFiles()
@@ -455,7 +455,7 @@ class FakeObjects:
         object_format: ObjectFormat = ObjectFormat.SHA1,
         inline_bytes_max: int = TINY_PACK_BYTES_MAX,
     ) -> FakeQuarantine:
-        """Applies the tiny-pack size limit at every cluster level, so that tests need little data to exercise large packs."""
+        """Receives a pack. Uses the tiny-pack size limit at all cluster levels, so that tests can make large packs cheaply."""
         await write_out()
         self.check("receive")
         content = head if rest is None else head + b"".join([chunk async for chunk in rest])
@@ -485,7 +485,7 @@ class FakeObjects:
         return tuple(self.small[pack.sha256] for pack in packs if pack.sha256 in self.small)
 
     def at_hand(self, change: Change, along: Sequence[InlinePack] = ()) -> tuple[InlinePack, ...] | None:
-        """Returns ``None`` after an injected failure or a wrong checksum, so that the slow path reports the error."""
+        """The fast path for staging. On an injected failure or bad checksum it returns ``None``, and the slow path raises."""
         if self.failures or any(sha256(inline.pack).hexdigest() != inline.sha256 for inline in along):
             return None
         self.small |= {inline.sha256: inline for inline in along}
@@ -610,7 +610,7 @@ class FakeObjects:
         return name
 
     async def keep_copy(self, name: str, listed: Collection[str], label: str) -> str:
-        """Keeps nothing, because a fake pack is never removed."""
+        """Does nothing. Fake packs are never removed, so they need no backup copy."""
         return ""
 
     async def close(self) -> None:

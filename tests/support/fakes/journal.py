@@ -134,7 +134,7 @@ class MemoryJournal:
         return write.future
 
     def _work_off(self, last: _Write | None = None) -> None:
-        """Performs queued writes, up to ``last`` if given. A failed deferred commit stays first in the queue (J2)."""
+        """Performs the queued writes, stopping after ``last``. If a deferred commit fails, it stays first in the queue (J2)."""
         if last is not None and last not in self._queue:
             return
         count = len(self._queue) if last is None else self._queue.index(last) + 1
@@ -304,7 +304,7 @@ class MemoryJournal:
         return sorted(found, reverse=True)[:limit]
 
     async def recent(self, limit: int) -> Sequence[Committed]:
-        """Orders changes by timestamp, because this fake has no sequence numbers except for each repository's last change."""
+        """Returns recent changes, sorted by time. This fake cannot sort by sequence number, as it stores one per repository."""
         self._read_history()
         found = [
             Committed(key, row.register.name or key, entry.change.position.version, entry.committed_at_ms)
@@ -365,7 +365,7 @@ class MemoryJournal:
             yield name, record, row.register.voters if row.register else None, bool(row.aside)
 
     async def _turn(self) -> None:
-        """Yields to other tasks, as a real write would. Waits for slow writes in progress instead of completing them early."""
+        """Lets other tasks run, as a real write would. Then waits for any slow writes, so that they do not finish early."""
         await asyncio.sleep(0)
         while self.write_s and (slow := [write.future for write in self._queue if not write.later and not write.future.done()]):
             await asyncio.wait(slow)
@@ -395,7 +395,7 @@ class MemoryJournal:
         row.sequence = self._sequence
 
     def _written(self, *, counts: bool = True) -> None:
-        """Completes one transaction, which also stores the pending notes."""
+        """Finishes a journal transaction, and stores the pending notes as part of it."""
         self.commits += counts
         self._keep(self._deferred.drain())
         self._deferred.written()
@@ -431,7 +431,7 @@ class MemoryJournal:
 
 
 def _uses(row: Row) -> frozenset[tuple[str, int]]:
-    """Returns the packs in use: the packs of the accepted change, and of committed but unsynced changes."""
+    """Returns the packs that are in use. A change uses its packs from when it is accepted until it is synced."""
     change = row.record.accepted.change if row.record.accepted else None
     return row.uses | {(pack.sha256, change.position.version) for pack in change.packs} if change else row.uses
 

@@ -6,7 +6,7 @@ from node.protocol.levels import INITIAL, Levels
 
 
 class MemoryLevels:
-    """Each write awaits ``turn``, a callback that yields to other tasks and raises any injected disk error."""
+    """Stores levels in memory. Each write awaits ``turn()``, which lets other tasks run and may raise an injected error."""
 
     def __init__(self, turn: Callable[[], Awaitable[None]]) -> None:
         self.current = INITIAL

@@ -1,8 +1,8 @@
 """A script that stands in for a node process. It reads ``node.toml``, serves a few paths, and exits on SIGTERM.
 
-Files beside the configuration make it refuse writes (``not-ready``), exit at startup (``die``), ignore SIGTERM (``stubborn``),
-reject the listed tokens (``revoked``), fail to read the access rights (``alone``), or have no accounts (``wiped``). It appends
-each write request to the file ``wishes``, together with the caller's credential.
+Marker files next to ``node.toml`` change its behaviour: ``not-ready`` refuses writes, ``die`` exits at startup, ``stubborn``
+ignores SIGTERM, ``revoked`` lists tokens to reject, ``alone`` makes the access rights unreadable, and ``wiped`` hides all
+accounts. The script logs each write request and the caller's credential to the file ``wishes``.
 """
 
 import json

@@ -15,7 +15,7 @@ class Row:
     history: dict[int, HistoryEntry] = field(default_factory=dict)
     skipped: range = range(0)
     uses: frozenset[tuple[str, int]] = frozenset()
-    """The (sha256, version) of each pack that belongs to a committed but unsynced change."""
+    """A (sha256, version) pair for each pack whose change is committed but not synced yet."""
     sequence: int = 0
     synced: int = 0
     aside: SetAside | None = None

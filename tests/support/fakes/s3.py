@@ -14,8 +14,10 @@ PAGE = 2
 
 
 class Bucket(ThreadingHTTPServer):
-    """``fault`` is killed, slow, full, damages (corrupts uploads), rots (corrupts downloads), revoked, read-only or unlisted
-    (403 for a missing key). ``overloaded`` is the number of requests to fail with 503. ``verifies`` enables checksum checks."""
+    """A fake bucket. Set ``fault`` to "killed", "slow", "full", "revoked", "read-only", "damages" (corrupts uploads), "rots"
+    (corrupts downloads) or "unlisted" (returns 403 for a missing key).
+
+    The next ``overloaded`` requests fail with 503. If ``verifies`` is set, the server verifies checksums."""
 
     request_queue_size = 64
 

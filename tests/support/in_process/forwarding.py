@@ -28,9 +28,9 @@ class ForwardingSite(WebSite):
         self.faults = {}
         """Maps each node to a middleware for incoming forwarded requests: ``fault(app, scope, receive, send)``."""
         self.cuts = {node: asyncio.Event() for node in cluster.nodes}
-        """Setting a node's event drops its connections and closes its port."""
+        """One event per node. Setting the event drops that node's connections and closes its port."""
         self.stops = {node: asyncio.Event() for node in cluster.nodes}
-        """Setting a node's event shuts its server down gracefully, like SIGTERM."""
+        """One event per node. Setting the event shuts down that node's server gracefully, like SIGTERM."""
         super().__init__(cluster, folder)
 
     def _app(self, node):
@@ -67,7 +67,7 @@ class ForwardingSite(WebSite):
         return self.cluster.config(node).urls[node]
 
     async def places(self, name):
-        """Returns the node without a copy of the repository, and the voters in that node's forwarding order."""
+        """Returns a node that does not store the repository, and the voters in the order used for forwarding."""
         location, *_ = await self.service.directory.where(
             await self.service.access.resolve(RepositoryName.parse(name), OPERATOR)
         )

@@ -47,8 +47,6 @@ class Ran:
 
 @dataclass
 class Server:
-    """One node for a test."""
-
     service: GitNode
     port: int
     folder: Path

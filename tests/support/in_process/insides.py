@@ -62,7 +62,7 @@ def breakers(runtime: Runtime) -> Breakers:
 
 
 def late_answers(runtime: Runtime) -> Sized:
-    """Returns the pending majority queries that have been abandoned by their callers."""
+    """Returns the status queries that are still running although their callers have stopped waiting."""
     return runtime.cluster.majority._late
 
 
@@ -139,7 +139,7 @@ def warm_processes(store: DiskObjects) -> MutableMapping[IndexPack, asyncio.Time
 
 
 def held_packs(store: DiskObjects) -> set[str]:
-    """Returns the staged packs that are in use by a change, or were in use recently."""
+    """Returns the staged packs that a change is using or has recently used."""
     return set(store._stage._holders) | set(store._stage._condemned)
 
 

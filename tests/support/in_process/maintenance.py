@@ -1,4 +1,4 @@
-"""Helpers for scrub and repair tests in the simulated cluster. They create a repository and read a node's scrub results."""
+"""Helpers for tests of scrubbing and repair. They create a repository in a simulated cluster, and read scrub results."""
 
 from typing import Any
 

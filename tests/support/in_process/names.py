@@ -61,7 +61,7 @@ def committed(outcome):
 
 
 async def race(rounds, seed):
-    """Two nodes race for one name by creating, renaming or undeleting. Counts the wins for each pair of operations."""
+    """Makes two nodes compete for a name with a create, rename or undelete. Counts the wins for each pair of operations."""
     chance, wins = random.Random(seed), Counter()
     async with InProcessCluster(trash_days=7) as cluster:
         cluster.network.rule = lambda *_: chance.uniform(0.0002, 0.003)

@@ -1,4 +1,4 @@
-"""Runs the ``gitquorum`` command as an operator against a ``ForwardingSite``."""
+"""Runs ``gitquorum`` commands with operator rights. The commands connect to a ``ForwardingSite``."""
 
 from unittest.mock import patch
 
@@ -8,7 +8,7 @@ from tests.support.in_process.terminal import Terminal
 
 
 class OperatorTerminal(Terminal):
-    """Commands sign requests with a node's key, and may contact any node. The ``rest`` and ``remote`` methods use ``token``."""
+    """Runs commands that sign with a node's key and may contact any node. ``rest()`` and ``remote()`` use ``token`` instead."""
 
     def __init__(self, site, node, token, capsys):
         super().__init__(site.url(node), token, site.folder, capsys)

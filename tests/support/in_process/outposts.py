@@ -83,7 +83,7 @@ class OutpostRegions:
         return await ask(self.site.apps[node], method, path, body, sent, then="silence")
 
     def register(self, region="us"):
-        """Returns the applied register of a voter if ``region`` is the home region, or else of that region's outpost."""
+        """Returns the applied register. Reads it from a voter if ``region`` is the home region, or else from the outpost."""
         key = WEB if region == "us" else self.outpost(region).id
         node = self.cluster[A].runtime.cluster.catalog.wanted(key)[0] if region == "us" else self.leader(region)
         return registry(self.cluster[node].runtime).peek(key).applied_register
@@ -109,7 +109,7 @@ class OutpostRegions:
 
     @contextmanager
     def paused(self, region="eu"):
-        """Makes the outpost's reconciler treat the home region as unreachable, without waiting for failure detection."""
+        """Pauses an outpost's reconciler by reporting the home region as unreachable. This bypasses failure detection."""
         require_home = Reconciler._require_home
 
         def unless_paused(reconciler):
@@ -141,7 +141,7 @@ class OutpostRegions:
 
 @asynccontextmanager
 async def world(folder, regions=("us", "eu"), **settings):
-    """``ada`` is a cluster admin, and ``bob`` may write. ``WEB`` has one commit."""
+    """Yields a cluster in which user ``ada`` is an admin, user ``bob`` may write, and repository ``WEB`` has one commit."""
     with capture_logs() as logs, patch.multiple(scheduler, TICK_S=0.02, RETRY_S=0.2, RETRY_S_MAX=0.4):
         async with forwarding_site(folder, node_ids(len(regions)), **{"replicas": 1, **QUICK, **settings}) as site:
             made, home = OutpostRegions(site, regions, logs), site.service

@@ -1,4 +1,4 @@
-"""A fixture for tests that need a node to apply its own edits of access records immediately."""
+"""A fixture that makes a node wait for edited access records, so that tests see each edit take effect immediately."""
 
 import pytest
 
@@ -8,10 +8,10 @@ from node.service.access import authorizer
 
 @pytest.fixture(autouse=True)
 def _wait_for_records(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Extends the wait for access records, in every test module that imports this fixture.
+    """Makes nodes wait longer for access records to load. Applies to every test module that imports this fixture.
 
-    A node normally waits one second for changed records, and then refuses the request or uses the old records. Loading the
-    records writes them out and runs git, which can take longer on a busy machine.
+    A node normally waits one second, and then refuses the request or uses the old records. Loading can take longer than that
+    on a busy machine, because it writes files and runs git.
     """
     monkeypatch.setattr(authorizer, "QUERY_TIMEOUT_S", 60.0)
     monkeypatch.setattr(host, "WRITE_OUT_S", 60.0)
