@@ -62,7 +62,7 @@ async def test_a_node_that_was_down_catches_up_automatically_while_pushes_contin
 
 
 @simulated
-async def test_catch_up_skips_packs_from_before_a_repository_was_recreated() -> None:
+async def test_catch_up_skips_the_old_packs_of_a_recreated_repository() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1, content=b"small, seen by all")
@@ -85,7 +85,7 @@ async def test_catch_up_skips_packs_from_before_a_repository_was_recreated() -> 
 
 
 @simulated
-async def test_a_node_restarts_after_a_crash_during_catch_up_of_a_deletion() -> None:
+async def test_a_node_can_restart_if_it_crashed_while_catching_up_on_a_deletion() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
@@ -151,14 +151,14 @@ async def test_catch_up_does_not_spin_when_the_journal_refuses_writes() -> None:
 
 
 @simulated
-async def test_a_returning_node_learns_a_committed_change_without_a_certificate() -> None:
-    """B only infers that the change was committed (V2). C learns the change because B reports its position as committed."""
+async def test_a_lagging_node_needs_no_certificate_to_learn_a_committed_change() -> None:
+    """B misses the commit message but infers the commit (V2). C then learns the change from the position that B reports."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) or to == C else 0.001
         assert (await cluster.push(A, 1, content=b"x")).kind is COMMITTED
-        # The next change's coordinator dies before deciding. That change's base tells B that the earlier change committed.
+        # A crashes before it decides the next change. B infers from that change's base that the previous change committed.
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) or to in (C, A) else 0.001
         pushing = asyncio.create_task(cluster.push(A, 2, 1, content=b"y"))
         await asyncio.sleep(0.05)
@@ -250,8 +250,8 @@ async def test_idle_replicas_are_evicted_unless_they_are_in_doubt(monkeypatch: p
 
 
 @simulated
-async def test_an_unloadable_repository_does_not_keep_others_in_doubt(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The first repository in doubt has a damaged row. The others must still be loaded and settled."""
+async def test_a_repository_that_fails_to_load_does_not_block_the_recovery_of_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Two repositories have undecided changes. The first has a damaged row, but the second must still be settled."""
     async with InProcessCluster() as cluster:
         for number in (0, 1):
             await cluster.create(A, named(number))
@@ -323,7 +323,7 @@ async def test_a_replica_is_never_evicted_while_it_is_set_aside() -> None:
 
 
 @simulated
-async def test_an_exception_in_the_state_machine_sets_the_replica_aside() -> None:
+async def test_an_exception_in_the_state_machine_takes_the_replica_out_of_service() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
@@ -437,7 +437,7 @@ async def test_random_crashes_never_lose_acknowledged_pushes_or_apply_aborted_pu
                     continue
                 {COMMITTED: committed, OutcomeKind.ABORTED: aborted}.get(outcome.kind, set()).add(number)
                 if outcome.kind is not COMMITTED:
-                    await asyncio.sleep(0.3)  # refusals are immediate; without a pause, one outage would use up all pushes
+                    await asyncio.sleep(0.3)  # without this pause, all remaining pushes would fail during one outage
 
         async def crash() -> None:
             for _ in range(6):

@@ -24,7 +24,7 @@ async def test_a_backlog_is_transferred_in_pieces_and_resumes_after_an_interrupt
 
     async def interrupted(carrier, *arguments):
         outcome = await run(carrier, *arguments)
-        if len(arguments) == 7:  # the seventh argument (the commit to store) is passed only for pieces
+        if len(arguments) == 7:  # only the transfer of a piece has a seventh argument: the commit to store
             stored.append(arguments[6])
             heads.add(w.refs()[MAIN])
             if len(stored) == 1:

@@ -69,7 +69,7 @@ async def test_conflicting_pushes_made_during_a_partition_can_be_merged(tmp_path
         assert w.register().refs.keys() == {MAIN, "refs/heads/topic"}
 
 
-async def test_rest_reports_the_outpost_and_invalid_requests_change_nothing(tmp_path, capsys):
+async def test_rest_responses_name_the_outpost_that_served_the_request(tmp_path, capsys):
     async with world(tmp_path) as w:
         shell, version = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys), w.lists.entries.sum
         for options, said in {
@@ -108,7 +108,7 @@ async def test_rest_reports_the_outpost_and_invalid_requests_change_nothing(tmp_
 
 
 @pytest.mark.slow
-async def test_an_ssh_client_reaches_the_outpost_through_a_node_without_a_copy(tmp_path):
+async def test_a_node_without_a_replica_forwards_ssh_clients_to_the_outpost(tmp_path):
     need("ssh")
     async with world(tmp_path, ("us", "eu", "eu"), ssh_port=free_port_range(1), ssh_host_keys=tmp_path / "ssh.key") as w:
         await w.add_outpost()
@@ -122,7 +122,7 @@ async def test_an_ssh_client_reaches_the_outpost_through_a_node_without_a_copy(t
 
 
 @pytest.mark.slow
-async def test_a_restore_recovers_conflicts_and_unsent_outpost_pushes(tmp_path, capsys):
+async def test_restoring_a_backup_brings_back_conflict_refs_and_unsent_outpost_pushes(tmp_path, capsys):
     async with world(tmp_path) as w:
         await w.add_outpost()
         ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())

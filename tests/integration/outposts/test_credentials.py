@@ -1,4 +1,4 @@
-"""The home region applies an outpost's push if its credential has expired, but stores a conflict if it was revoked (H6)."""
+"""An outpost's push is applied even if its credential has since expired. A revoked credential causes a conflict (H6)."""
 
 from unittest.mock import patch
 

@@ -21,7 +21,7 @@ from tests.support.in_process.terminal import Terminal
 
 
 async def findings(w, nodes=None, who="ada"):
-    """Runs doctor's outpost check as it would run on the machine of a local cluster."""
+    """Runs the outpost check of ``doctor``, treating the nodes as a local cluster."""
 
     def check():
         places = [ClusterNode(node, int(w.site.url(node).rpartition(":")[2]), w.site.folder) for node in nodes or w.regions]
@@ -104,7 +104,7 @@ def operator_secret(w):
     return operators.secret("gitquorum", A, w.cluster[A].clock.wall_ms() // 1000, w.cluster.signers[A].sign)
 
 
-def test_doctor_suggests_a_higher_pack_limit_for_a_region_with_an_older_release():
+def test_doctor_suggests_raising_the_pack_limit_if_a_region_runs_an_older_release():
     shown = dict.fromkeys(("unsent_refs", "conflicts"), 0) | {"repo_id": WEB, "region": "eu", "problem": "too large"}
     (found,) = outposts._findings(shown | {"pack_bytes_needed": 5000}, "active", [])
     assert (found.state, "set pack_bytes_max = 5000 on the nodes of eu" in found.fix) == ("problem", True)

@@ -60,8 +60,8 @@ async def test_the_home_region_rechecks_outpost_pushes_against_its_current_rules
         assert any("bob is disabled" in each["reason"] for each in w.logs if each["event"] == "conflict kept")
 
 
-async def test_large_files_are_copied_both_ways_unless_dropped_and_unreferenced(tmp_path):
-    """Large files are copied before refs, so that every pointer has its file (H9)."""
+async def test_large_files_are_copied_between_home_and_outpost_in_both_directions(tmp_path):
+    """Large files are copied before refs are updated, so that no LFS pointer refers to a missing file (H9)."""
 
     async def upload(node, content):
         name = sha256(content).hexdigest()
@@ -110,7 +110,7 @@ async def test_the_later_push_wins_regardless_of_the_order_of_reconciliation(tmp
         assert await w.equal("eu", "asia") == winners | {kept("a", hers, "asia"): hers, kept("b", his, "asia"): his}
 
 
-async def test_the_manual_policy_blocks_a_branch_until_it_is_merged_in_the_home_region(tmp_path, capsys):
+async def test_the_manual_policy_blocks_pushes_to_a_branch_until_its_conflict_is_merged(tmp_path, capsys):
     async with world(tmp_path) as w:
         await w.add_outpost(policy="manual")
         ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())
@@ -127,7 +127,7 @@ async def test_the_manual_policy_blocks_a_branch_until_it_is_merged_in_the_home_
         assert await w.equal() == {MAIN: (await bob.git("rev-parse", "HEAD")).out.strip()}
 
 
-async def test_reconciliation_handles_ref_name_clashes_tags_paging_and_a_lost_reply(tmp_path):
+async def test_home_and_outpost_converge_despite_ref_name_clashes_and_a_lost_reply(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()
         ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())
@@ -184,7 +184,7 @@ async def test_a_ref_refused_by_the_home_region_does_not_delay_other_refs(tmp_pa
         assert "refs/heads/large" in await w.equal()
 
 
-async def test_an_outpost_serves_local_reads_hides_its_internal_refs_and_counts_toward_quotas(tmp_path):
+async def test_an_outpost_serves_reads_from_its_local_copy(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()
         ada, bob, refs = await w.clone("ada", A), await w.clone("bob", w.leader()), f"/repos/{WEB}/refs"

@@ -21,7 +21,7 @@ DAY_MS = 86_400_000
 
 
 def set_clocks(cluster, *days):
-    """Sets each node's clock ahead by ``days``. The clocks also differ by a second, so only copied timestamps are equal."""
+    """Sets each node's clock ahead by ``days``. Clocks are a second apart, so timestamps are equal only if one is a copy."""
     for number, (node, ahead) in enumerate(zip(cluster.nodes, days, strict=True)):
         cluster[node].clock.ahead_ms = ahead * DAY_MS + 1000 * number
 
@@ -52,7 +52,7 @@ async def sweep(cluster, node=C):
         pytest.param((0, 0, 0), (15, 15, 15), B, False, id="old, with a node down"),
     ],
 )
-async def test_a_sweep_uses_the_majoritys_time_to_compute_the_age_of_data(tmp_path, monkeypatch, at_push, at_sweep, down, kept):
+async def test_a_sweep_computes_ages_from_the_clocks_of_a_majority(tmp_path, monkeypatch, at_push, at_sweep, down, kept):
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
     async with InProcessCluster(disks=tmp_path) as cluster:
         set_clocks(cluster, *at_push)
@@ -73,7 +73,7 @@ async def test_a_sweep_uses_the_majoritys_time_to_compute_the_age_of_data(tmp_pa
         assert bool(replica.register.files) is kept
 
 
-async def test_a_timestamp_copied_from_a_wrong_clock_does_not_count_as_independent(tmp_path, monkeypatch):
+async def test_a_wrong_clock_is_not_confirmed_by_a_copy_of_its_own_timestamp(tmp_path, monkeypatch):
     async with InProcessCluster(disks=tmp_path) as cluster:
         set_clocks(cluster, 0, 0, -30)
         await deleted_branch(cluster)
@@ -93,7 +93,7 @@ async def test_a_sweep_is_refused_if_no_peer_reports_its_time(tmp_path, monkeypa
 
 
 @simulated
-async def test_history_compression_uses_the_majoritys_time_and_pauses_in_a_partition(monkeypatch):
+async def test_history_is_compressed_only_when_a_majority_confirms_the_time(monkeypatch):
     cutoffs = []
 
     async def compressible(after, limit):

@@ -141,7 +141,7 @@ async def test_a_lagging_node_checks_a_large_push_against_the_majoritys_refs() -
 
 
 @simulated
-async def test_a_seemingly_stale_large_push_is_aborted_if_there_is_no_quorum() -> None:
+async def test_a_large_push_that_looks_stale_is_aborted_without_a_quorum() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
@@ -152,7 +152,7 @@ async def test_a_seemingly_stale_large_push_is_aborted_if_there_is_no_quorum() -
 
 
 @simulated
-async def test_a_large_atomic_push_with_one_stale_ref_is_recorded_but_not_sent() -> None:
+async def test_the_pack_of_a_large_atomic_push_is_not_sent_if_one_ref_is_stale() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
@@ -201,7 +201,7 @@ async def test_a_voter_rejects_the_change_promptly_if_its_store_fails(method: st
 
 
 @simulated
-async def test_an_unexpected_store_error_leaves_no_state_machine_waiting() -> None:
+async def test_the_state_machine_does_not_hang_after_an_unexpected_store_error() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster[B].store.failures["stage_inline"] = ZeroDivisionError("a bug")
@@ -273,7 +273,7 @@ async def test_an_unread_fetch_releases_its_slot() -> None:
 
 
 @simulated
-async def test_the_same_request_gets_a_different_answer_after_a_push() -> None:
+async def test_a_cached_fetch_response_is_not_reused_after_a_push() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         for number in range(2):

@@ -175,7 +175,7 @@ async def test_damage_in_one_repository_does_not_prevent_startup(
 async def test_replay_moves_a_folder_aside_only_if_it_is_certainly_an_orphan(
     journal: SqliteJournal, store: DiskObjects, tmp_path: Path
 ) -> None:
-    """Repositories listed after damaged rows must not be mistaken for leftovers and removed."""
+    """A repository must not be removed as an orphan just because damaged rows precede its own row."""
     names = [RepositoryName("alice", f"p{number}") for number in range(3)]
     for name in names:
         value = await pushed(journal, store, name)
@@ -204,7 +204,7 @@ async def test_startup_removes_locks_only_in_repositories_with_unsynced_changes(
     assert [lock.exists() for lock in locks] == [False, True]
 
 
-async def test_a_deleted_folder_is_removed_even_if_a_new_name_differs_only_in_case(
+async def test_replay_removes_the_old_folder_if_a_name_is_reused_in_another_case(
     journal: SqliteJournal, store: DiskObjects
 ) -> None:
     old, new = RepositoryName("alice", "Project"), RepositoryName("alice", "pROJECT")
@@ -214,13 +214,13 @@ async def test_a_deleted_folder_is_removed_even_if_a_new_name_differs_only_in_ca
         change = make(value)
         await journal.write(CommitOp(old.key, change), at_ms=1)
         value = value.applied(change)
-    await store.apply((change,), value, ())  # simulates a power cut that kept the new folder and restored the old one
+    await store.apply((change,), value, ())  # after a simulated power cut, the old and the new folder both exist
     await replay(CONFIG, journal, store)
     assert await store.cleanup.namesakes(old.key) == [str(new)]
 
 
 async def test_replaying_a_deletion_does_not_remove_newer_packs(journal: SqliteJournal, store: DiskObjects) -> None:
-    """The synced version is lost because its row is damaged. The repository's folder has the only copy of the packs."""
+    """A damaged row makes the node forget its synced version. The only copy of the packs is in the repository's folder."""
     value = register(NAME)
     for make in (lambda value: creation(value, NAME), deletion):
         change = make(value)
@@ -240,7 +240,7 @@ async def test_replaying_a_deletion_does_not_remove_newer_packs(journal: SqliteJ
     assert refs_by_git(store.path(str(NAME))) == refs_of(value)
 
 
-async def test_accepting_a_loss_saves_packs_missing_from_the_journal(journal: SqliteJournal, store: DiskObjects) -> None:
+async def test_a_lossy_restore_rescues_packs_that_the_journal_lacks(journal: SqliteJournal, store: DiskObjects) -> None:
     """Otherwise the packs would count as obsolete and be deleted ten minutes later."""
     value = await pushed(journal, store, NAME)
     storage = SimpleNamespace(journal=journal, store=store, dirty=DirtySet(128))

@@ -21,7 +21,7 @@ async def filled(cluster):
     return cluster[A].service.bundles, things[-1]
 
 
-async def test_a_bundle_is_built_for_the_second_clone_and_rebuilt_after_growth(tmp_path):
+async def test_a_bundle_is_built_when_a_repository_is_cloned_for_the_second_time(tmp_path):
     async with InProcessCluster((A,), disks=tmp_path) as cluster:
         cache, tip = await filled(cluster)
         assert await cache.for_clone(NAME.key) is None

@@ -75,7 +75,7 @@ async def test_a_fork_copies_refs_and_files_but_not_locks() -> None:
 
 
 @simulated
-async def test_an_interrupted_fork_resumes_and_a_complete_fork_is_not_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_interrupted_fork_can_be_resumed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(forks, "REFS_AT_ONCE", 2)
     async with InProcessCluster() as cluster:
         await cluster.create()

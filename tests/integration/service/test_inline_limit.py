@@ -34,12 +34,12 @@ from tests.support.values.git import (
 from tests.support.waiting import until
 
 
-def test_the_limit_rises_at_level_3_and_fits_into_a_message() -> None:
+def test_the_inline_pack_limit_rises_at_cluster_level_3() -> None:
     assert [inline_bytes_max(level) for level in (1, 2, 3)] == [64 * 1024, 64 * 1024, INLINE_PACK_BYTES_MAX]
     assert INLINE_PACK_BYTES_MAX <= INLINE_TOTAL_BYTES_MAX
 
 
-def test_a_message_omits_packs_beyond_its_total_size_limit() -> None:
+def test_a_message_omits_the_packs_that_would_make_it_too_large() -> None:
     sizes = (INLINE_TOTAL_BYTES_MAX - 10, 11, 9)
     first, second, third = (InlinePack(Digest(str(size)), bytes(size), b"i") for size in sizes)
     assert for_one_message([first, second, third]) == (first,)

@@ -27,7 +27,7 @@ def job(name="job", *, may=None, rotate=False, **limits):
 
 
 @simulated
-async def test_a_short_lived_token_expires_everywhere_with_its_session_and_ticket():
+async def test_sessions_and_tickets_expire_together_with_their_short_lived_token():
     async with HookCluster() as world:
         by, here = Credential.of((await world.service.edits.create_token(BOB, job(minutes=1))).secret), world.service.access
         ticket = await here.credential(here.ticket(by, "bob/web", Right.WRITE), tickets=True)

@@ -1,4 +1,4 @@
-"""Names and refs that need level 2 are refused at level 1, before anything about them is stored or sent."""
+"""A cluster at level 1 refuses names and refs that need level 2. It neither stores them nor sends them to peers."""
 
 import pytest
 
@@ -15,7 +15,7 @@ ADVICE = "gitquorum upgrade finalize"
 
 @pytest.mark.parametrize("text", ["acme/.github", "acme/_infra"])
 @simulated
-async def test_a_new_kind_of_name_needs_level_2(text):
+async def test_repository_names_with_a_leading_dot_or_underscore_need_cluster_level_2(text):
     name = RepositoryName.parse(text)
     async with at_level_1() as cluster:
         for attempt in (cluster.create, cluster.delete, cluster.read):
@@ -28,7 +28,7 @@ async def test_a_new_kind_of_name_needs_level_2(text):
 
 
 @simulated
-async def test_a_ref_of_another_tool_needs_level_2():
+async def test_refs_in_nonstandard_namespaces_need_cluster_level_2():
     async with at_level_1() as cluster:
         await cluster.create()
         assert ADVICE in dict((await cluster.push(A, 1, ref="refs/bugs/1")).rejections)["refs/bugs/1"]
@@ -52,7 +52,7 @@ async def test_new_kinds_of_access_records_need_level_2():
         check_level(Hook("https://ci.example.org", ("acme/*", "acme/.github"), "ada", 0), 1)
 
 
-def test_a_name_with_a_leading_dot_gets_a_valid_record_tag():
+def test_a_repository_name_with_a_leading_dot_maps_to_a_valid_tag_name():
     assert name_of(check_writable_ref(tag_of("acme/.github"))) == "acme/.github"
 
 

@@ -1,4 +1,4 @@
-"""A running cluster moves its repository list to disk (N7). One node keeps the list in memory; all lists must match (K6)."""
+"""Tests moving the repository list to disk at runtime (N7). The lists on disk must match one node's in-memory list (K6)."""
 
 import shutil
 import subprocess
@@ -21,7 +21,7 @@ def is_on_disk(box):
     return refs.resident is not refs
 
 
-async def test_names_in_an_on_disk_list_survive_a_restart_a_repair_and_a_rejoin(tmp_path, monkeypatch):
+async def test_the_repository_list_on_disk_survives_restart_repair_and_rejoin(tmp_path, monkeypatch):
     cluster = InProcessCluster(disks=tmp_path, trash_days=7)
     box, folder = cluster[A], tmp_path / A / "gitquorum/access.git"
 

@@ -39,7 +39,7 @@ async def edit(cluster: InProcessCluster, patch: dict[str, Any]) -> None:
 
 
 async def begin(cluster: InProcessCluster) -> None:
-    """Makes ada an admin and bob a writer, creates three refs at commit 5, and waits until every node has applied this."""
+    """Sets up admin ada, writer bob and three refs at commit 5. Waits until every node has applied these changes."""
     await edit(cluster, {"ada": user("ada", admin=True), "bob": user("bob")})
     await cluster[A].service.names.create(NAME, by=OPERATOR, head=None, key=None)
     await edit(cluster, {str(NAME): {"grants": {"bob": "write"}}})
@@ -48,7 +48,7 @@ async def begin(cluster: InProcessCluster) -> None:
 
 
 @simulated
-async def test_a_protected_ref_is_refused_and_the_others_are_written() -> None:
+async def test_a_push_updates_its_other_refs_when_a_protected_ref_is_refused() -> None:
     async with InProcessCluster(access="tokens") as cluster:
         await begin(cluster)
         outcome = await push(cluster, BOB, (MAIN, 5, 4), (TOPIC, 5, 4), (TAG, 5, 6))
@@ -60,7 +60,7 @@ async def test_a_protected_ref_is_refused_and_the_others_are_written() -> None:
 
 
 @simulated
-async def test_ancestry_is_checked_only_when_it_matters() -> None:
+async def test_ancestry_is_not_checked_if_a_force_push_would_be_allowed() -> None:
     async with InProcessCluster(access="tokens") as cluster:
         await begin(cluster)
         cluster[A].store.failures["descends"] = StorageError("git was asked")
@@ -96,7 +96,7 @@ async def test_a_node_catches_up_before_checking_ancestry_if_it_lacks_the_old_co
 
 
 @simulated
-async def test_a_lagging_node_refuses_to_rewind_a_new_default_branch() -> None:
+async def test_a_new_default_branch_is_protected_even_on_a_lagging_node() -> None:
     async with InProcessCluster(access="tokens", suspect_after_s=60) as cluster:
         await begin(cluster)
         await cluster.read(C)
@@ -121,7 +121,7 @@ async def test_concurrent_first_pushes_all_commit() -> None:
 
 
 @simulated
-async def test_refs_beyond_the_ancestry_check_limit_are_refused() -> None:
+async def test_a_ref_is_refused_once_the_push_has_used_up_its_ancestry_checks() -> None:
     async with InProcessCluster(access="tokens") as cluster:
         await begin(cluster)
         await edit(cluster, {str(NAME): {"protect": {"refs/heads/*": {}}}})

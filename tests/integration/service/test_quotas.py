@@ -31,7 +31,7 @@ async def fits(world, name, branch, node=A):
 
 
 @simulated
-async def test_an_owners_quota_covers_all_its_repositories_and_concurrent_pushes():
+async def test_all_repositories_of_an_owner_share_one_quota():
     async with HookCluster() as world:
         await world.make("bob/web", "bob/api", "bobby/web")
         await world.edit({"bob": {"quota_bytes": 39_000}})
@@ -46,7 +46,7 @@ async def test_an_owners_quota_covers_all_its_repositories_and_concurrent_pushes
 
 
 @simulated
-async def test_a_fork_counts_in_full_toward_the_quota_and_leaves_no_data_if_refused():
+async def test_the_full_size_of_a_fork_counts_toward_the_quota():
     async with HookCluster() as world:
         await world.make("bob/web")
         await fits(world, "bob/web", "main")

@@ -31,7 +31,7 @@ WHO = {f"GIT_{role}_{what}": "a" for role in ("AUTHOR", "COMMITTER") for what in
 
 
 class Behind:
-    """Three nodes. C lacks the newest commit, which the client saw on A. C learns of changes only by querying its peers."""
+    """Three nodes, of which C lacks the newest commit. The client saw that commit on A. C catches up only by asking peers."""
 
     def __init__(self, cluster: InProcessCluster, folder: Path) -> None:
         self.cluster = cluster
@@ -64,7 +64,7 @@ class Behind:
         return oid
 
     def thin_pack(self, content: bytes = b"line\n" * 200 + b"one more\n", onto: str = "") -> tuple[str, bytes]:
-        """Returns a child of the commit that the client has seen, and a thin pack with only the new objects."""
+        """Creates a child commit of ``onto`` (default: the client's tip). Returns its ID and a thin pack of the new objects."""
         onto = onto or self.seen
         new = self.commit("new", onto, content=content)
         wanted = f"{new}\n^{onto}\n".encode()
@@ -99,7 +99,7 @@ async def test_a_new_branch_may_point_to_a_commit_known_only_to_peers(node: Behi
 
 
 @pytest.mark.parametrize("content", [b"line\n" * 200 + b"one more\n", b"something else\n"], ids=["delta", "links"])
-async def test_a_small_thin_pack_is_checked_twice_if_this_node_lacks_its_base(node: Behind, content: bytes) -> None:
+async def test_a_node_catches_up_if_it_lacks_the_base_of_a_small_thin_pack(node: Behind, content: bytes) -> None:
     new, pack = node.thin_pack(content)
     assert TAKEN in (await node.push(new, pack)).body
     assert node.questions == 1
@@ -152,7 +152,7 @@ async def test_a_valid_small_push_needs_no_query(node: Behind) -> None:
     assert node.questions == 0
 
 
-async def test_a_push_that_needs_unknown_objects_is_refused_after_one_query(node: Behind) -> None:
+async def test_a_node_queries_its_peers_once_before_refusing_a_push_with_missing_objects(node: Behind) -> None:
     answer = await node.push("1" * 40, EMPTY_PACK)
     assert b"ng refs/heads/x missing necessary objects\n" in answer.body
     answer = await node.push(*node.thin_pack(onto=node.commit("never pushed")))
@@ -161,7 +161,7 @@ async def test_a_push_that_needs_unknown_objects_is_refused_after_one_query(node
     assert not transactions(node.cluster[C].journal)
 
 
-async def test_a_refusal_mentions_pushes_that_are_not_yet_on_disk(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_client_is_told_if_recent_pushes_are_not_yet_on_disk(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.replica.host.WRITE_OUT_S", 0.05)
     monkeypatch.setattr(revalidation, "CATCH_UP_S", 30.0)
     monkeypatch.setattr(node.cluster[C].runtime.read_repair, "failed", lambda *_: asyncio.sleep(0, False))
@@ -173,7 +173,7 @@ async def test_a_refusal_mentions_pushes_that_are_not_yet_on_disk(node: Behind, 
     assert b"missing necessary objects (this node has not written the latest pushes to its disk yet; try again)" in answer.body
 
 
-async def test_without_a_majority_the_refusal_says_that_this_node_may_be_behind(node: Behind) -> None:
+async def test_a_node_without_a_majority_tells_the_client_that_it_may_be_out_of_date(node: Behind) -> None:
     node.cluster.network.down = {A, B}
     answer = await node.push(node.seen, EMPTY_PACK)
     excuse = (
@@ -201,7 +201,7 @@ async def test_a_push_succeeds_after_a_partial_catch_up(node: Behind, monkeypatc
 @simulated
 @pytest.mark.alone
 async def test_unresponsive_peers_delay_a_push_by_only_one_timeout_in_total() -> None:
-    """A push may be revalidated for its pack and again for its tip. Both revalidations share one time limit."""
+    """A push may be revalidated twice: once for its pack and once for its tip. The two attempts share one timeout."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         register = await cluster.read(A)

@@ -59,7 +59,7 @@ async def cloned_tip(remote, folder):
 
 
 def prepare_client(folder, name):
-    """Makes ``WebSite.create`` and ``WebSite.commit`` push SHA-256 commits to this repository."""
+    """Creates a SHA-256 client repository, which ``WebSite.create`` and ``WebSite.commit`` then push from."""
     git("init", "--quiet", "--bare", "--object-format=sha256", str(folder / "clients" / name), cwd=folder)
 
 
@@ -74,7 +74,7 @@ def _quick_maintenance(monkeypatch):
 
 
 @pytest.mark.usefixtures("_quick_maintenance")
-async def test_a_sha256_repository_is_pushed_read_edited_and_maintained(tmp_path, capsys):
+async def test_a_sha256_repository_supports_pushes_reads_edits_and_maintenance(tmp_path, capsys):
     (hook := tmp_path / "hook").write_text(HOOK)
     hook.chmod(0o700)
     settings = {"pre_receive": hook, "hook_targets": (TARGET,), "bundle_bytes_min": 1, "bitmap_objects": 1, "join_packs": 3}
@@ -131,7 +131,7 @@ async def test_a_sha256_repository_is_pushed_read_edited_and_maintained(tmp_path
             assert expected in await visitor.reads(f"/{WEB}{path}")
         assert "second" in await visitor.reads(f"/{WEB}/blame/{merged}:file")
 
-        # Repacks, a sweep and a bitmap follow. The scrub then finds no damage.
+        # Run a sweep, and wait for the repacks and the bitmap. The scrub must then find no damage.
         await shell.run(f"repo sweep {WEB} --now --yes")
         replica = registry(here.cluster[A].runtime).peek(WEB)
         await until(lambda: bitmap_of(folder) and named_in_index(folder) == set(replica.register.packs), 30, 0.05)
@@ -162,7 +162,7 @@ async def test_a_sha256_repository_is_pushed_read_edited_and_maintained(tmp_path
         assert (refusal.status, "use sha1 or sha256" in refusal.body["detail"]) == (422, True)
 
 
-async def test_a_sha256_repository_is_imported_mirrored_forked_and_restored(tmp_path, capsys, monkeypatch):
+async def test_a_sha256_repository_supports_import_mirror_fork_and_restore(tmp_path, capsys, monkeypatch):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     work, mirror = new_work(tmp_path / "work"), tmp_path / "mirror.git"
     (work.path / "large").write_text(POINTER)
@@ -192,7 +192,7 @@ async def test_a_sha256_repository_is_imported_mirrored_forked_and_restored(tmp_
 
 
 @pytest.mark.long
-async def test_a_sha256_repository_is_repaired_recovered_and_moved(tmp_path, capsys):
+async def test_a_sha256_repository_can_be_repaired_recovered_and_moved(tmp_path, capsys):
     prepare_client(tmp_path, WEB)
     with capture_logs():
         async with forwarding_site(tmp_path, node_ids(5)) as here:
@@ -240,4 +240,4 @@ async def test_a_sha256_repository_is_pushed_and_fetched_over_ssh(tmp_path):
 
         await here.site.create("ada/empty")
         first = await here.git("push", here.url.replace("web", "empty"), "main", cwd=work.path, ok=False)
-        assert first.code == 0 or "gitquorum repo create --object-format sha256" in first.err  # git before 2.41 gets the hint
+        assert first.code == 0 or "gitquorum repo create --object-format sha256" in first.err  # only git before 2.41 fails

@@ -50,7 +50,7 @@ async def say(number: int, request: bytes) -> tuple[int, bytes]:
         (b"\xff\x00", 405, b"use GET\n"),
     ],
 )
-async def test_the_port_serves_three_paths(number: int, line: bytes, status: int, end: bytes) -> None:
+async def test_the_port_serves_only_metrics_and_health_checks(number: int, line: bytes, status: int, end: bytes) -> None:
     got, answer = await say(number, line + b" HTTP/1.1\r\nHost: a\r\n\r\n")
     assert (got, answer[-len(end) :]) == (status, end)
 

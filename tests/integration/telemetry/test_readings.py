@@ -1,4 +1,4 @@
-"""What a node's metrics report during faults, in simulated time."""
+"""Tests the metrics that a node reports during faults. The tests run in simulated time."""
 
 import asyncio
 from pathlib import Path
@@ -20,12 +20,12 @@ def figures(cluster: InProcessCluster, node: NodeId = A) -> Figures:
 
 
 @simulated
-async def test_an_idle_node_still_reports_itself_healthy_after_an_hour() -> None:
+async def test_a_node_is_still_healthy_after_an_idle_hour() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster.push(A, 1)
         await asyncio.sleep(3600)
-        for _ in range(12):  # samples the whole interval between two slow heartbeats
+        for _ in range(12):  # 6 s in total, which covers a full heartbeat interval of an idle node
             await asyncio.sleep(0.5)
             now = figures(cluster)
             assert (now("ready"), now("peer_up"), now("member", state="member"), now("broker_up")) == (2, 2, 1, 1)
@@ -44,7 +44,7 @@ async def test_scrapes_query_no_peer_and_do_not_wake_an_idle_node() -> None:
 
 
 @simulated
-async def test_a_partitioned_node_reports_how_stale_it_may_be() -> None:
+async def test_a_partitioned_node_reports_how_old_its_data_may_be() -> None:
     """The node is not aware of any missed change, but cannot confirm that its data or access rights are current (W2)."""
     async with InProcessCluster(access="tokens") as cluster:
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
@@ -61,14 +61,14 @@ async def test_a_partitioned_node_reports_how_stale_it_may_be() -> None:
 
 
 @simulated
-async def test_a_node_reports_being_behind_until_it_obtains_the_missing_change() -> None:
+async def test_a_node_reports_its_lag_until_it_has_caught_up() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster[C].crash()
         await cluster.push(A, 1)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, History) else 0.001
         await cluster[C].start()
-        for waited_s in range(20, 121, 20):  # the follower gives up waiting after 30 s
+        for waited_s in range(20, 121, 20):  # runs past the follower's 30 s timeout
             await asyncio.sleep(20)
             assert waited_s - 2 < figures(cluster, C)("behind_seconds") <= waited_s
         cluster.network.rule = lambda sender, to, message: 0.001
@@ -204,7 +204,7 @@ async def test_a_rejecting_vote_is_counted_by_the_coordinator_and_logged_by_the_
 
 
 @simulated
-async def test_a_full_limiter_reports_running_waiting_and_refused_requests() -> None:
+async def test_an_overloaded_node_reports_how_many_requests_run_wait_or_are_refused() -> None:
     async with InProcessCluster(writes_max=1, writes_waiting_max=4) as cluster:
         await cluster.create()
         cluster.network.rule = lambda sender, to, message: 0.2
@@ -227,7 +227,7 @@ async def test_a_failed_disk_is_reported() -> None:
 
 
 @simulated
-async def test_the_certificate_expiry_is_reported_if_there_is_a_certificate(tmp_path: Path) -> None:
+async def test_the_certificate_expiry_is_reported_only_if_tls_is_configured(tmp_path: Path) -> None:
     certificate, key = certify(tmp_path)
     async with InProcessCluster((A,), tls_certificate=certificate, tls_key=key) as cluster, InProcessCluster((A,)) as plain:
         ends_at = x509.load_pem_x509_certificate(certificate.read_bytes()).not_valid_after_utc

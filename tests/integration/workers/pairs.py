@@ -2,7 +2,7 @@
 
     python -m tests.integration.workers.pairs FOLDER.git [--count 1000] [--seed 1]
 
-Parses the rendered HTML: each line, its sign and its line numbers must match git's, in the same order.
+The rendered HTML must show the same lines as git, in the same order and with the same signs and line numbers.
 """
 
 import argparse
@@ -37,7 +37,7 @@ def of_the_page(folder: Path, old: str, new: str, spaces: bool, file: int = 0) -
 
 
 def of_git(folder: Path, old: str, new: str, spaces: bool) -> list[Line]:
-    """Returns the lines of ``git diff``. The lines of each hunk are counted as ``patch`` counts them."""
+    """Returns the lines of ``git diff``. Like ``patch``, uses the counts in each hunk header to find the hunk's end."""
     lines, found = iter(text_of(git("diff", "-M", *(["-w"] if spaces else []), old, new, cwd=folder)).split("\n")), []
     for head in lines:
         if hunk := re.match(r"@@ -(\d+)(?:,(\d+))? \+(\d+)(?:,(\d+))? @@", head):

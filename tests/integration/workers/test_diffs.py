@@ -43,6 +43,6 @@ def test_each_line_has_the_same_sign_and_line_numbers_as_in_git(folder: Path) ->
     assert (seen["equal"], seen["lines"] > 2000) == (100, True)
 
 
-def test_single_file_pages_match_git_too(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_diff_pages_of_individual_files_match_git(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(diffs, "LINES_MAX", 0)
     assert compare(folder, 20, seed=2)["equal"] == 20

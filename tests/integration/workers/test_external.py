@@ -31,7 +31,7 @@ def test_a_document_is_converted_and_cannot_include_other_files(suffix, tmp_path
     assert "ERRORS" not in html
 
 
-def test_a_format_is_not_rendered_if_its_converter_is_missing(tmp_path, monkeypatch):
+def test_a_readme_is_not_rendered_if_the_converter_for_its_format_is_missing(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(tmp_path))
     assert not formats.is_rendered("README.ORG")
     (tmp_path / "pandoc").touch(0o755)

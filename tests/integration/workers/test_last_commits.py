@@ -13,7 +13,7 @@ from tests.support.in_process.git_node import git
 
 
 @pytest.mark.parametrize("folder", ["", "sub"])
-def test_the_last_commit_of_each_entry_matches_git_log(tmp_path, monkeypatch, folder):
+def test_each_folder_entry_shows_the_same_last_commit_as_git_log(tmp_path, monkeypatch, folder):
     chance, trees, script = random.Random(1), [{f"{at}f{n}": 0 for at in ("", "sub/") for n in range(25)}], ""
     for mark in range(1, 80):
         parents = chance.sample(range(max(1, mark - 4), mark), min(mark - 1, chance.choice((1, 2))))

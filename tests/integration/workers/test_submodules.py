@@ -31,7 +31,7 @@ OWN = ("https://git.example.org/git", "", "ssh://git@git.example.org", "http://1
         ("", ""),
     ],
 )
-def test_a_link_leads_to_this_server_or_to_a_web_address(url: str, link: str) -> None:
+def test_a_submodule_links_only_to_a_local_repository_or_a_web_page(url: str, link: str) -> None:
     assert (repository_here(url, "acme/web", OWN) or page_elsewhere(url)) == link
 
 

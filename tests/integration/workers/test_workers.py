@@ -66,7 +66,7 @@ async def test_the_page_cache_is_bounded(
     assert len(calls(tmp_path)) == 2 * 4, "1 made room for 2, and 0 was used in between"
 
 
-async def test_anonymous_visitors_use_only_one_of_the_two_processes(workers: Workers, job: PageJob, tmp_path: Path) -> None:
+async def test_one_of_the_two_workers_is_reserved_for_signed_in_users(workers: Workers, job: PageJob, tmp_path: Path) -> None:
     (tmp_path / "hold").touch()
     crowd = asyncio.gather(*(workers.run(replace(job, version=number), None) for number in range(28)), return_exceptions=True)
     await until(lambda: len(calls(tmp_path)) == 1, every_s=0.05)
@@ -103,11 +103,11 @@ async def test_a_hanging_process_is_killed_together_with_its_git_child(
 async def test_a_process_that_was_killed_is_replaced(workers: Workers, job: PageJob) -> None:
     await workers.run(job, None)
     running()[0].send_signal(signal.SIGKILL)
-    with suppress(Busy):  # raised if the node has not noticed the kill yet
+    with suppress(Busy):  # Busy is raised if the node has not yet noticed that the worker died
         await workers.run(replace(job, page=2), None)
     assert (await workers.run(replace(job, page=2), None)).status == 200
 
 
-async def test_a_bug_in_a_worker_is_raised_in_the_node(workers: Workers, job: PageJob) -> None:
+async def test_an_exception_in_a_worker_propagates_to_the_node(workers: Workers, job: PageJob) -> None:
     with pytest.raises(RuntimeError, match="KeyError: 'nothing'"):
         await workers.run(replace(job, kind="nothing"), None)

@@ -32,7 +32,7 @@ def main():
         report = run(seed, real=options.real, verbose=options.trace)
         counts += report.counts
         gc.collect()
-        gc.freeze()  # the surviving objects are permanent, so later collections can skip them
+        gc.freeze()  # lets later collections skip the objects that are still alive
         if options.trace or (report.violation and options.real):
             _print("\n".join(report.trace))
         failed += [seed] * bool(report.violation)

@@ -1,7 +1,7 @@
-"""Operator mistakes and hardware failures in a cluster. Each method returns whether its accident happened.
+"""Simulates operator mistakes and hardware failures. Each method returns whether it caused its accident.
 
-Two cases are left out. There is no total loss, because some member always keeps its disk. And a disk is rolled back, or a
-founder rebuilt, only if a reachable peer has seen its later state, since nothing else can detect the rollback (docs/limits.md).
+Total data loss is never simulated: at least one member always keeps its disk. A disk is rolled back, or a founder is rebuilt,
+only if a reachable peer has seen the node's newer state. Nothing else could detect the rollback (docs/limits.md).
 """
 
 import re
@@ -56,7 +56,7 @@ class Accidents:
         return True
 
     def lose_nodes(self):
-        """Destroys machines together with their keys. The victims are often two voters of a deleted repository."""
+        """Destroys machines and their keys. Often picks two voters of a deleted repository."""
         if not (victims := self._victims(most=3, preferred=self._voters_in_trash())):
             return False
         for node in victims:
@@ -91,7 +91,7 @@ class Accidents:
         return True
 
     def restore_old_folder(self):
-        """Restores an old copy of either the data directory or the whole folder."""
+        """Restores a node's data directory, or the node's whole folder, from an old copy."""
         if not (nodes := [node for node in self._witnessed() if node.id in self._copies]):
             return False
         node, part = self._rng.choice(nodes), self._rng.choice(("data", "data", ""))
@@ -104,8 +104,8 @@ class Accidents:
         return True
 
     def restore_founder_alone(self):
-        """Restores the founder's data from before the cluster grew, while its peers are down. The rollback can be detected only
-        from the node list stored next to the founder's key."""
+        """Stops all nodes, then starts the founder with a backup from before the cluster grew. The founder can detect the
+        rollback only from the node list stored next to its key."""
         founder, *peers = self._deployment.nodes
         copy = self._copies.get(founder.id)
         if (
@@ -160,9 +160,9 @@ class Accidents:
         return True
 
     def found_second_cluster(self):
-        """Starts all nodes on empty mount points, with no state files next to their keys, as if the key folder were read-only.
+        """Starts all nodes on empty mount points. The state files next to their keys are missing, as in a read-only key folder.
 
-        Nothing can stop these nodes from founding a second cluster, so no client pushes to it. Some volumes may never return.
+        The nodes then inevitably found a second cluster, so no client pushes to them. Some volumes may never be mounted again.
         """
         nodes = self._deployment.nodes
         if len(self._ready()) < len(nodes) or self._witnessed() != nodes:
@@ -186,7 +186,7 @@ class Accidents:
         time.sleep(2 * NOTICED_S)
 
     def _mount(self, nodes):
-        """Mounts the volumes one by one. Returns whether there was a pause while most, but not all, volumes were mounted."""
+        """Mounts the volumes one by one. Returns whether it paused after mounting a majority but before mounting the last."""
         paused = False
         for mounted, node in enumerate(nodes, 1):
             processes.kill(node)
@@ -278,7 +278,7 @@ class Accidents:
         return [node for node, health in self._health().items() if health["status"] == "ok"]
 
     def _intact(self):
-        """Returns the health of the intact nodes: those with complete history that are still members according to peers."""
+        """Returns the health of each intact node. A node is intact if its history is complete and peers list it as a member."""
         found = {node: health for node, health in self._health().items() if health.get("history_whole")}
         return {node: health for node, health in found.items() if not self._is_removed(node)}
 

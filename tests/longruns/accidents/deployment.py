@@ -96,7 +96,7 @@ class Deployment:
         return json.loads(body) if status == 200 else None
 
     def refs(self, node, name):
-        """Returns ``Refs``, or the status of the refusal. The answer is linearizable unless it comes from an outpost."""
+        """Returns ``Refs``, or the HTTP status if the node refuses. The read is linearizable unless an outpost serves it."""
         status, headers, body = self._request(node, "GET", f"/{name}.git/info/refs?service=git-upload-pack")
         if status != 200 or b"ERR " in body:
             return status
@@ -105,8 +105,7 @@ class Deployment:
         return Refs(names, int(headers["X-Gitquorum-Outpost-Version" if at_outpost else "X-Gitquorum-Version"]), at_outpost)
 
     def push(self, node, name, ref):
-        """Pushes a tag that points to a new blob. Returns the version and whether an outpost accepted the push, or ``None`` if
-        the push was refused."""
+        """Pushes a tag that points to a new blob. Returns ``(version, at_outpost)``, or ``None`` if the push fails."""
         pack, oids = packed([ref.encode()])
         body = pkt(f"{ZERO_OID} {oids[ref.encode()]} {ref}\0report-status side-band-64k\n".encode()) + FLUSH_PKT + pack
         kind = {"Content-Type": "application/x-git-receive-pack-request"}

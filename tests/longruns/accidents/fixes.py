@@ -1,4 +1,4 @@
-"""Disables one bug fix at a time, to show that the test detects the bug. ``Fix.seed`` fails when its fix is disabled."""
+"""Disables one bug fix at a time, to show that the test detects the bug. Without the fix, the run of ``Fix.seed`` fails."""
 
 from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
@@ -34,7 +34,7 @@ FIXES = {
     ),
     # A node that has ever been a member never founds a new cluster.
     "founding-file": Fix(26, [replaced(node_list.DiskFolder, "_read_founding", lambda _: None)]),
-    # Starting with an empty journal does not invalidate the real disk if that disk is mounted later.
+    # A node may start with an empty journal before its disk is mounted. That disk must still be accepted later.
     "empty-journal": Fix(14, [replaced(membership, "has_been_member", lambda _, record: record.state is not MemberState.NEW)]),
     # A founder uses the node list stored beside its key to detect that its data predates the cluster's growth.
     "list-beside-key": Fix(
@@ -44,7 +44,7 @@ FIXES = {
             rewritten(recall, "recall", ("newest = key_nodes if", "newest = nodes or key_nodes if")),
         ],
     ),
-    # A founder stops serving if a peer proves that the founder once signed a change adding nodes, and has since lost it.
+    # A founder stops serving when a peer proves that the founder has forgotten nodes that it added earlier.
     "vouchers": Fix(70, [replaced(Vouchers, "issue", lambda *_: UNSET)]),
     # Recovery finds a repository by its ID, because another repository may have taken over its name.
     "recovery-by-id": Fix(60, [rewritten(RecoveryService, "_find", ("name.key if by_id else ", ""))]),

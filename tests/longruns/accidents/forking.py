@@ -34,7 +34,7 @@ def _fork(node, command=None, environ=None):
 
 
 def _identify_fork(pid, created_at, argument):
-    """Identifies a forked node, which has the command line of the fork server (``python -c …``) instead of its own."""
+    """Identifies a node's process. A forked node inherits the fork server's command line (``python -c …``)."""
     return _identify(pid, created_at, argument) or _identify(pid, created_at, "-c")
 
 

@@ -1,6 +1,6 @@
-"""Simulates clients that push, record the acknowledged pushes, and later check that the cluster still serves them.
+"""Simulates clients that push. Records every acknowledged push, and later checks that the cluster still serves it.
 
-Every push creates a tag of its own, so the tags of a repository are its history.
+Each push creates a unique tag, so a repository's tags show which pushes it contains.
 """
 
 import math
@@ -26,7 +26,7 @@ class Push:
     repository: Repository
     at_outpost: bool
     versions: dict[str, float]
-    """Maps each repository ID to a version that includes the push. Recovering a repository changes its ID."""
+    """Maps a repository ID to a version that includes the push. There may be several IDs, as recovery assigns a new one."""
     announced: bool = False
     """Whether doctor warned that this push might be lost, before a command accepted the loss."""
 
@@ -69,7 +69,7 @@ class Ledger:
         return True
 
     def accept(self, losses):
-        """Marks the pushes listed by ``doctor`` as possibly lost. Called before a command accepts their loss."""
+        """Marks the pushes that ``doctor`` listed as possibly lost. Call this before any command that accepts data loss."""
         for loss in losses:
             kept = loss["kept_version"] or 0
             for push in self.pushes:

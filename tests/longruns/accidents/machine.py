@@ -1,7 +1,7 @@
-"""A simulated node, built from its real folder like a real node, with its journal and objects in memory.
+"""A simulated node. It starts from a real folder on disk, but keeps its journal and objects in memory.
 
-When a node stops, its in-memory disk is saved under a number, which is written into ``data/.journal``. So copying, moving or
-deleting a data directory has the same effect as on a real node.
+When the node stops, its in-memory state is saved, and a number that identifies the state is written to ``data/.journal``.
+Copying, moving or deleting a data directory therefore has the same effect as on a real node.
 """
 
 import copy
@@ -27,7 +27,7 @@ from tests.support.fakes.journal import MemoryJournal
 from tests.support.in_process.runtime import Box
 
 serving = ContextVar["Machine"]("serving")
-"""The machine that answers the current request."""
+"""The ``Machine`` that is handling the current request."""
 
 
 class Blobs(FakeObjects):

@@ -53,11 +53,11 @@ WEIGHTS = {
     "lose_nodes": 4,
 }
 LAST = "found_second_cluster"
-"""This accident must be the last in its round: it may create a second cluster, and clients cannot tell the two apart."""
+"""The accident that always ends its round. It may create a second cluster, which clients would mistake for the first."""
 SETTINGS = {"outpost_after_s": 2, "client_requests_per_s": 0}
 IN_MEMORY = "/dev/shm" if shutil.disk_usage("/dev/shm").free > 2 * 1024**3 else None
 PATIENCE_S = 90.0
-"""How long doctor may report problems without printing a command."""
+"""The maximum time for which ``doctor`` may report a problem without suggesting a command."""
 STEPS_MAX = 20
 
 
@@ -71,7 +71,7 @@ class Report:
 
 @contextmanager
 def local_cluster(*, real=False):
-    """Yields a ``Deployment`` that has no cluster yet. Unless ``real`` is set, also yields its ``Simulation``."""
+    """Yields a ``Deployment`` without a cluster, and its ``Simulation``. The simulation is ``None`` if ``real`` is set."""
     with ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="accidents-", dir=IN_MEMORY))
         stack.enter_context(patch.dict(os.environ, {f"GITQUORUM_{name.upper()}": str(each) for name, each in SETTINGS.items()}))
@@ -117,7 +117,7 @@ class Seed:
         self._counts["pushes lost after an announcement"] += self._ledger.lost
 
     def _found(self, port):
-        """Starts a cluster and copies one node's folder. Usually also causes a first accident, chosen by topology."""
+        """Starts a cluster and backs up one node's folder. Most cluster layouts also get a predefined first accident."""
         deployment, rng, accidents = self._deployment, self._rng, self._accidents
         deployment.must("up", "--base-port", port, "--broker", "direct", "--admin", "ada", *rng.choice(CLUSTERS))
         for name in ("acme/web", "acme/api", "acme/docs")[: rng.randint(2, 3)]:
@@ -158,7 +158,7 @@ class Seed:
             time.sleep(min(10.0, 1.0 + (time.monotonic() - advised_at) / 2))
 
     def _follow(self, finding):
-        """Follows a finding's advice, and returns whether action was needed. All advice is a command, except freeing space."""
+        """Runs the commands that a finding suggests, or frees disk space if it says so. Returns whether action was needed."""
         if finding["fix"].startswith("free space") and (not finding["commands"] or self._rng.random() < 0.5):
             self._accidents.free_space(self._deployment.home.load().node(re.match(r"node-\d+", finding["detail"])[0]))
             return True

@@ -142,7 +142,7 @@ TABLE = dict(documented())
 KNOWN = known()
 
 
-def test_the_table_and_the_test_objects_cover_every_relevant_fsck_message() -> None:
+def test_every_relevant_fsck_message_is_documented_and_tested() -> None:
     assert len(list(documented())) == len(TABLE)
     assert set(KNOWN) - set(TABLE) == set()
     assert set(TABLE.values()) == {TAKEN, REFUSED, NEVER}
@@ -151,7 +151,7 @@ def test_the_table_and_the_test_objects_cover_every_relevant_fsck_message() -> N
 
 
 @pytest.mark.parametrize("message", [message for message in KNOWN if message in OBJECTS])
-async def test_a_push_is_accepted_or_refused_as_documented_in_the_table(tmp_path: Path, message: str) -> None:
+async def test_each_fsck_message_has_the_documented_effect_on_a_push(tmp_path: Path, message: str) -> None:
     pack = pack_of(file, root, good, *OBJECTS[message])
     said = strict_git(tmp_path, pack)
     unnoticed = not said and TABLE[message] == TAKEN  # git up to 2.37 knows badFilemode but never reports it

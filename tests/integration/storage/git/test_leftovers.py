@@ -13,7 +13,7 @@ from tests.support.in_process.insides import remembered_repositories
 from tests.support.values.git import MAIN, NAME, created, git, history, pack_of, pushed
 
 
-async def test_leftovers_are_removed_and_counted_and_the_repository_is_intact(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_cleanup_removes_leftover_files_without_damaging_the_repository(objects: DiskObjects, tmp_path: Path) -> None:
     things = history()
     await pushed(objects, await created(objects), pack_of(*things), {MAIN: things[-1].oid}, "one")
     folder, data = objects.path(str(NAME)), tmp_path / "data"
@@ -60,7 +60,7 @@ async def test_cached_state_about_repositories_is_bounded(tmp_path: Path, monkey
         await objects.close()
 
 
-async def test_foreign_files_are_left_alone(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_cleanup_does_not_remove_unrelated_files(objects: DiskObjects, tmp_path: Path) -> None:
     data = tmp_path / "data"
     (data / "journal.db").write_text("truth")
     (data / "keys" / "private").mkdir(parents=True)

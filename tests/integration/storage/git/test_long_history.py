@@ -1,4 +1,4 @@
-"""Follows a long history (7,000 commits, 176 tags) from a client's pack into a second node's repository."""
+"""Pushes a long history (7,000 commits, 176 tags), and checks that it reaches a second node's repository."""
 
 import subprocess
 from functools import partial

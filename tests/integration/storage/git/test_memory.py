@@ -58,7 +58,7 @@ def test_the_largest_process_is_killed_at_the_memory_limit(tmp_path: Path) -> No
     assert not watch.is_alive()
 
 
-async def test_a_killed_push_or_fetch_reports_the_lack_of_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_push_or_fetch_killed_at_the_memory_limit_reports_why(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     roomy = DiskObjects(tmp_path, GitLimits(warm_max=0, free_bytes_min=0))
     value = await filled(roomy)
     await roomy.close()

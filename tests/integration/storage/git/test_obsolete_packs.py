@@ -28,7 +28,7 @@ REPOSITORY = str(NAME)
 
 
 class Joined:
-    """A repository with a multi-pack index, after a repack into a single pack."""
+    """A repository that has a multi-pack index and has just been repacked into a single pack."""
 
     def __init__(self, objects: DiskObjects, before: Register, after: Register) -> None:
         assert objects.obsolete_packs is not None
@@ -68,7 +68,7 @@ async def test_the_repository_passes_integrity_checks_after_each_removal_step(jo
     assert pack_files(joined.folder) == files_of(joined.after)
 
 
-async def test_the_age_of_a_hidden_pack_is_measured_from_when_it_was_hidden(joined: Joined, tmp_path: Path) -> None:
+async def test_the_age_of_a_hidden_pack_starts_at_zero_when_it_is_hidden(joined: Joined, tmp_path: Path) -> None:
     base = f"{joined.folder}/objects/pack/{joined.first.name}"
     os.utime(f"{base}.idx", (0, 0))
     os.link(f"{base}.idx", tmp_path / "staged")
@@ -102,7 +102,7 @@ async def test_a_pack_stays_while_the_multi_pack_index_lists_it(joined: Joined) 
     assert joined.old <= await joined.shown()
 
 
-async def test_the_regular_index_rewrite_does_not_list_obsolete_packs_again(joined: Joined) -> None:
+async def test_rewriting_the_multi_pack_index_does_not_add_obsolete_packs_back(joined: Joined) -> None:
     await joined.obsolete_packs.leave_out(REPOSITORY, joined.old)
     register = joined.after
     for number in range(NEW_PACKS):
@@ -112,7 +112,7 @@ async def test_the_regular_index_rewrite_does_not_list_obsolete_packs_again(join
     assert named_in_index(joined.folder) == set(register.packs)
 
 
-async def test_a_pack_is_kept_unless_the_final_check_finds_it_unneeded(joined: Joined) -> None:
+async def test_a_pack_is_removed_only_if_a_final_check_confirms_that_it_is_unneeded(joined: Joined) -> None:
     await joined.hide(needed=None)
     assert joined.old <= await joined.shown()
     await joined.hide(needed={joined.first.name})
@@ -135,7 +135,7 @@ async def test_a_change_that_is_already_on_disk_does_not_pin_its_packs(joined: J
 
 
 async def test_a_change_does_not_rely_on_a_pack_that_is_being_removed(joined: Joined, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The change looks up its pack after the pack was chosen for removal, and is applied before the files are removed."""
+    """The pack is first chosen for removal. The change then looks it up, and is applied before the removal finishes."""
     began, go_on = threading.Event(), threading.Event()
 
     def stalled(folder: Path) -> set[str]:
@@ -166,7 +166,7 @@ async def test_a_hidden_pack_that_is_pushed_again_is_not_deleted(joined: Joined)
     assert not await joined.objects.checker.suspicion(REPOSITORY)
 
 
-async def test_removal_waits_for_earlier_git_processes_but_not_for_later_ones(joined: Joined) -> None:
+async def test_pack_removal_waits_only_for_git_processes_that_were_already_running(joined: Joined) -> None:
     large = blob(bytes(4 * 1024**2))
     await pushed(joined.objects, joined.after, pack_of(large), {"refs/tags/large": large.oid}, "large")
     earlier, later = (joined.objects.reader.export(REPOSITORY, Export("blob", large.oid)) for _ in range(2))

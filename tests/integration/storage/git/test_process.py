@@ -131,7 +131,7 @@ def test_git_errors_are_reported_without_paths() -> None:
     assert error_line("") == ""
 
 
-async def test_an_os_error_in_a_thread_is_raised_as_disk_refused() -> None:
+async def test_an_os_error_in_a_thread_is_converted_to_a_storage_error() -> None:
     threads = Threads(1)
     with pytest.raises(DiskRefused, match="No such file"):
         await threads.run(os.stat, "/nowhere")
@@ -181,7 +181,7 @@ async def test_a_failed_fetch_reports_the_error_and_output_of_git(objects: DiskO
 async def test_a_running_node_recreates_its_own_folders(
     objects: DiskObjects, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A node may restart in a large data directory while that directory is still being deleted."""
+    """Deleting a large data directory takes time, and the node may restart before the deletion has finished."""
     monkeypatch.setattr(store_module, "FREE_S", 0.0)
     things = history(1, os.urandom(MIB))
     data = objects.path(str(NAME)).parents[1]
@@ -241,7 +241,7 @@ def test_startup_refuses_a_git_too_old_to_enforce_the_limits(
         Git(tmp_path, GitLimits(), Threads(1))
 
 
-async def test_the_cpu_limit_of_a_sweep_grows_with_the_repository(objects: DiskObjects, monkeypatch) -> None:
+async def test_a_sweep_of_a_larger_repository_gets_more_cpu_time(objects: DiskObjects, monkeypatch) -> None:
     value, given, prlimit = await filled(objects), [], resource.prlimit
 
     def noting(pid, what, limits):

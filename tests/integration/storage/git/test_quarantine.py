@@ -74,7 +74,7 @@ async def test_a_small_pack_is_stored_inline_with_valid_checksums(objects: DiskO
     assert left_in_quarantine(objects) == []
 
 
-async def test_promoting_a_large_pack_moves_it_from_quarantine_to_the_stage(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_promoting_a_large_pack_moves_it_out_of_quarantine(objects: DiskObjects, tmp_path: Path) -> None:
     things = history(1, os.urandom(TINY_PACK_BYTES_MAX))
     received = await receive(objects, pack_of(*things))
     assert received.inline == ()
@@ -168,7 +168,7 @@ async def test_hostile_gitmodules_is_refused(objects: DiskObjects) -> None:
 
 
 async def test_links_to_missing_objects_are_refused(objects: DiskObjects) -> None:
-    """Every object passes this check on entry, so checking only direct links proves connectivity (docs/design.md)."""
+    """Every incoming object passes this check, so checking direct links is enough to prove connectivity (docs/design.md)."""
     file, root, tip = history()
     child = commit(root, tip)
     for held, missing in (((root, tip), file), ((file, tip), root), ((file, root, child), tip)):
@@ -222,10 +222,10 @@ async def test_a_delta_bomb_in_a_large_pack_hits_the_memory_limit(tmp_path: Path
     base = blob(bytes(65536))
     delta = varint(65536) + varint(65536 * 8000) + b"\x80" * 8000
     pack = pack_of(base, blob(os.urandom(TINY_PACK_BYTES_MAX)), extra=[ref_delta(base, delta)])
-    earlier = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss  # the peak of any earlier test's child process
+    earlier = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss  # peak memory of the children of earlier tests
     assert "ut of memory" in await refusal(store, pack)
     await store.close()
-    ours = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss  # a forked child inherits this peak until it executes git
+    ours = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss  # a forked child starts with this process's peak memory
     assert resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss <= max(600 * 1024, 1.1 * ours, earlier)
 
 
@@ -305,7 +305,7 @@ async def test_a_cancelled_push_stops_git_and_leaves_no_files(objects: DiskObjec
     assert git not in _children()
 
 
-async def test_only_large_packs_wait_for_a_slot_and_can_time_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_only_large_packs_have_to_wait_for_an_upload_slot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(quarantine, "TURN_WAIT_S", 0.05)
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, pushes_max=1))
     stuck = asyncio.Event()
@@ -362,7 +362,7 @@ async def test_a_shallow_push_is_refused_only_if_it_would_leave_a_gap_in_history
     assert await refusal(objects, pack_of(stranger), (stranger.oid,)) == "shallow update not allowed"
 
 
-async def test_the_examine_method_predicts_refusals_by_git(objects: DiskObjects) -> None:
+async def test_examine_refuses_the_ref_updates_that_git_would_refuse(objects: DiskObjects) -> None:
     register = await created(objects)
     first = history()
     file, root, tip = first
@@ -450,7 +450,7 @@ async def test_a_prestarted_git_process_is_not_used_if_its_folder_is_missing(tmp
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
     await _until_warm(store)
     (waiting,) = warm_processes(store)
-    os.rename(waiting.folder, tmp_path / "removed")  # a rename is atomic; git may be creating a file in the folder
+    os.rename(waiting.folder, tmp_path / "removed")  # rename, because deleting could race with git's writes
     more = history(1, b"more\n", things[-1])
     await pushed(store, register, pack_of(*more), {MAIN: more[-1].oid}, "two")
     assert waiting._spawned.process.returncode is not None
@@ -527,7 +527,7 @@ async def test_a_fast_forward_is_detected_from_the_pushed_commits_without_git(
     await pushed(objects, await created(objects), pack_of(*first), {MAIN: old.oid}, "one")
     child = commit(root, old)
     grandchild = commit(root, child)
-    monkeypatch.delattr(quarantine, "descends")  # so that no git process can be used
+    monkeypatch.delattr(quarantine, "descends")  # fails the test if the check falls back to git
     async with await receive(objects, pack_of(child, grandchild)) as received:
         assert await received.descends(old.oid, grandchild.oid) is True
 
@@ -568,5 +568,5 @@ async def _until_warm(store: DiskObjects) -> None:
 
 
 def _children() -> set[int]:
-    """Compare results as sets, because a child left by an earlier test may exit at any time."""
+    """Returns the PIDs of child processes. Compare PIDs, not counts: an earlier test's child may exit at any time."""
     return {child.pid for child in psutil.Process().children()}

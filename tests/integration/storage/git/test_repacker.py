@@ -78,7 +78,7 @@ async def test_a_pack_with_a_missing_or_an_extra_object_is_refused(
 
 
 async def test_a_pack_with_a_plausible_index_but_wrong_content_is_refused(objects: DiskObjects, tmp_path: Path) -> None:
-    """All checksums match and the index lists the right names. Only git detects that a blob's content differs."""
+    """All checksums match, and the index lists the expected object IDs. Only git can detect that one blob was altered."""
     register, things = await with_pushes(objects, 2)
     _, index = indexed(tmp_path, pack_of(*things, level=zlib.Z_NO_COMPRESSION))
     content = pack_of(blob(b"jello\n0"), *things[1:], level=zlib.Z_NO_COMPRESSION)

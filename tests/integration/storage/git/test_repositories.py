@@ -1,4 +1,4 @@
-"""A repository on disk always ends up matching its register, whatever it contained before and even after a crash."""
+"""A repository on disk always ends up matching its register. This is true from any initial state, and after a crash."""
 
 import asyncio
 import os
@@ -74,7 +74,7 @@ async def test_git_can_use_a_newly_created_repository(objects: DiskObjects) -> N
     assert list((objects.path(FOLDER).parent.parent / ".quarantine").iterdir()) == []
 
 
-async def test_a_push_stores_its_objects_and_refs_and_packs_are_read_only(objects: DiskObjects) -> None:
+async def test_a_push_stores_its_objects_in_a_read_only_pack(objects: DiskObjects) -> None:
     value, _ = await with_commits(objects)
     agree(objects, value)
     packs = list((objects.path(FOLDER) / "objects" / "pack").iterdir())
@@ -366,7 +366,7 @@ async def test_symlinks_are_not_followed_out_of_the_repository(objects: DiskObje
 
 
 @pytest.mark.parametrize("name", ["../x", "a/../b", ".quarantine/x", "a", "a/b/c", "a/.git", "a/b.lock", ""])
-async def test_invalid_names_are_refused_as_paths(objects: DiskObjects, name: str) -> None:
+async def test_an_invalid_repository_name_is_never_turned_into_a_path(objects: DiskObjects, name: str) -> None:
     with pytest.raises(BadRepositoryName):
         objects.path(name)
 

@@ -29,7 +29,7 @@ def committed(file: Thing, *parents: Thing) -> tuple[Thing, Thing]:
 
 
 def changed(old: Thing) -> tuple[Thing, bytes]:
-    """Returns the file with a word appended, together with the delta as stock git would send it."""
+    """Appends a word to the file. Returns the new blob, and the delta that stock git would send."""
     size = len(old.content)
     steps = range(0, size, MIB)  # each copy instruction has four bytes of offset and three of size
     copies = b"".join(b"\xff" + at.to_bytes(4, "little") + min(MIB, size - at).to_bytes(3, "little") for at in steps)

@@ -127,7 +127,7 @@ async def medium(source: DiskObjects) -> tuple[PackRef, InlinePack]:
     return pack, InlinePack(pack.sha256, *holder.content)
 
 
-async def test_a_medium_pack_is_staged_in_files_if_memory_is_half_full(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_a_medium_pack_is_staged_on_disk_if_the_buffer_is_half_full(objects: DiskObjects, source: DiskObjects) -> None:
     first, second, tiny = await medium(source), await medium(source), await small(source)
     objects._stage.small = SmallPacks(3 * first[0].size_bytes)
     await objects.stage_inline([first, second, tiny, first])
@@ -137,7 +137,7 @@ async def test_a_medium_pack_is_staged_in_files_if_memory_is_half_full(objects: 
 
 
 async def test_a_medium_pack_staged_on_disk_is_not_also_kept_in_memory(objects: DiskObjects, source: DiskObjects) -> None:
-    """If the pack was on disk when the change was accepted, the journal has no copy. So the synced files must be used."""
+    """The journal stores no copy of a pack that is already on disk, so the node must use the synced files."""
     pack, inline = await medium(source)
     await objects.stage_downloaded(pack, Holder(inline.pack, inline.index).read)
     await objects.stage_inline([(pack, inline)])
@@ -301,7 +301,7 @@ async def test_a_download_is_refused_when_the_disk_is_full(source: DiskObjects, 
     await store.close()
 
 
-async def test_packs_are_looked_up_in_memory_and_both_disk_locations(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_a_pack_staged_in_memory_or_on_disk_is_not_reported_as_missing(objects: DiskObjects, source: DiskObjects) -> None:
     value = await created(objects)
     little, inline = await small(source)
     big, holder = await large(source)
@@ -359,10 +359,10 @@ async def test_a_small_pack_is_eventually_evicted_from_memory(objects: DiskObjec
     assert not objects.inline(received.packs)
 
 
-async def test_writing_a_whole_register_releases_the_packs_of_older_changes(
+async def test_applying_a_snapshot_releases_the_staged_packs_of_older_changes(
     objects: DiskObjects, source: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Otherwise, after a rejoin or a snapshot, even replaced or deleted packs would stay staged until the next start."""
+    """Otherwise a rejoin or a snapshot would leave even replaced or deleted packs staged until the node restarts."""
     monkeypatch.setattr(stage_module, "CONDEMNED_S", -1.0)
     monkeypatch.setattr(stage_module, "REAP_S", 0.0)
     values, packs = [await created(objects)], []
@@ -437,7 +437,7 @@ async def test_two_pushes_of_one_transaction_do_not_share_a_folder(objects: Disk
     await received.discard()
 
 
-async def test_a_cancelled_lookup_keeps_the_pack_of_an_accepted_change(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_a_cancelled_lookup_does_not_discard_a_needed_pack(objects: DiskObjects, source: DiskObjects) -> None:
     value, (pack, holder) = await created(objects), await large(source)
     await objects.stage_downloaded(pack, holder.read)
     change = moved(value, {}, [pack], "accepted")

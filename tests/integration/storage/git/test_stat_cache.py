@@ -115,7 +115,7 @@ async def test_a_stray_file_that_affects_git_is_reported_and_removed(objects: Di
 @pytest.mark.parametrize("name", [".", "objects/pack", "refs"])
 async def test_an_unreadable_or_missing_folder_is_detected_and_repaired(objects: DiskObjects, name: str) -> None:
     value = await filled(objects)
-    await objects.materialise(value)  # nothing is left in refs
+    await objects.materialise(value)  # packs all refs, so that no loose ref remains
     await trusted(objects, value.name)
     folder = objects.path(value.name) / name
     for harm in (lambda: folder.chmod(0), lambda: folder.rename(objects.path(value.name).with_name("elsewhere"))):

@@ -150,7 +150,7 @@ def ref_of(path: Path, index: Path) -> PackRef:
 
 
 @pytest.mark.parametrize("part", ["pack", "index"])
-async def test_a_modified_pack_or_index_is_downloaded_again_even_if_it_is_staged(objects: DiskObjects, part: str) -> None:
+async def test_a_repair_downloads_a_damaged_pack_even_if_a_copy_is_staged(objects: DiskObjects, part: str) -> None:
     value = await filled(objects)
     path, index = pack_here(objects, value)
     ref, whole = ref_of(path, index), {False: path.read_bytes(), True: index.read_bytes()}
@@ -216,7 +216,7 @@ async def test_unsynced_files_are_synced_before_they_are_rescued(objects: DiskOb
 
 
 async def test_syncing_a_repository_also_syncs_a_repaired_pack(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
-    """If the pack were synced separately and that sync failed, the next check would find the pack intact and trust it."""
+    """A separate sync of the pack could fail. The next check would then trust a pack that looks intact but is not durable."""
     value = await filled(objects)
     path, index = pack_here(objects, value)
     ref, whole = ref_of(path, index), {False: path.read_bytes(), True: index.read_bytes()}

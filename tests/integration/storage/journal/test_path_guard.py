@@ -77,7 +77,7 @@ def replace_log(data: Path, old: Path) -> None:
 
 
 def link(data: Path, old: Path) -> None:
-    """Moves the data directory, and hard-links the same files into a new one."""
+    """Moves the data directory aside, and replaces it with a directory of hard links to the same files."""
     rename(data, old)
     shutil.copytree(data.with_name("aside"), data, copy_function=os.link)
 
@@ -91,7 +91,7 @@ def overwrite_log(data: Path, old: Path) -> None:
 
 
 def cut_log(data: Path, old: Path) -> None:
-    """Truncates the log to its first frame. A smaller cut might remove only the unused end of the file."""
+    """Truncates the log to its first frame. Removing less might affect only the unused space at the end of the file."""
     os.truncate(data / f"{DATABASE}-wal", 32 + 24 + 4096)
 
 
@@ -111,7 +111,7 @@ STRIKES: list[Strike] = [
 
 
 async def lived(tmp_path: Path) -> tuple[SqliteJournal, Path, Path]:
-    """Returns an open journal, its data directory, and an older copy of that directory without the last promise."""
+    """Returns an open journal, its data directory, and a copy of the directory made before the last promise."""
     data, old = tmp_path / "data", tmp_path / "old"
     journal = await asyncio.to_thread(open_, data)
     await journal.epochs.found((journal.identity.journal,), 1)
@@ -149,7 +149,7 @@ async def test_the_loss_of_the_journal_is_detected_even_without_a_write(tmp_path
 
 
 @pytest.mark.parametrize("strike", STRIKES)
-async def test_replacement_journal_files_are_not_modified(tmp_path: Path, strike: Strike) -> None:
+async def test_closing_a_journal_does_not_modify_files_that_replaced_its_own(tmp_path: Path, strike: Strike) -> None:
     journal, data, old = await lived(tmp_path)
     strike(data, old)
     before = contents(data) if data.exists() else {}
@@ -163,7 +163,7 @@ def checkpoint(journal: SqliteJournal) -> "asyncio.Future[list[tuple[int, ...]]]
 
 
 async def closed_copy(data: Path, old: Path) -> SqliteJournal:
-    """Copies the database while the journal is closed and has no log. Returns the reopened journal."""
+    """Closes the journal so that no write-ahead log remains, and copies the database. Returns the reopened journal."""
     await (await asyncio.to_thread(open_, data)).close()
     shutil.copy(data / DATABASE, old)
     return await asyncio.to_thread(open_, data)
@@ -183,7 +183,7 @@ async def backed_up(data: Path, old: Path) -> SqliteJournal:
 async def test_an_older_database_paired_with_an_intact_log_is_detected(
     tmp_path: Path, copied: Callable[[Path, Path], Awaitable[SqliteJournal]], idle: bool
 ) -> None:
-    """The write count in the log is still current, so the next start would otherwise trust both the log and the database."""
+    """The log still has the current write count. Without this check, the next startup would trust the outdated database."""
     data, old = tmp_path / "data", tmp_path / "old"
     journal = await copied(data, old)
     await promised(journal, 2)
@@ -203,10 +203,10 @@ async def test_an_older_database_paired_with_an_intact_log_is_detected(
 
 @pytest.mark.parametrize("killed", [False, True])
 @pytest.mark.parametrize("copied", [closed_copy, backed_up])
-async def test_an_older_database_with_an_intact_log_forces_a_rejoin_at_startup(
+async def test_a_node_must_rejoin_if_its_database_is_older_than_its_log(
     tmp_path: Path, copied: Callable[[Path, Path], Awaitable[SqliteJournal]], killed: bool
 ) -> None:
-    """The write count is stored in the log, so the other nodes would not notice the rollback either."""
+    """The log still has the current write count, so peers could not detect this rollback."""
     data, old, left = tmp_path / "data", tmp_path / "old", tmp_path / "left"
     journal = await copied(data, old)
     await promised(journal, 2)
@@ -223,7 +223,7 @@ async def test_an_older_database_with_an_intact_log_forces_a_rejoin_at_startup(
 
 
 async def test_a_log_is_not_checkpointed_into_an_older_database(tmp_path: Path) -> None:
-    """After such a checkpoint, the older database would have the newest stamp but lack the writes of an earlier log."""
+    """A checkpoint would give the older database the newest stamp, although that database lacks earlier writes."""
     data, old = tmp_path / "data", tmp_path / "old"
     journal = await closed_copy(data, old)
     await promised(journal, 2)
@@ -236,7 +236,7 @@ async def test_a_log_is_not_checkpointed_into_an_older_database(tmp_path: Path) 
 
 
 async def test_repeated_checkpoints_are_not_mistaken_for_an_older_copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A copy of the files taken after any write is still trusted, even while scrub reads and VACUUM run concurrently."""
+    """The files can be copied after any write and are still trusted, even if the scrub and VACUUM are running."""
     monkeypatch.setattr(wal_guard, "CHECKPOINT_PAGES", 20)
     monkeypatch.setattr(wal_guard, "RETRY_PAGES", 5)
     data = tmp_path / "data"
@@ -258,7 +258,7 @@ async def test_repeated_checkpoints_are_not_mistaken_for_an_older_copy(tmp_path:
 
 
 async def test_an_external_checkpoint_is_not_mistaken_for_an_older_copy(tmp_path: Path) -> None:
-    """An external reader blocks the node's checkpoint and then runs its own, so the database ends up with an earlier stamp."""
+    """Another program blocks the node's checkpoint and then checkpoints the log itself. This leaves an older stamp behind."""
     journal, data, _ = await lived(tmp_path)
     with closing(sqlite3.connect(data / DATABASE, isolation_level=None)) as reader:
         reader.execute("BEGIN")
@@ -291,7 +291,7 @@ async def test_an_untouched_journal_is_never_reported_as_missing(tmp_path: Path)
 
 
 async def test_no_promise_is_made_after_the_log_was_emptied(tmp_path: Path) -> None:
-    """The write would follow a hole in the log, where recovery would not find it."""
+    """A new write would land after a gap in the log, and crash recovery would never find it."""
     journal, data, _ = await lived(tmp_path)
     os.truncate(data / f"{DATABASE}-wal", 0)
     with pytest.raises(StorageError, match="was overwritten while"):
@@ -301,7 +301,7 @@ async def test_no_promise_is_made_after_the_log_was_emptied(tmp_path: Path) -> N
 
 
 async def test_briefly_missing_files_are_still_reported_as_missing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise the journal would stay failed until the node was restarted manually."""
+    """Without this report, the failed journal would stay unusable until an operator restarted the node."""
     journal, _, _ = await lived(tmp_path)
     answers = ["it was removed", ""]
     monkeypatch.setattr(writer(journal), "_moved", lambda: answers.pop(0))
@@ -311,8 +311,8 @@ async def test_briefly_missing_files_are_still_reported_as_missing(tmp_path: Pat
     await journal.close()
 
 
-async def test_a_full_disk_is_not_mistaken_for_an_older_copy(tmp_path: Path) -> None:
-    """The failed write is counted and then rolled back, so the next transaction reads a lower write count than expected."""
+async def test_a_write_to_a_full_disk_is_not_mistaken_for_a_restored_backup(tmp_path: Path) -> None:
+    """The failed write raises the write count but is rolled back. The next transaction then finds an unexpectedly low count."""
     journal, _, _ = await lived(tmp_path)
 
     def refuse(db: sqlite3.Connection) -> None:
@@ -352,7 +352,7 @@ async def test_a_reopened_journal_does_not_trust_replacement_files(tmp_path: Pat
 
 
 @pytest.mark.usefixtures("hurry")
-async def test_the_original_files_are_trusted_when_they_reappear(tmp_path: Path) -> None:
+async def test_journal_files_are_trusted_again_after_they_are_moved_back(tmp_path: Path) -> None:
     journal, data, old = await lived(tmp_path)
     rename(data, old)
     with pytest.raises(StorageError, match="was removed"):
@@ -364,7 +364,7 @@ async def test_the_original_files_are_trusted_when_they_reappear(tmp_path: Path)
     await following.close()
 
 
-async def test_the_original_files_are_not_trusted_if_overwritten_with_an_older_copy(tmp_path: Path) -> None:
+async def test_journal_files_are_not_trusted_after_an_older_copy_overwrites_them(tmp_path: Path) -> None:
     data, old = tmp_path / "data", tmp_path / "old"
     journal = await closed_copy(data, old)
     await promised(journal, 2)
@@ -379,9 +379,7 @@ async def test_the_original_files_are_not_trusted_if_overwritten_with_an_older_c
 
 
 @pytest.mark.usefixtures("hurry")
-async def test_reopening_the_journal_waits_for_its_disk_and_reports_why(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_journal_is_reopened_only_when_its_disk_is_ready(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     journal, data, old = await lived(tmp_path)
     remove(data, old)
     await journal.check_gone()

@@ -118,7 +118,7 @@ async def test_the_files_of_a_batch_are_looked_up_concurrently():
     assert await in_bucket.missing(SimpleNamespace(has=has), files) == set(files[::2])
 
 
-async def test_a_lost_file_can_be_uploaded_again_without_permission_to_list_the_bucket(cluster, server):
+async def test_offering_a_lost_file_for_upload_needs_no_permission_to_list_the_bucket(cluster, server):
     server.fault, files = "unlisted", cluster[A].service.files
     await upload(cluster, A, b"logo")
     assert not await files.offer(await cluster.read(A), [file_of(b"logo")])
