@@ -1,6 +1,6 @@
-"""``python -m tests.longruns.growing``: a cluster grows and its first nodes leave, while stock git pushes and clones.
+"""``python -m tests.longruns.growing``: adds nodes to a cluster and removes the original ones, while git pushes and clones.
 
-With ``--release``, that checkout (with its own ``.venv``) creates the cluster and its data, and the cluster is upgraded first.
+``--release`` names an older checkout with its own ``.venv``. That release creates the cluster and its data, before an upgrade.
 The data includes large files, a fork and a webhook. Half of the clients use SSH, and each request goes to a random node. The
 run fails if a push is refused or lost, if a clone fails, or if webhooks, audit, backup or restore miss anything.
 """

@@ -1,4 +1,4 @@
-"""Speeds up seeds by caching repeated parsing and verification, and by skipping doctor's SSH handshakes."""
+"""Speeds up simulated runs. It caches the results of parsing and verification, and skips the SSH handshakes of ``doctor``."""
 
 import copy
 import gc
@@ -20,7 +20,7 @@ _verify = lru_cache(4096)(VerifyKey.verify)
 
 @contextmanager
 def shortcuts(settings):
-    """``settings`` stands in for environment variables: its values override every configuration file."""
+    """Enables the speed-ups. The values in ``settings`` override every configuration file, as environment variables would."""
 
     def from_file(path):
         values = read_toml(path) | settings

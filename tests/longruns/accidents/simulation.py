@@ -33,7 +33,7 @@ from tests.support.in_process.runtime import SimulatedLoop
 
 NEVER_S = 1e9
 POLL_S = 0.7
-"""A long poll interval for commands, because one request costs more CPU than simulating an idle node for a second."""
+"""How often commands poll. The interval is long, because a request costs more CPU than a simulated second of an idle node."""
 
 
 class Simulation:
@@ -172,7 +172,7 @@ class _SerialExecutor(ExitStack):
 
 
 class _KeyedNetwork(Network):
-    """Like the real envelope check, refuses a message unless the receiver knows the sender's key. Vouchers are exempt."""
+    """A network that refuses a message if the receiver does not know the sender's key. Only vouchers skip this check."""
 
     def __init__(self, machines):
         super().__init__()
@@ -249,7 +249,7 @@ class _Forwarded:
 
 
 class _Serving:
-    """A proxy for an attribute of the machine that is serving the current request."""
+    """A proxy that looks up an attribute on whichever simulated machine serves the current request."""
 
     def __init__(self, path):
         self._path = path.split(".")
@@ -260,7 +260,7 @@ class _Serving:
 
 @cache
 def _application():
-    """All nodes share one application, because building it takes longer than most seeds."""
+    """Builds one web application for all nodes, because building it takes longer than most simulated runs."""
     service, config = _Serving("service"), _Serving("config")
     return create_app(
         service,

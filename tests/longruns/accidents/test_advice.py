@@ -1,4 +1,4 @@
-"""Whenever a cluster is stuck, ``doctor`` names the cause and exits with 1. Its suggested commands fix it and do not hang."""
+"""``doctor`` must explain why a cluster is stuck, and exit with 1. The suggested commands must fix it without hanging."""
 
 import random
 import shutil
@@ -43,7 +43,7 @@ class Operator:
             shutil.rmtree(node.folder)
 
     def advice(self, *options):
-        """Returns the only finding that suggests commands."""
+        """Runs ``doctor``. Exactly one finding must suggest commands, and that finding is returned."""
         time.sleep(3)
         result = self.deployment.run("doctor", "--json", *options)
         assert result.code == Exit.FAILED
@@ -107,7 +107,7 @@ def test_an_interrupted_replacement_can_be_run_again(operator):
     operator.assert_healthy()
 
 
-def test_doctor_does_not_propose_data_loss_while_a_node_can_still_be_started(operator):
+def test_doctor_prefers_starting_a_stopped_node_to_accepting_data_loss(operator):
     first, second, _ = operator.up()
     for node in (first, second):
         processes.kill(node)

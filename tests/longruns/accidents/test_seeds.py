@@ -1,4 +1,4 @@
-"""Checks that a few seeds pass, and that each bug fix is needed. ``make test-accidents`` runs many more seeds."""
+"""Runs a few seeds, and checks that some seed fails without each bug fix. ``make test-accidents`` runs many more seeds."""
 
 import pytest
 
@@ -9,7 +9,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("seed", [0, 2, 70, 74, 206, 344])
-def test_following_the_advice_of_doctor_repairs_operator_errors(seed):
+def test_the_commands_suggested_by_doctor_repair_operator_errors(seed):
     report = run(seed)
     assert not report.violation, "\n".join(report.trace)
     assert any(name.startswith("advice") for name in report.counts)
@@ -17,13 +17,13 @@ def test_following_the_advice_of_doctor_repairs_operator_errors(seed):
 
 @pytest.mark.long
 @pytest.mark.parametrize("fix", FIXES)
-def test_each_disabled_fix_is_detected_by_a_seed(fix):
+def test_a_simulated_run_fails_when_a_bug_fix_is_disabled(fix):
     assert not run(FIXES[fix].seed).violation
     with FIXES[fix].removed():
         assert run(FIXES[fix].seed).violation
 
 
 @pytest.mark.long
-def test_the_advice_works_on_real_processes():
+def test_the_commands_suggested_by_doctor_work_on_real_processes():
     report = run(1, real=True)
     assert not report.violation, "\n".join(report.trace)

@@ -21,7 +21,7 @@ REPOSITORIES = [NAME.key, *(RepoId(f"{NAME.key}-{number}") for number in range(1
 
 
 async def promises(node: Subject, told: RecordedEvents) -> list[str]:
-    """Reports acknowledged operations that are missing, and aborted ones that took effect."""
+    """Reports an error if an acknowledged operation is missing, or if an aborted operation took effect."""
     journal, wrong = node.journal, []
     replica = await node.replica()
     record, register = replica.voter.record, replica.applied_register
@@ -114,8 +114,8 @@ def _repository(node: Subject, register: Register) -> list[str]:
 
 
 async def leftovers(node: Subject) -> list[str]:
-    """Reports unfinished files that survived the replay. A pack may stay staged in three cases: the journal references it, it
-    was referenced at startup (the next start removes it), or it was just applied (it is removed a minute later)."""
+    """Reports unfinished files that remain after journal replay. A staged pack is allowed if the journal references it now or
+    did so at startup; the next start removes it. A pack that was just applied may also stay staged for one minute."""
     named = await node.journal.packs_in_use() | held_packs(node.store)
     wrong = [f"left in {QUARANTINE}: {path.name}" for path in (node.data_dir / QUARANTINE).iterdir()]
     wrong += [f"left in {TRASH}: {path.name}" for path in (node.data_dir / TRASH).iterdir()]

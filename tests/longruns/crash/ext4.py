@@ -58,8 +58,8 @@ class Ext4:
             time.sleep(0.05)
         else:
             _run("umount", self.path)
-        # A starting container briefly copies all mounts. While such a copy exists, mounting the image again would return the
-        # old file system, which is still shut down.
+        # Wait for the loop device to be released. A container that is starting on this host briefly copies all mounts, and
+        # so keeps the shut-down file system alive. Mounting the image during that time would return that file system.
         give_up_at = time.monotonic() + 10
         while self._devices() and time.monotonic() < give_up_at:
             time.sleep(0.02)
@@ -100,7 +100,7 @@ class Ext4:
 
 
 def release_stale(prefix: str) -> None:
-    """Removes the mounts left by killed runs. Their folder names start with ``prefix`` and the process ID."""
+    """Removes the mounts left by killed runs. A run's folder name starts with ``prefix``, followed by the run's process ID."""
     for line in Path("/proc/self/mounts").read_text().splitlines():
         path = Path(line.split()[1])
         found = re.fullmatch(re.escape(prefix) + r"(\d+)-.*", path.parent.name)

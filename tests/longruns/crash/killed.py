@@ -1,9 +1,9 @@
-"""Repeatedly kills all three nodes while clients push. They also store idle repositories, which are not checked at startup.
+"""Repeatedly kills all three nodes while clients push. The nodes also store idle repositories, which startup does not check.
 
     python -m tests.longruns.crash.killed [--pushes 1000] [--kills 5] [--idle 200]
 
-Afterwards, without a scrub, every acknowledged push must be in each node's history, stock git must find the same intact
-repository on each disk, and no unfinished file may remain. A kill counts only if the next start had something to replay.
+In the end, without a scrub, each node's history must contain every acknowledged push. Stock git must find the same intact
+repository on each disk, and no unfinished file may remain. A kill is counted only if the restart had to replay something.
 """
 
 import argparse

@@ -40,7 +40,7 @@ REPOSITORIES = tuple(RepositoryName("alice", f"r{number}") for number in range(3
 BRANCHES = 4
 SMALL_PACKS, LARGE_PACKS = 24, 4
 STEPS_MAX, DELAY_S_MAX = 24, 0.06
-"""The power is cut after a random number of request events plus a random delay. This works on both slow and fast machines."""
+"""Upper bounds on the number of request events and on the extra delay before a power cut. Counting events suits any machine."""
 LIFE_S_MAX = 8.0
 PATIENCE_S = 60.0
 PREFIX = "gitquorum-power-"
@@ -56,7 +56,7 @@ class Report:
     in_flight: int = 0
     """The number of requests that were in flight during a power cut. Such a request may or may not have taken effect."""
     survived: int = 0
-    """How many of the requests in flight turned out to have taken effect."""
+    """The number of requests that were in flight during a power cut and still took effect."""
     busy_cuts: int = 0
     """The number of cuts during which a request was in flight."""
     wrong: list[str] = field(default_factory=list)
@@ -157,7 +157,7 @@ class Cuts:
                 group.create_task(self._writer(node, tell, name, random.Random(f"{seed} {name}")))
 
     async def _writer(self, node: Subject, tell: Callable[..., None], name: RepositoryName, chance: random.Random) -> None:
-        """Acts as one client. Returns when a request fails, which must happen once the disk is gone."""
+        """Sends requests until one fails. A request must fail once the disk has lost power."""
         key = str(name)
         while True:
             exists = (await node.replica(name.key)).register.exists
@@ -178,12 +178,12 @@ class Cuts:
             elif any(one["kind"] in ("rejected", "no") for one in told):
                 tell("refused", repository=key)
             else:
-                return  # unknown outcome, or aborted by the power cut; checked after the next start
+                return  # the outcome is unknown, or the power cut aborted the request; the next start checks it
 
     def _child(
         self, function: Callable[[Callable[..., None]], Any], cut_after: tuple[int, float] | None
     ) -> list[dict[str, Any]]:
-        """Runs ``function`` in a child process. ``cut_after`` is (messages, seconds) to wait for before cutting the power."""
+        """Runs ``function`` in a child process. ``cut_after=(n, s)`` cuts the power s seconds after the n-th message."""
         ours, theirs = socket.socketpair()
         pid = os.fork()
         if pid == 0:
@@ -213,7 +213,7 @@ class Cuts:
                     cut_at = time.monotonic() + cut_after[1]
             if cut_after is not None:
                 self.disk.cut()
-                # Messages sent before the cut still count, so read them before killing the process.
+                # The child may have sent messages just before the cut. Read them before killing it.
                 ours.setblocking(False)
                 with contextlib.suppress(BlockingIOError):
                     while data := ours.recv(65536):
@@ -248,7 +248,7 @@ class Cuts:
         tell("found", problems=problems, repositories=found)
 
     def _compare(self, found: dict[str, Any]) -> list[str]:
-        """Compares the recovered state with the responses to clients. Requests in flight have been settled by now."""
+        """Compares the recovered state with what the clients were told. No request is still in doubt at this point."""
         wrong = []
         for name, there in found["repositories"].items():
             for version, digest in self.memory.digests[name].items():
@@ -306,7 +306,7 @@ def main(arguments: list[str]) -> int:
         sys.stderr.write(f"cannot be run here: {why}\n")
         return 2
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # so that SIGTERM also releases the disk
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # exit cleanly on SIGTERM, so that the disk is unmounted
     release_stale(PREFIX)
     base = Path("/dev/shm") if os.access("/dev/shm", os.W_OK) else None
     with tempfile.TemporaryDirectory(prefix=f"{PREFIX}{os.getpid()}-", dir=base) as folder:

@@ -1,7 +1,7 @@
-"""The short operations during which faults are injected. Each starts from a prepared disk and runs until the node is idle.
+"""Defines the scripts: short operations into which faults are injected.
 
-``operation`` may be called again, before or after a restart. It continues from the current state, and returns whether it
-succeeded.
+Each script starts from a prepared disk and runs until the node is idle. Its ``operation`` function returns whether it
+succeeded. The function may be called again, even after a restart, and then continues from the current state.
 """
 
 import asyncio
@@ -94,7 +94,7 @@ async def _created(script: Script, node: Subject) -> bool:
 
 
 async def _push(script: Script, node: Subject) -> bool:
-    """Pushes the next branch. If that only completes an in-doubt push from before the restart, pushes one more branch."""
+    """Pushes the next branch. The attempt may merely complete a push that a restart left in doubt; then it pushes another."""
     replica = await node.replica()
     for number, pack in enumerate(script.packs):
         ref = RefName(f"refs/heads/b{number}")
@@ -117,7 +117,7 @@ async def _created_at_the_highest_level(script: Script, node: Subject) -> bool:
 
 
 async def _push_inline(script: Script, node: Subject) -> bool:
-    """Like ``_push``, but succeeds only if the node has treated the pack as small (O1)."""
+    """Like ``_push``, but succeeds only if the node classified the pack as small enough to be inline (O1)."""
     return await _push(script, node) and bool(node.store.inline(pack.ref for pack in script.packs))
 
 
@@ -140,7 +140,7 @@ async def _fork(script: Script, node: Subject) -> bool:
 
 
 async def _delete(script: Script, node: Subject) -> bool:
-    """Deletes the repository, or creates it if it is absent. May first settle an in-doubt change from before the restart."""
+    """Deletes the repository, or creates it if it is absent. Retries once if the attempt only completed an earlier change."""
     replica = await node.replica()
     for _ in range(2):
         existed = replica.register.exists
@@ -166,7 +166,7 @@ def _only_listed_packs(node: Subject, register: Register) -> bool:
 
 
 async def _remove_obsolete(node: Subject) -> None:
-    """Runs both rounds of obsolete pack removal (K4). A round skips its work if the disk takes more than a few seconds."""
+    """Removes obsolete packs, which takes two rounds (K4). A round gives up if the disk needs more than a few seconds."""
     _, removal = packing_parts(node.runtime)
     removal._keep_s = 0.0
     if not node.hindered:
@@ -176,7 +176,7 @@ async def _remove_obsolete(node: Subject) -> None:
 
 
 async def _join(script: Script, node: Subject) -> bool:
-    """Repacks (K2, K5) and removes the obsolete packs (K4). After a restart, may settle an in-doubt repack instead."""
+    """Repacks (K2, K5) and removes the obsolete packs (K4). If a restart left a repack in doubt, may complete that one."""
     replica, (joining, _) = await node.replica(), packing_parts(node.runtime)
     try:
         if len(replica.register.packs) > 1:

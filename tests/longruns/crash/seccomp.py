@@ -94,7 +94,7 @@ def why_not() -> str:
 
 
 def install(names: Collection[str] = NUMBERS) -> int:
-    """Starts intercepting these calls, and returns the listener. The process must be single-threaded. Raises ``OSError``."""
+    """Intercepts the named system calls, and returns the listener. The process must be single-threaded. Raises ``OSError``."""
     libc = ctypes.CDLL(None, use_errno=True)
     program = _program([NUMBERS[name] for name in names])
     code = ctypes.create_string_buffer(program, len(program))
@@ -110,7 +110,7 @@ def install(names: Collection[str] = NUMBERS) -> int:
 
 
 def receive(listener: int) -> Call | None:
-    """Returns the next call, or ``None`` if the call vanished before it was read. Blocks until the listener is readable."""
+    """Waits for the next intercepted system call. Returns ``None`` if that call was interrupted before it could be read."""
     buffer = bytearray(80)
     try:
         fcntl.ioctl(listener, IOCTL_RECEIVE, buffer)

@@ -47,7 +47,7 @@ class Report:
     script: str
     fault: str
     struck: Counter[str] = field(default_factory=Counter)
-    """For each system call, the number of points at which the fault was injected."""
+    """The number of injected faults, keyed by the name of the system call."""
     wrong: list[str] = field(default_factory=list)
     outcomes: Counter[str] = field(default_factory=Counter)
     pages_lost: int = 0
@@ -117,7 +117,7 @@ class Place:
     async def _done(self, node: Subject) -> bool:
         try:
             return await self.script.operation(self.script, node)
-        except NotAMember as error:  # its journal is gone
+        except NotAMember as error:  # the node has lost its journal
             node.tell("no", reason=str(error))
             return False
 
@@ -153,7 +153,7 @@ class Place:
         tell("checked", problems=problems)
 
     def strike(self, fault: Fault, report: Report, *, restart_first: bool = False) -> bool:
-        """Runs the script once with the fault, and checks the disk. Returns whether the fault was injected."""
+        """Runs the script once, injects ``fault``, and checks the disk. Returns False if the fault never fired."""
         self.fresh()
         seen = self.run_process(lambda tell, room: asyncio.run(self._operate(tell, room, fault)), fault)
         if not seen.fired:
@@ -164,7 +164,7 @@ class Place:
         problems += judge(fault, seen, self.script.nodes == ALONE)
         report.outcomes[outcome_of(seen)] += 1
         if struck_at_start := fault.kind == "gone" and not seen.started:
-            pass  # the node may have opened the replacement folder, so check that folder
+            pass  # the folder was replaced during startup, so the node may be using the new folder; check that one
         elif fault.kind == "gone":
             shutil.rmtree(self.data, ignore_errors=True)
             self.data.with_name(watch.KEPT).rename(self.data)
@@ -184,7 +184,7 @@ class Place:
 
 
 def judge(fault: Fault, seen: Seen, alone: bool) -> list[str]:
-    """Checks the process's reports. On a single node (``alone``), the second operation always needs a new journal write."""
+    """Checks the child's reports. A single node (``alone``) must not acknowledge a second operation if journal fsync failed."""
     told = seen.told
     kinds = [one["kind"] for one in told]
     states = [one for one in told if one["kind"] == "state"]
@@ -227,13 +227,13 @@ def points_of(place: Place) -> Counter[str]:
 
 
 def faults(kind: str, points: Counter[str]) -> list[Fault]:
-    """Returns one fault for each system call in a fault-free run."""
+    """Returns a fault of this kind for each system call counted in ``points``."""
     calls = [call for call in sorted(points) if kind != "full" or call in watch.NEEDS_ROOM]
     return [Fault(kind, call, number) for call in calls for number in range(1, points[call] + 1)]
 
 
 def spread(everything: list[Fault], share: tuple[int, int]) -> list[Fault]:
-    """Selects every N-th fault, starting with the I-th. N is reduced for a short list, so that a few faults are selected."""
+    """Selects every N-th fault, starting with the I-th. ``share`` is (I, N). N is lowered if it would select too few faults."""
     number, of = share
     step = max(1, min(of, len(everything) // FEW))
     return everything[number % step :: step]

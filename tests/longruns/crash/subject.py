@@ -1,7 +1,7 @@
 """The node under fault injection: the real runtime, journal and object store on real files, with a fake network.
 
-``Subject`` is one run of that node. Whenever a client or peer would receive a durability promise, the node reports it to
-``tell``, so that the later check knows what must be on disk.
+``Subject`` is one run of that node. Whenever the node would promise a client or peer that data is durable, it calls ``tell``.
+The checks later use these calls to determine what must be on disk.
 """
 
 import asyncio
@@ -54,10 +54,10 @@ Tell = Callable[..., None]
 LINGER_S = 0.002
 LIMITS = GitLimits(free_bytes_min=0, warm_max=0)
 HURRY = {"SYNC_DELAY_S": 0.01, "APPLY_PAUSE_S_MAX": 0.1, "SYNC_PAUSE_S_MAX": 0.1}
-"""Shorter pauses for the applier, in seconds, because the node is run thousands of times."""
+"""Shorter pauses for the applier, in seconds. They save time, because the tests start the node thousands of times."""
 
 PATIENCE_S, HINDERED_S = 30.0, 3.0
-"""Timeouts for required events, and for events that may be prevented by a fault. No check depends on ``HINDERED_S``."""
+"""``PATIENCE_S`` limits waits that must succeed. ``HINDERED_S`` limits waits that a fault may block; no check depends on it."""
 
 
 def hurry() -> None:
@@ -124,7 +124,7 @@ class Subject:
 
     async def start(self) -> None:
         """Starts the node. Raises ``NodeError`` if it refuses to start."""
-        deadline = {"prepare_timeout_s": self.patience_s} if len(self._nodes) == 1 else {}  # a single node waits only for disk
+        deadline = {"prepare_timeout_s": self.patience_s} if len(self._nodes) == 1 else {}  # only the disk can cause delay
         settings = config(self.data_dir, self._nodes, free_bytes_min=self.free_bytes_min, bitmap_objects=1, **deadline)
         self.journal = await asyncio.to_thread(
             SqliteJournal.open, self.data_dir, node=A, cluster=settings.cluster, linger_s=LINGER_S
@@ -145,7 +145,7 @@ class Subject:
             epochs=epochs,
             hooks=HookEdges(lambda: (b"",), HttpReceivers(), MemoryMarks()),
         )
-        # The peer answers no heartbeats, but the node must still ask it for history and packs, even on a slow machine.
+        # The fake peer ignores heartbeats. Bypass the circuit breaker, so that the node still asks it for history and packs.
         breakers(self.runtime).admits = lambda node: True  # type: ignore[method-assign]
         await self.runtime.start()
 
@@ -165,8 +165,8 @@ class Subject:
             self.tell("unsettled", reason=str(error) or "still unsynced")
 
     async def settle_doubts(self) -> list[str]:
-        """On a single-node cluster, settles the accepted changes as a read would, because one of them may be an acknowledged
-        push (J1). Returns the changes that remain in doubt."""
+        """Resolves the in-doubt changes of a single-node cluster, as a read would. This is needed because an acknowledged push
+        may be among them (J1). Returns the changes that remain in doubt."""
         stay = []
         for repository in await self.journal.in_doubt() if len(self._nodes) == 1 else ():
             replica = await self.replica(repository)

@@ -17,7 +17,7 @@ from tests.longruns.crash.watch import KINDS
 ROOT = Path(__file__).parents[3]
 SHARE = "7/80"
 QUICK = ("push-small",)
-"""The scripts that run even when slow tests are skipped. ``push-small`` is a push as seen by its coordinator."""
+"""The scripts that run even when slow tests are skipped. In ``push-small``, the node under test coordinates a push."""
 needs_seccomp = pytest.mark.skipif(bool(seccomp.why_not()), reason=f"system calls cannot be watched: {seccomp.why_not()}")
 
 
@@ -38,7 +38,7 @@ def steps(*arguments: str) -> tuple[int, list[dict[str, Any]]]:
         for name in map(attrgetter("name"), all_scripts())
     ],
 )
-def test_promised_writes_survive_every_fault_and_changes_stay_atomic(script: str) -> None:
+def test_writes_stay_durable_and_atomic_under_every_kind_of_fault(script: str) -> None:
     code, reports = steps("--script", script, "--share", SHARE)
     struck: Counter[str] = Counter()
     for report in reports:

@@ -1,4 +1,4 @@
-"""A node with a used data directory must never bootstrap a new cluster, even if journal recovery is killed at any step."""
+"""A node that already has data must never bootstrap a new cluster, even if it is killed while recovering its journal."""
 
 import asyncio
 import shutil
@@ -57,12 +57,12 @@ async def test_an_empty_journal_in_a_used_directory_makes_the_node_rejoin(data, 
     assert await state(data) is MemberState.REJOINING
 
 
-async def test_a_node_killed_during_its_first_start_may_still_bootstrap_a_cluster(data):
+async def test_a_node_is_still_new_if_it_was_killed_during_its_first_start(data):
     replace_by_blank(data, data.parent / "elsewhere")
     assert await state(data) is MemberState.NEW
 
 
-async def test_doctor_reports_the_old_journal_as_intact_until_the_node_rejoins(data):
+async def test_doctor_lists_an_intact_old_journal_until_the_node_rejoins(data):
     replace_by_blank(data, data / ".journal/damaged-1")
     (data / ".journal/damaged-2").mkdir()
     (data / ".journal/damaged-2/journal.sqlite").write_bytes(b"garbage")

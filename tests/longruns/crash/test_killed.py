@@ -8,7 +8,7 @@ from tests.longruns.crash.killed import run
 @pytest.mark.cluster
 @pytest.mark.slow
 @pytest.mark.long
-def test_no_push_is_lost_when_startup_checks_only_the_marked_repositories() -> None:
+def test_no_push_is_lost_although_startup_skips_idle_repositories() -> None:
     result = run(pushes=100, kills=1, idle=20)
     assert (result["lost"], result["unfinished"]) == (0, 0)
     assert result["replays"] > 0, "the kill came while something was unsynced"

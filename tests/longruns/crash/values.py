@@ -72,7 +72,7 @@ def packed(folder: Path, label: str, *, size: int, parent: Thing | None = None) 
 
 
 class Chain:
-    """A history coordinated by node-2. Each change follows the previous one, and ``certificate`` signs any of the changes."""
+    """Builds a chain of changes that node-2 has coordinated. ``certificate`` returns the signatures for any of the changes."""
 
     def __init__(self, voters: tuple[NodeId, ...] = (A, B, C)) -> None:
         self.voters = VoterSet.of(voters)

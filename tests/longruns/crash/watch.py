@@ -1,13 +1,13 @@
-"""Runs a function in a child process. Each of its changes to the disk is a point at which a fault can be injected.
+"""Runs a function in a child process, and can inject a fault into any system call that changes the disk. The faults are:
 
     kill    the process and its git processes get SIGKILL before the call runs
-    eio     the call fails with EIO, once. A failed fsync loses the data that it should have saved, as on ext4 and xfs: the
-            pages are marked clean, so a later fsync succeeds, and they are lost when the cache evicts them (``forget``)
+    eio     the call fails with EIO, once. A failed fsync loses data, as on ext4 and xfs. The unsaved pages are marked clean,
+            so a later fsync succeeds. The pages are lost when the cache evicts them (``forget``)
     enospc  the call fails with ENOSPC, once
     full    only half of a write succeeds. From then on, every call that needs space fails with ENOSPC, until the process
             reports that space was freed
-    gone    the folder is renamed, or replaced by a copy, or its journal is removed, while the process keeps running. The
-            content at that moment is saved. It must include every write that the process confirms, even afterwards
+    gone    while the process runs, the folder is renamed, is replaced by a copy, or loses its journal. A copy of the folder is
+            saved at that moment. The copy must contain every write that the process acknowledges, before or after the fault
 
 A point is a pair (call name, n): the n-th such call on a file below ``folder``, counted across all threads and children.
 """
@@ -31,7 +31,7 @@ from tests.longruns.crash import seccomp
 from tests.longruns.crash.seccomp import Call
 
 PATIENCE_S = 60.0
-"""The timeout for an idle process. It is longer than any single wait in ``Subject``."""
+"""How long the child may be inactive before it is killed. This is longer than any single wait in ``Subject``."""
 PAGE = 4096
 
 BY_DESCRIPTOR = {
@@ -97,7 +97,7 @@ NEEDS_ROOM = frozenset(
 SYNCS = frozenset(("fsync", "fdatasync"))
 KINDS = ("kill", "eio", "enospc", "full", "gone")
 KEPT = "kept"
-"""The name of a sibling folder. The watched folder is copied there at the moment it vanishes."""
+"""The name of the backup folder, which receives a copy of the watched folder just before the fault "gone" is injected."""
 
 
 @dataclass(frozen=True)
@@ -135,10 +135,10 @@ class Lost:
     dirty: set[int] = field(default_factory=set)
     """Pages that were rewritten, even with the same content, and have not been synced since."""
     saved: set[int] = field(default_factory=set)
-    """Pages that were written again and then synced."""
+    """Pages that were rewritten and synced after the failed fsync."""
 
     def see(self, call: Call) -> None:
-        """Records a write or sync of this file that happens after the failed fsync."""
+        """Tracks which pages of this file are rewritten or synced after the failed fsync."""
         place = f"/proc/{call.pid}/fd/{call.args[0]}"
         mine, there = os.fstat(self.descriptor), os.stat(place)
         if (mine.st_dev, mine.st_ino) != (there.st_dev, there.st_ino):
@@ -154,7 +154,7 @@ class Lost:
         self.dirty |= set(range(at // PAGE, (at + max(call.args[2], 1) - 1) // PAGE + 1))
 
     def forget(self) -> int:
-        """Reverts the pages that have not been rewritten and synced since the failure. Returns their number."""
+        """Reverts the pages that the failed fsync lost, unless they were saved later. Returns the number of reverted pages."""
         now = _content(self.descriptor)
         gone = 0
         for at in range(0, len(now), PAGE):
@@ -175,7 +175,7 @@ def run(
     fault: Fault | None = None,
     lost: "Lost | None" = None,
 ) -> Seen:
-    """Runs ``function(tell, made_room)`` in a child. Calls before ``tell("phase", name="watched")`` do not count as points."""
+    """Runs ``function(tell, made_room)`` in a child. Faults are possible only after ``tell("phase", name="watched")``."""
     ours, theirs = socket.socketpair()
     pid = os.fork()
     if pid == 0:

@@ -74,7 +74,7 @@ class Release:
         self.processes[pod].wait(60)
 
     def add(self, pod, node):
-        """Starts the pod, and runs the command given for it in the chart's notes."""
+        """Starts the pod, and runs the ``node add`` command that the chart's notes show for its node."""
         self.start(pod)
         self.probe(pod, "startup")
         notes = run("helm", "install", "--dry-run=client", "git", *self.options)
@@ -128,7 +128,7 @@ def grow(release):
 
 
 def shrink_and_grow(release):
-    """Replaces the last pod's node, and checks that the pod refuses to start on the removed node's volume."""
+    """Removes the last pod's node and adds a new one. The pod must refuse to start until its old volume is deleted."""
     before = release.template
     release.execute(0, "node", "drain", "git-3", "--watch")
     release.execute(0, "node", "remove", "git-3", "--yes")

@@ -2,9 +2,9 @@
 
     .venv/bin/python -m tests.longruns.kubernetes.chart_updates OLD_CHART
 
-``OLD_CHART`` is the chart of release 0.3.0. The script installs it, shows that its updates take two pods down, and upgrades
-to the current chart. Acting as the kubelet, the script reports pod readiness and runs the updater with its service account.
-It needs ``helm`` and the programs of ``control_plane.py`` on PATH.
+``OLD_CHART`` is the chart of release 0.3.0. The script installs that chart, shows that an update takes two pods down, and
+upgrades to the current chart. The script stands in for the kubelet: it reports pod readiness, and runs the updater under the
+updater's service account. It needs ``helm`` on PATH, as well as the programs listed in ``control_plane.py``.
 """
 
 import argparse

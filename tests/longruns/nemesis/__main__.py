@@ -86,8 +86,8 @@ def main() -> int:
 
 
 def judge(file: Path) -> int:
-    """Checks the recorded history of an earlier run for linearizability. Renamed repositories are left out, because they can
-    be checked only with the nodes' histories."""
+    """Checks that the operations recorded by an earlier run are linearizable. Skips renamed repositories, because checking
+    them also requires the history stored on each node."""
     history = History()
     history.operations += (each for each in read(file) if not is_renamed(each.repository))
     bad = 0

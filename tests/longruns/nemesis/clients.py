@@ -101,7 +101,7 @@ class Client:
             timeout=aiohttp.ClientTimeout(total=TIMEOUT_S),
             headers=recorder.authorization,
         )
-        # Otherwise aiohttp silently retries a DELETE whose connection broke, and a refused retry would look like "never sent".
+        # By default aiohttp retries a DELETE if the connection breaks. If the retry is refused, the request looks unsent.
         self._session._retry_connection = False
 
     async def __aenter__(self) -> Self:
@@ -114,7 +114,7 @@ class Client:
         await self._session.close()
 
     async def create(self, node: int, repository: str) -> Operation:
-        """Creates a repository. Only requests to even-numbered nodes set the object format; otherwise the first push does."""
+        """Creates a repository. On an odd-numbered node, omits the object format, so that the first push determines it."""
         body = {"repo_id": repository} | ({} if node % 2 else {"object_format": format_of(repository).value})
         return await self._do(Kind.CREATE, repository, node, "POST", "/repos", _of_rest, json=body)
 
@@ -238,7 +238,7 @@ def told_committed(remote: str) -> ParsedResponse:
 
 
 def told_refused(reason: str) -> ParsedResponse:
-    """Interprets the reason in an ``ng`` line, which git shows to the user."""
+    """Derives the outcome of a refused push from the reason in git's ``ng`` status line."""
     if "outcome unknown" in reason:
         found = _TRANSACTION.search(reason)
         return ParsedResponse(Outcome.UNKNOWN, reason, transaction=found[1] if found else None)
@@ -267,7 +267,7 @@ def _of_ls_refs(status: int, headers: Mapping[str, str], data: bytes) -> ParsedR
 
 
 def _not_read(status: int, data: bytes) -> ParsedResponse:
-    """Interprets a failed read. The only failure that counts as a valid result is a 404 for an absent repository."""
+    """Interprets a read's error response. A 404 for an absent repository counts as a successful read; other errors do not."""
     told = _refused(status, data)
     if status == 404 and "repository-absent" in told.reason:
         return ParsedResponse(Outcome.COMMITTED, told.reason)

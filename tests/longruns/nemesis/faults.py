@@ -72,7 +72,7 @@ class Kind:
     needs: str = ""
     """The ``FaultyCluster`` feature required for this kind of fault: ``disks`` or ``clocks``."""
     times: int = 2
-    """The kind's weight in the schedule. It is lower for faults that stop all writes or are slow (a broker may need 30 s)."""
+    """The relative frequency of this fault. It is lower if the fault stops all writes or is slow, like a broker restart."""
 
 
 # ---------------------------------------------------------------- nodes
@@ -100,7 +100,7 @@ async def _killed(scene: Scene, *numbers: int) -> int:
 
 
 async def pause(scene: Scene) -> int:
-    """Pauses a node with SIGSTOP. Pauses range from below the suspicion timeout to longer than every deadline."""
+    """Pauses a node with SIGSTOP. A short pause ends before peers suspect the node, and a long one exceeds every deadline."""
     return await _paused(scene, scene.node())
 
 
@@ -123,7 +123,7 @@ async def _paused(scene: Scene, *numbers: int) -> int:
 
 
 def dies_at(point: FaultPoint) -> Act:
-    """Returns a fault that restarts a node with ``point`` enabled. The node dies when the first push reaches that point."""
+    """Returns a fault that restarts a node with the fault point ``point`` enabled. A push that reaches it kills the node."""
 
     async def act(scene: Scene) -> int:
         number = scene.rng.choice(scene.cluster.at_home)
@@ -137,7 +137,7 @@ def dies_at(point: FaultPoint) -> Act:
         with suppress(subprocess.TimeoutExpired):
             await asyncio.to_thread(process.wait, DEATH_WAIT_S)
         struck = node.log().count(said) - before
-        await cluster.kill(number)  # cleans up after a dead node, or disarms a node that is still alive
+        await cluster.kill(number)  # if the node is still alive, its fault point must not fire later
         await scene.hold(0.0, 3.0)
         await cluster.start(number)
         return struck
@@ -147,7 +147,7 @@ def dies_at(point: FaultPoint) -> Act:
 
 
 async def disk_watermark(scene: Scene) -> int:
-    """Free space falls below the node's ``free_bytes_min``."""
+    """Fills a node's disk until the free space is below ``free_bytes_min``."""
     return await _filled(scene, FREE_BYTES_MIN // 2)
 
 
@@ -216,7 +216,7 @@ async def restore(scene: Scene) -> int:
     has = await cluster.versions(number)
     await cluster.kill(number)
     await asyncio.to_thread(cluster.restore_copy, number)
-    if not _moved(had, has):  # perhaps nothing was lost, so the node need not rejoin
+    if not _moved(had, has):  # the old copy may still be up to date, and then the node does not rejoin
         await cluster.start(number)
         return 0
     return await _rejoined(scene, number, before)
@@ -238,7 +238,7 @@ async def vanish(scene: Scene) -> int:
     await asyncio.to_thread(cluster.vanish, number, part, copied=copied)
     if killed:
         await cluster.kill(number)
-        if copied and not _moved(had, has):  # the copy may be complete, so the node need not rejoin
+        if copied and not _moved(had, has):  # the old copy may still be up to date, and then the node does not rejoin
             await cluster.start(number)
             return 0
         return await _rejoined(scene, number, before)
@@ -246,13 +246,13 @@ async def vanish(scene: Scene) -> int:
 
 
 async def _spare_disk(scene: Scene) -> int:
-    """Picks a node whose disk may be destroyed, or returns 0. First waits until the other nodes have complete history (K10)."""
+    """Picks a node whose disk may be destroyed, once all other nodes have the full history (K10). Returns 0 on a timeout."""
     number = scene.node()
     return 0 if await scene.cluster.lacking_history(set(scene.cluster.members) - {number}, HISTORY_WAIT_S) else number
 
 
 def _moved(had: dict[str, int], has: dict[str, int]) -> bool:
-    """Whether a version increased between two listings of a node. With access control, an isolated node's listing is empty."""
+    """Whether any repository's version has increased. Skips unlisted repositories, as an isolated node may list none."""
     return any(had[name] < has[name] for name in had.keys() & has.keys())
 
 
@@ -262,7 +262,7 @@ async def _rejoined(scene: Scene, number: int, before: int) -> int:
 
 
 async def _back(scene: Scene, number: int, before: int) -> int:
-    """Waits until the node has rejoined with a new incarnation, and returns 1. Until then no other node may lose data."""
+    """Waits until the node has rejoined with a new incarnation, and returns 1. Waiting prevents a second loss of data."""
     give_up_at = time.monotonic() + REJOIN_TIMEOUT_S
     while time.monotonic() < give_up_at:
         if (await scene.cluster.get(number, "/readyz"))[0] == 200 and await scene.cluster.incarnation(number) > before:
@@ -322,8 +322,8 @@ def _damageable(bare: Path, path: Path) -> bool:
 
 
 async def damage_under_readers(scene: Scene) -> int:
-    """Corrupts, empties or removes part of a repository on a node while git clients clone from that node. The clones must
-    trigger the repair without any other help, and one of them must eventually succeed."""
+    """Damages a repository on one node while git clients clone it from that node. The clones alone must trigger the repair,
+    and a clone must eventually succeed."""
     number = scene.node()
     names = [name for name in await scene.cluster.versions(number) if name.startswith("steady/")]
     if not names:
@@ -335,7 +335,7 @@ async def damage_under_readers(scene: Scene) -> int:
         await asyncio.sleep(scene.rng.uniform(0.0, 0.3))
         try:
             damaged = await asyncio.to_thread(_damage, scene, number, name)
-        except (FileNotFoundError, IndexError):  # the repository has just moved away
+        except (FileNotFoundError, IndexError):  # the repository has just moved to another node
             return 0
         give_up_at = time.monotonic() + REPAIR_TIMEOUT_S
         while not await _clone(scene, number, name):
@@ -345,7 +345,7 @@ async def damage_under_readers(scene: Scene) -> int:
     finally:
         await asyncio.gather(*reading)
     after = await scene.cluster.get(number, "/scrub")
-    # The repair count is reset if another fault restarts the node. The damage disappears if a push rewrites the file.
+    # The count may not rise: another fault may restart the node and reset it, or a push may overwrite the damaged file.
     return int(before[0] == after[0] == 200 and after[1]["repaired"] > before[1]["repaired"])
 
 
@@ -495,7 +495,7 @@ async def _mended(links: list[Link]):  # type: ignore[no-untyped-def]
 
 
 async def _cut(scene: Scene, links: list[Link], *ways: Way) -> int:
-    """Cuts links, and returns how much data was held back. Half of the time that data arrives late; otherwise it is lost."""
+    """Cuts links, and returns how much data was held back. In half of the cuts that data arrives late; otherwise it is lost."""
     before = sum(link.counts["held"] for link in links)
     async with _mended(links):
         for link in links:

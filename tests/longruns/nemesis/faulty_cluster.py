@@ -47,7 +47,7 @@ MAINTENANCE = {
     "GITQUORUM_BITMAP_OBJECTS": "300",
     "GITQUORUM_HISTORY_DAYS": "0.0002",
 }
-"""Settings that make nodes constantly repack, delete packs and build bitmaps, and treat history as old after 17 s."""
+"""Settings that make nodes constantly repack, delete packs and build bitmaps. History counts as old after only 17 s."""
 
 NODES, PLACED_NODES = (1, 2, 3), (1, 2, 3, 4, 5)
 REPLICAS = 3
@@ -121,7 +121,7 @@ class Node:
 
 @dataclass
 class FaultyCluster:
-    """Lets faults control the cluster's processes, disks, clocks and network. Usable between ``open`` and ``close``."""
+    """A cluster whose processes, disks, clocks and network can be made to fail. Call ``open`` first and ``close`` last."""
 
     folder: Path
     disks: bool = field(default_factory=own_disks)
@@ -132,7 +132,7 @@ class FaultyCluster:
     token: str = ""
     """An admin's token, once it has been created."""
     placed: bool = False
-    """Whether there are five nodes, with the repository and node lists enabled, and three copies of each repository."""
+    """Whether the cluster uses placement: five nodes, three copies of each repository, a node list and a repository list."""
     regions: bool = False
     """Whether there are more nodes in a second region. Clients and faults treat them like any other member."""
     settings: Mapping[str, str] = field(default_factory=dict)
@@ -147,7 +147,7 @@ class FaultyCluster:
         self._founders = len(self.members)
         self.draining = 0
         self.delegated: dict[tuple[int, int], int] = {}
-        """The last known number of requests handed off to other nodes, keyed by the sender's node number and process ID."""
+        """How many requests each process has delegated to other nodes, as last polled. The key is (node number, process ID)."""
         self.urls: dict[int, str] = {}
         self.ssh_urls: dict[int, str] = {}
         self.fault_groups = {group: asyncio.Lock() for group in ("nodes", "wires", "members")}
@@ -246,7 +246,7 @@ class FaultyCluster:
             return {"id": peer.name, "url": url, "public_keys": [peer.key]}
 
         settings = read_toml(node.place.config)
-        for name in ("replicas", "trash_days"):  # either setting would enable the repository and node lists
+        for name in ("replicas", "trash_days"):  # either setting would enable the repository list and the node list
             settings.pop(name, None)
         port, password = self.network.link(node.name, BROKER).port, self.passwords[node.name]
         settings |= {
@@ -284,7 +284,7 @@ class FaultyCluster:
             self._configure(self.nodes[member])
 
     def sign_without(self, number: int) -> None:
-        """Stops signing operator requests with this node's key, because the key becomes invalid when the node is removed."""
+        """Stops using this node's key to sign operator requests. Removing the node will invalidate the key."""
         self._home.save(replace(self._cluster, nodes=tuple(self.nodes[each].place for each in self.members if each != number)))
         self._wallet = CredentialStore(self._home)
 
@@ -431,7 +431,7 @@ class FaultyCluster:
         return int(health["incarnation"]) if health else 0
 
     async def count_delegated(self) -> None:
-        """Updates ``delegated``. The latest counts of a killed node are lost, so the total is only a lower bound."""
+        """Polls the nodes' metrics to update ``delegated``. A node may be killed between polls, so this is a lower bound."""
 
         async def count(node: Node, session: aiohttp.ClientSession) -> None:
             process, url = node.process, f"http://127.0.0.1:{node.place.metrics_port}/metrics"
@@ -445,7 +445,7 @@ class FaultyCluster:
             await asyncio.gather(*(count(self.nodes[number], session) for number in self.members if self.nodes[number].alive))
 
     async def without_broker(self, patience_s: float) -> list[int]:
-        """Waits until every node uses the broker (pushes can succeed without it). Returns the nodes that time out."""
+        """Waits until every node uses the broker, which a successful push does not prove. Returns the nodes that time out."""
         give_up_at = time.monotonic() + patience_s
         while True:
             seen = {number: ((await self.get(number, "/health"))[1] or {}).get("broker") or {} for number in self.members}
@@ -464,7 +464,7 @@ class FaultyCluster:
             await asyncio.sleep(0.3)
 
     async def versions(self, number: int) -> dict[str, int]:
-        """Returns the node's version of each repository. With placement, lists only recent ones where the node is a voter."""
+        """Maps repositories to their versions on this node. With placement, covers only recent repositories it votes on."""
         _, page = await self.get(number, "/repos?limit=1000")
         found = {each["repo_id"]: each["version"] for each in (page or {}).get("repositories", ())}
         if not self.listed:
@@ -527,11 +527,11 @@ class FaultyCluster:
         subprocess.run(["cp", "-a", f"{self.nodes[number].place.data}/.", str(kept)], check=False, capture_output=True)
 
     def vanish(self, number: int, part: str, *, copied: bool) -> None:
-        """Removes ``part`` of a running node's data directory, or all of it. With ``copied``, restores the saved copy."""
+        """Deletes ``part`` (or all) of a running node's data directory. If ``copied`` is true, then restores the saved copy."""
         data, kept = self.nodes[number].place.data, self.folder / f"kept-{number}"
         for path in [data / part] if part else list(data.iterdir()):
             if path.is_dir():
-                shutil.rmtree(path, ignore_errors=True)  # the node may still write there
+                shutil.rmtree(path, ignore_errors=True)  # the node may still be writing to this folder
             else:
                 path.unlink(missing_ok=True)
         if copied:

@@ -9,7 +9,7 @@ from tests.longruns.nemesis.faulty_cluster import NUMBERS_MAX, PLACED_NODES, Fau
 CHANGE_S = 180.0
 """How long other faults may delay a change to the list of nodes."""
 DRAIN_S = 30.0
-"""How long a removal waits for repositories to move. On a timeout, the removal is retried on its next turn."""
+"""How long to wait for a node to drain before removing it. After a timeout, the removal is retried later."""
 
 
 async def add(scene: Scene) -> int:
@@ -21,7 +21,7 @@ async def add(scene: Scene) -> int:
     await _insist(scene, "POST", "/-/nodes", {"node_id": node.name, "url": cluster.listed_url(node), "public_key": node.key})
     await cluster.ready(node.number)
     cluster.enlist(node.number)
-    if cluster.far:  # restart the far nodes, or they would use the new node's listed address and bypass the inter-region link
+    if cluster.far:  # until they restart, nodes in the second region would reach the new node without the inter-region link
         async with cluster.fault_groups["nodes"]:
             await cluster.restart(*cluster.far)
     return 1
@@ -46,7 +46,7 @@ async def remove(scene: Scene) -> int:
     """Removes the draining node, and kills it permanently as soon as the cluster allows the removal."""
     cluster, give_up_at = scene.cluster, time.monotonic() + DRAIN_S
     while cluster.draining and time.monotonic() < give_up_at:
-        async with cluster.fault_groups["nodes"]:  # otherwise another fault might wait for this node to return
+        async with cluster.fault_groups["nodes"]:  # a concurrent fault could wait forever for the removed node
             if await _removed(scene):
                 await cluster.retire(cluster.draining)
                 cluster.draining = 0

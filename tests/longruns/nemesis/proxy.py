@@ -19,7 +19,7 @@ from node.command.local.relay import Direction, Relay
 CHUNK_BYTES = 64 * 1024
 CONNECT_TIMEOUT_S = 5.0
 LAST_S = 0.1
-"""The final wait at shutdown. It allows recently accepted connections to close and every transport to be notified."""
+"""A short wait at the end of shutdown, so that asyncio can finish closing recently accepted connections."""
 
 
 class Way(Enum):
@@ -195,7 +195,7 @@ class Network:
                     await self._connect(asker, asked, partial(target, asked))
 
     async def add(self, name: str, target: Callable[[str], int]) -> None:
-        """Adds a node. Its link to itself also serves the peers that know the node only from the node list."""
+        """Adds a node and its links. Peers that discover the node through the node list share the node's link to itself."""
         pairs = [*((name, asked) for asked in (*self.nodes, name, BROKER)), *((asker, name) for asker in self.nodes)]
         self.nodes = (*self.nodes, name)
         for asker, asked in pairs:
@@ -240,7 +240,7 @@ class Network:
         return sum(link.counts[what] for link in self.links)
 
     async def gone(self, name: str) -> None:
-        """Simulates a dead process by refusing its incoming connections and resetting its outgoing connections."""
+        """Simulates the death of a node: refuses connections to the node, and resets connections from it."""
         for link in self.links:
             if link.asked == name:
                 await link.refuse()

@@ -4,7 +4,7 @@ from tests.longruns.nemesis.faults import Kind, Scene
 from tests.longruns.nemesis.proxy import Way
 
 CUT_S = (2.0, 20.0)
-"""The range of partition durations. It includes 10 s, the time after which a disconnected outpost starts to accept pushes."""
+"""The shortest and longest partition. A disconnected outpost starts to accept pushes after 10 s, which lies in this range."""
 
 
 async def cut_region(scene: Scene) -> int:

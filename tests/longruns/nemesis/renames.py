@@ -1,9 +1,9 @@
 """The rename workload: clients push and read while names move from one repository to another.
 
-A *family* is two repositories that share three names. So in each rename, a repository takes either one of its own former names
-or a former name of the other one. Each push creates a new ref with a root commit, or deletes such a ref. A creation would
-succeed in either repository, so a push that reaches the wrong one is acknowledged instead of being rejected. After the
-deletion, a duplicate of the creation would succeed too. ``checks/names.py`` checks the operations.
+A *family* is two repositories that share three names, so every rename reuses a former name of one of the two.
+Each push either creates a new ref with a root commit, or deletes such a ref. This makes errors visible. Creating the ref works
+in either repository, so a misrouted push is acknowledged rather than rejected. Likewise, a duplicated push would create the ref
+again after its deletion. ``checks/names.py`` checks the operations.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ UNKNOWN_RENAMES_MAX = 6
 """A pair of repositories is also retired after this many renames with unknown outcomes, as each doubles the checker's work."""
 CROWD_PAUSE_S = (1.0, 2.5)
 CROWD_ROUNDS, CROWD_ROUNDS_MAX = 2, 10
-"""How many refs each client creates and deletes in a burst: normally, and at most while waiting for a node to be killed."""
+"""The number of refs that each client creates and deletes in a burst. The maximum applies while a node kill is pending."""
 GIT_PAUSE_S = (0.2, 0.8)
 AGREEMENT_S = 120.0
 
@@ -88,7 +88,7 @@ class Renames:
                     group.create_task(self._crowds(family, until, pace))
 
     async def _found(self, client: Client, until: asyncio.Event) -> Family | None:
-        """Creates a pair of repositories. Each gets a permanent ref, which tells the checker which one served a read."""
+        """Creates a pair of repositories, each with a permanent ref. That ref shows which repository served a read."""
         owner, other_owner = RENAMED_OWNERS
         suffix = SHA256_SUFFIX * (len(self.families) % 2)
         ids: list[str] = []
@@ -123,7 +123,7 @@ class Renames:
                 await asyncio.sleep(pace * self._rng.uniform(*PAUSE_S))
 
     async def _pass_names(self, client: Client, family: Family) -> None:
-        """Renames once or twice in quick succession, then uses the new name on every node, because any node may be behind."""
+        """Performs one or two quick renames. Then uses the new name on every node, because any node may have missed them."""
         for _ in range(self._rng.choice((1, 2, 2))):
             free = [name for name in family.names if name not in family.held.values()]
             to = self._rng.choice(free if self._rng.random() < 0.85 else family.names)  # the clients' view may be wrong
@@ -153,7 +153,7 @@ class Renames:
             await asyncio.sleep(0.2)
 
     async def _crowd(self, family: Family, name: str, rounds: int, enough: asyncio.Event) -> None:
-        """Pushes to one repository through all nodes at once, so that the nodes hand pushes off to the round's owner."""
+        """Pushes to one repository through all nodes at once, so that nodes delegate pushes to the current coordinator."""
 
         async def push_through(node: int) -> None:
             async with self._client(f"crowd-{node}") as client:
@@ -222,7 +222,7 @@ class Renames:
     # ------------------------------------------------------------ after the faults
 
     async def settle(self) -> tuple[dict[str, str], list[str]]:
-        """Returns the final name of each repository ID, and a description of each disagreement between nodes about names."""
+        """Returns each repository's final name, keyed by ID. Also returns any disagreements between the nodes about names."""
         final: dict[str, str] = {}
         problems = []
         give_up_at = time.monotonic() + AGREEMENT_S
@@ -237,8 +237,8 @@ class Renames:
         return final, problems
 
     async def _unsettled(self, client: Client, family: Family) -> str:
-        """Checks that all nodes resolve every name alike. Then renames each repository to its current name. This forces any
-        pending label to be written now, instead of while the histories are being compared."""
+        """Checks that all nodes agree on every name. Then renames each repository to its current name, which flushes any
+        pending label change. Otherwise that change could be written while the histories are being compared."""
         members = self._cluster.members
         views = await asyncio.gather(*(self._view(node, family) for node in members))
         held = dict(each for each in views[0].values() if isinstance(each, tuple))
@@ -255,7 +255,7 @@ class Renames:
         return ""
 
     async def _view(self, node: int, family: Family) -> dict[str, tuple[str, str] | int]:
-        """Maps each name to its repository's ID and current name on this node. A failed lookup yields the HTTP status."""
+        """Looks up each name on this node. The result is (repository ID, current name), or the HTTP status after a failure."""
         answers: dict[str, tuple[int, Any]] = {
             name: await self._cluster.get(node, f"/repos/{name}/voters") for name in family.names
         }

@@ -35,22 +35,22 @@ OURS = (
     *('"alarm"', '"machine failed"', '"task failed"', '"internal error"', '"callback failed"', '"scrub failed"'),
     '"event": "handler of ',
 )
-"""Log events that indicate a bug in the product, whichever faults were injected."""
+"""Log events that always indicate a bug in gitquorum. No injected fault can excuse them."""
 MAINTENANCE = {
     "packs joined": 120,
     "packs swept": 120,
     "replaced packs deleted": 120,
     "bitmap made": 120,
     "taking a snapshot": 600,
-    "old history compressed": 1800,  # one repository must first pass version 1,000
+    "old history compressed": 1800,  # this needs a repository with more than 1,000 versions
 }
-"""For each maintenance event, the run length in seconds by which the event must appear in the log, at the normal pace."""
+"""Maps each maintenance event to a duration in seconds. A run of that length, at the normal pace, must log the event."""
 FEWER_BITMAPS = {"GITQUORUM_BITMAP_OBJECTS": "700"}
-"""Settings for slow-paced runs, in which nearly every push would otherwise rebuild a bitmap on every replica."""
+"""Settings for slow-paced runs. Without them, nearly every push would rebuild a bitmap on every replica."""
 OUTPOSTS = {"outposts/always": ("always", "last-writer-wins"), f"outposts/cut-off{SHA256_SUFFIX}": ("cut-off", "keep-both")}
 SIZES = {"64 to 512 KiB": (64 * KIB, 512 * KIB), "512 KiB to 1 MiB": (512 * KIB, 1024 * KIB), "over 1 MiB": (1024 * KIB, inf)}
 ALL_SIZES_WRITES = 2000
-"""Once this many writes are acknowledged, they must include a push of every size in ``SIZES``."""
+"""A run with at least this many acknowledged writes must include a push of every size in ``SIZES``."""
 Say = Callable[[str], None]
 
 
@@ -80,7 +80,7 @@ class Summary:
     read_replicas: int = 0
     """The number of copies in the second region that were compared with the voters at the end."""
     outposts: dict[str, dict[str, int]] = field(default_factory=dict)
-    """The number of pushes by outcome, for each repository with an outpost."""
+    """Counts pushes by repository, then by outcome. It covers only repositories that have an outpost."""
     repositories: int = 0
     handovers: int = 0
     renames: dict[str, int] = field(default_factory=dict)
@@ -93,7 +93,7 @@ class Summary:
     """A lower bound on the number of requests handed off between nodes."""
     list_indexes_built: int = 0
     write_availability: float = 0.0
-    """The share of acknowledged writes among all writes that reached a node and were not rejected."""
+    """Acknowledged writes as a fraction of attempted writes. Unsent and rejected writes are not counted."""
     read_availability: float = 0.0
     faults: dict[str, dict[str, int]] = field(default_factory=dict)
     faults_not_possible: list[str] = field(default_factory=list)
@@ -219,8 +219,8 @@ async def run(options: RunOptions, say: Say) -> Summary:
 
 
 def _is_ours(line: str) -> bool:
-    """Whether a log line shows a bug, whichever faults were injected (docs/reference.md, Log). Setting a replica aside after a
-    bit flip is correct behavior."""
+    """Whether a log line indicates a bug that no injected fault can excuse (docs/reference.md, Log). An alarm about a damaged
+    replica is not a bug, because the faults flip bits."""
     if '"alarm"' in line and '"damaged' in line:
         return False
     uncaught = '"logger": "asyncio"' in line
@@ -309,7 +309,7 @@ async def _progress(recorder: Recorder, tally: Tally, say: Say) -> None:
 
 
 async def _log_tail(cluster: FaultyCluster, repositories: Repositories, recorder: Recorder) -> None:
-    """Reads each repository once more on every node. First recreates deleted repositories, so that their history is visible."""
+    """Reads each repository once more on every node. A deleted repository is recreated first, to make its history readable."""
     client = Client("last", cluster.urls, recorder)
     try:
         for count, repository in enumerate(repositories.all):
@@ -410,7 +410,7 @@ def _check_family(family: Family, recorder: Recorder, seen: replicas.FinalChecks
 
 
 def _judge_renames(summary: Summary, cluster: FaultyCluster, recorder: Recorder) -> None:
-    """Counts the renames and the hand-offs. Fails the run if no name moved between repositories or no push was handed off."""
+    """Counts renames and delegated pushes. The run fails unless a name moved between repositories and a push was delegated."""
     operations = recorder.history.operations
     renames = [each for each in operations if each.kind is Kind.RENAME and each.to != each.repository]
     summary.renames = dict(Counter(each.outcome.value for each in renames))

@@ -83,7 +83,7 @@ def test_status_202_is_mapped_to_an_unknown_outcome() -> None:
 
 
 async def test_a_broken_connection_is_not_retried_and_has_an_unknown_outcome() -> None:
-    """By default aiohttp retries a DELETE. If the node died after the first attempt, the request would appear unsent."""
+    """By default aiohttp retries a DELETE. If the node has died, the retry is refused and the request wrongly looks unsent."""
     taken: list[bytes] = []
 
     async def break_off(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -31,7 +31,7 @@ OLD_OPERATIONS_MAX = 4000
 SWEEP_PAUSE_S = (0.5, 2.5)
 KIB = 1024
 LARGE_BYTES = {200: (1024 * KIB, 1536 * KIB), 90: (512 * KIB, 1024 * KIB), 40: (64 * KIB, 500 * KIB)}
-"""The blob size ranges for a client's every 200th, 90th and 40th push. They yield packs above and below the inline limits."""
+"""Maps n to the blob size range used for every n-th push. The resulting packs fall on both sides of the inline size limits."""
 OLD_KEPT = 20
 PAUSE_S = (0.02, 0.15)
 """The pause between two operations of a client. ``pace`` multiplies this and the other pauses."""
@@ -191,7 +191,7 @@ class GitUser:
 async def write_branches(
     cluster: FaultyCluster, ledger: Ledger, seed: int, until: asyncio.Event, pace: float = 1.0
 ) -> list[str]:
-    """Pushes to a repository with an outpost, equally often from both regions. Returns the responses with status 500."""
+    """Sends pushes from both regions equally often. The repository has an outpost. Returns the responses with status 500."""
     rng = Random(f"{seed}/{ledger.repository}")
     async with GitSession(cluster.authorization, BRANCH_TIMEOUT_S) as session:
         while not (until.is_set() or asyncio.current_task().cancelling()):  # aiohttp may turn a cancel into a timeout
@@ -202,7 +202,7 @@ async def write_branches(
 
 
 async def sweep(cluster: FaultyCluster, repositories: Repositories, seed: int, until: asyncio.Event, pace: float = 1.0) -> None:
-    """Runs sweeps (K3) without the ``now`` option, so that all formerly reachable objects survive for the final checks."""
+    """Runs sweeps (K3). It omits the ``now`` option, because the final checks need every object that was ever reachable."""
     rng = Random(f"{seed}/sweep")
     while not until.is_set():
         await cluster.post(

@@ -23,15 +23,15 @@ class Fault(Enum):
     """The kinds of violation."""
 
     LOST = "lost"
-    """An acknowledged write is missing from a history, or is not at the acknowledged version."""
+    """An acknowledged write is missing from a node's history, or appears at a different version than the client was told."""
     GHOST = "ghost"
     """A write is in a history although it was aborted, was rejected, had already been applied, or was never requested."""
     DIVERGENT = "divergent"
     """Two nodes hold different histories."""
     BROKEN = "broken chain"
-    """A history has a gap, or a change that does not apply to the state before it."""
+    """A history has a gap, or contains a change that cannot be applied to the preceding state."""
     STALE = "stale"
-    """A strong read or a write began after another operation had finished, but is ordered before that operation."""
+    """The history orders a strong read or a write before an operation that had already finished when it began."""
     FUTURE = "future"
     """A read saw a write that had not begun yet."""
     WRONG_VALUE = "wrong value"
@@ -49,7 +49,7 @@ class Violation:
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """One client's part of a change."""
+    """One client request within a change. A change may combine several requests."""
 
     transaction: str
     updates: tuple[Update, ...]
@@ -96,7 +96,7 @@ def check_chains(operations: Sequence[Operation], histories: Mapping[int, Sequen
 
 
 def check_histories(histories: Mapping[int, Sequence[Change]]) -> list[Violation]:
-    """Checks only the histories. With the repository list enabled, a recreated repository restarts its version numbers."""
+    """Checks the nodes' histories and ignores client operations. Use it if recreating a repository restarts its versions."""
     return _divergence(histories) + replay(max(histories.values(), key=len, default=()))[1]
 
 
@@ -154,7 +154,7 @@ def base_of(transaction: str) -> str:
 
 
 def _owners(operations: Sequence[Operation], chain: Sequence[Change]) -> tuple[dict[int, list[Operation]], list[Violation]]:
-    """Maps each version to its operations. Reports an operation if its client was told a different version."""
+    """Maps each version to the operations that produced it. Also returns violations, such as a lost or misplaced write."""
     found: list[Violation] = []
     named = {base_of(each.transaction): each for each in operations if each.writes and each.transaction}
     nameless: dict[tuple[str, tuple[Update, ...]], list[Operation]] = {}
@@ -186,8 +186,8 @@ def _content(operation: Operation) -> tuple[str, tuple[Update, ...]]:
 
 
 def _claim(candidates: list[Operation], version: int) -> Operation | None:
-    """Picks the operation that best explains a version. It prefers acknowledged operations to unknown ones, and unknown ones to
-    failed ones. The chosen operation is removed from ``candidates``, unless it is the only one left."""
+    """Picks the candidate that most likely produced ``version``. Acknowledged operations rank first, then those with an unknown
+    outcome, then failed ones. The chosen operation is removed from ``candidates``, unless it is the only one left."""
     if not candidates:
         return None
     best = max(candidates, key=lambda each: (each.version == version, each.outcome is Outcome.COMMITTED, each.may_have_effect))

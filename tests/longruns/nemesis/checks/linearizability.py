@@ -21,7 +21,7 @@ from enum import Enum
 from typing import Generic, Protocol, TypeVar
 
 CONFIGURATIONS_MAX = 200_000
-"""The limit on configurations per returning call. Real histories need a few hundred; reaching the limit takes seconds."""
+"""How many configurations may be visited to explain one response. Real histories need a few hundred; this many take seconds."""
 
 State = TypeVar("State", bound=Hashable)
 Action = TypeVar("Action", contravariant=True)
@@ -37,7 +37,7 @@ class Model(Protocol[State, Action]):
         """Returns the possible states after ``action``, or an empty tuple if the action's result is impossible in ``state``."""
 
     def reads(self, action: Action) -> bool:
-        """Whether the action never changes the state."""
+        """Whether the action is read-only."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,11 +58,11 @@ class Verdict(Enum):
 
 @dataclass(frozen=True)
 class Finding(Generic[Act]):
-    """A verdict. ``stuck`` is the unexplained call. ``states`` and ``pending`` describe the moment just before it returns."""
+    """A verdict. ``stuck`` is the call that no order explains. ``states`` and ``pending`` are taken just before it returns."""
 
     verdict: Verdict
     configurations: int
-    """The largest number of configurations visited for any one returning call."""
+    """The largest number of configurations that were visited to explain a single response."""
     stuck: Call[Act] | None = None
     states: tuple[object, ...] = ()
     pending: tuple[Call[Act], ...] = ()
@@ -135,7 +135,7 @@ class _Search(Generic[State, Act]):
         return done
 
     def _return(self, bit: int) -> bool:
-        """Keeps only the configurations in which this call can return. Returns False if the configuration limit is exceeded."""
+        """Discards the configurations that cannot explain this call's response. Returns False if the search grows too large."""
         kept: set[tuple[State, int]] = set()
         todo = list(self._configurations)
         seen = set(todo)

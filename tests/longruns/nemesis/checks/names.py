@@ -1,6 +1,6 @@
 """Checks operations on names that move between repositories (N4, N5). Repositories are identified by their IDs.
 
-1. A push belongs to the repository that has the push in its history. A read belongs to the repository that has its objects.
+1. A push is attributed to the repository whose history contains it. A read is attributed to the one whose objects it returned.
 2. Each repository's history must be a linearization of the operations that belong to it.
 3. Each name is a register that holds an ID. A rename to the name writes the register, and every other use of the name reads
    it. That register must be linearizable, so a request reaches a repository only if the name resolved to it during the request.
@@ -19,11 +19,11 @@ from tests.longruns.nemesis.history import Kind, Operation, Outcome
 
 @dataclass(frozen=True, slots=True)
 class Use:
-    """One operation's use of a name."""
+    """An operation that looked up a repository name or assigned it."""
 
     operation: Operation
     ids: tuple[str, ...]
-    """The ID to which the name resolved. For a rename, the IDs that may have received the name."""
+    """The ID of the repository that the request reached. For a rename, the IDs of all repositories that it may have renamed."""
     takes: bool = False
 
     def __str__(self) -> str:
@@ -50,14 +50,14 @@ class FamilyFindings:
     """The results for a group of repositories that swap names."""
 
     operations: dict[str, list[Operation]]
-    """The creations, pushes and reads of each ID."""
+    """The creations, pushes and reads, keyed by repository ID."""
     violations: list[Violation]
     names: dict[str, Finding[Use]]
 
 
 def check_family(operations: Sequence[Operation], histories: Mapping[str, Mapping[int, Sequence[Change]]]) -> FamilyFindings:
-    """Checks the operations on a group of repositories that swap names, given their final histories on each node. An ID is also
-    the repository's first name. No two pushes may have the same updates, and no repository may be read while it has no refs."""
+    """Checks the operations on repositories that swap names. ``histories`` is keyed by repository ID, then by node. The ID
+    equals the repository's original name. All pushes must have distinct updates, and no read may see an empty repository."""
     chains = {id_: max(each.values(), key=len, default=()) for id_, each in histories.items()}
     belonging, violations = _attributed(operations, chains)
     for id_, own in belonging.items():
@@ -97,8 +97,8 @@ def _attributed(
 
 
 def _out_of_order(operations: Sequence[Operation], chain: Sequence[Change]) -> Iterable[Violation]:
-    """Checks that the order of the history agrees with real time. Unlike ``check_chains``, it includes pushes with an unknown
-    outcome. A search for some valid order would take too long, because these pushes never conflict."""
+    """Checks that the history's order agrees with real time. Unlike ``check_chains``, this covers pushes with an unknown
+    outcome. Those pushes never conflict, so a general search for a valid order would take too long."""
     versions = {request.updates: change.version for change in chain for request in change.requests if request.updates}
 
     def place(each: Operation) -> tuple[int, bool, float]:
@@ -113,8 +113,8 @@ def _out_of_order(operations: Sequence[Operation], chain: Sequence[Change]) -> I
 
 
 def _calls(operations: Sequence[Operation], belonging: Mapping[str, Sequence[Operation]]) -> dict[str, list[Call[Use]]]:
-    """Returns the uses of each name. If a push took effect but its outcome is unknown, it read the name at any time after its
-    start. A rename with an unknown outcome may have renamed any one repository at any time after its start, or done nothing."""
+    """Returns the uses of each name. An operation with an unknown outcome may have run at any time after its start. Such a push
+    counts as a lookup if it took effect. Such a rename may have renamed any one repository, or none."""
     calls: dict[str, list[Call[Use]]] = {}
     last_end = max((each.end for each in operations), default=0.0)
 

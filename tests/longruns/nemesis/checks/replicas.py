@@ -26,7 +26,7 @@ from tests.longruns.nemesis.history import ZERO, Operation, Outcome
 from tests.support.cluster.harness import GIT, git_environment, refs_of
 
 SETTLED_TIMEOUT_S = 60.0
-"""The timeout for settling after the faults. A change can take two deadline periods, and detecting a dead broker up to 18 s."""
+"""How long replicas may take to converge. A change can take twice its deadline, and detecting a dead broker can take 18 s."""
 
 HISTORY_TIMEOUT_S = 150.0
 """The additional time allowed for fetching missing history. After failed downloads, a node pauses for up to 30 s."""
@@ -66,7 +66,7 @@ class FinalChecks:
 
 
 async def settled(cluster: FaultyCluster, repositories: Iterable[str]) -> list[str]:
-    """Waits until all replicas of each repository are current. Returns the state of the repositories that time out."""
+    """Waits until all replicas of each repository are up to date. On a timeout, describes the repositories that still lag."""
     give_up_at = time.monotonic() + SETTLED_TIMEOUT_S
     left = list(repositories)
     stand: dict[str, Any] = {}
@@ -143,8 +143,8 @@ async def _replica(cluster: FaultyCluster, number: int, name: str) -> Replica | 
 def _certified(
     seen: FinalChecks, keys: Mapping[str, Sequence[str]], name: str, number: int, replica: Replica, last: VoterSet
 ) -> None:
-    """Verifies certificates offline, using only public keys. It uses OpenSSL, whereas nodes use libsodium. If a node has only
-    inferred that a change committed, the change has no certificate until one is needed."""
+    """Verifies certificates offline, using only public keys. This check uses OpenSSL, whereas the nodes use libsodium. A change
+    may lack a certificate: a node that merely inferred the commit obtains the certificate only when it needs one."""
     voters = next((each.old for each in replica.handovers.values()), last)
 
     def verify(node: NodeId, message: bytes, signature: bytes) -> bool:
@@ -210,7 +210,7 @@ def look_at_disks(cluster: FaultyCluster, seen: FinalChecks, acknowledged: Mappi
 
 
 def _look_at_read_replicas(cluster: FaultyCluster, seen: FinalChecks, name: str, acknowledged: set[str]) -> None:
-    """Checks that a read replica matches the voters. The repository was read in the second region after its last change."""
+    """Checks that a read replica matches the voters. It should, as the second region served a read after the last change."""
     folders = {number: cluster.nodes[number].place.data / seen.folders[name] for number in cluster.far}
     voter = next(iter(seen.replicas[name].values()))
     flaws = {number: list(_flaws(bare, voter, acknowledged)) for number, bare in folders.items() if bare.is_dir()}

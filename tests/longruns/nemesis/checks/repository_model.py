@@ -1,7 +1,7 @@
-"""Models a repository sequentially, as a ref table or ``None``, and converts a run's operations into calls on that model.
+"""A sequential model of a repository, whose state is a ref table or ``None``. Converts recorded operations into model calls.
 
-Aborted, rejected and unsent operations change nothing and are left out. So it is a violation if a read returns one of their
-values. A refusal is never a violation: the server may refuse for its own reasons, such as being behind.
+Aborted, rejected and unsent operations are left out, because they change nothing. A read must never return a value from such
+an operation. A refusal is never a violation: the server may refuse for its own reasons, such as being behind.
 """
 
 import math

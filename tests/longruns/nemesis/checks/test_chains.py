@@ -109,7 +109,7 @@ def test_a_write_to_a_recreated_repository_is_replayed_from_an_empty_state() -> 
     assert replay([created(), MAIN_A, deleted, MAIN_B])[1]
 
 
-def test_a_transaction_and_its_retry_are_both_found_by_the_transaction_id() -> None:
+def test_a_retry_suffix_is_ignored_when_matching_transaction_ids() -> None:
     (first, push, *_) = parse(EPOCH)
     told = [named(first, "t1"), named(push, "t2")]
     history = [created("t1"), update(2, ("main", ZERO, "a"), transaction="t2.1")]

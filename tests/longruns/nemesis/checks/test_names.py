@@ -16,7 +16,7 @@ b 0–1 create =committed v1
 a 2–3 push a:none→a =committed v2
 b 2–3 push b:none→b =committed v2
 """
-"""In these histories, the first word of a line is the repository name used by the client."""
+"""The first word of each line is the name by which the client addressed the repository."""
 
 
 def rename(name: str, to: str, start: float, renamed: str = "", outcome: Outcome = Outcome.COMMITTED) -> Operation:
@@ -30,7 +30,7 @@ NOT_PASSED = [*GIVEN_UP, rename("b", "a", 20, outcome=Outcome.ABORTED)]
 
 
 def chain(refs: str) -> list[Change]:
-    """Returns a history in which each letter is a push that creates a ref."""
+    """Returns a history with one push for each letter in ``refs``. Each push creates the ref named by its letter."""
     requests = [(), *((Update(ref, ZERO, ref),) for ref in refs)]
     return [
         Change(number, f"d{number}", f"d{number - 1}", "update" if updates else "create", (Request(f"t{number}", updates),))
@@ -70,7 +70,7 @@ def chain(refs: str) -> list[Change]:
     ],
 )
 def test_only_violations_are_reported(renames: list[Operation], lines: str, in_a: str, in_b: str, expected: list[str]) -> None:
-    """``expected`` lists the kinds of violation, and then the names that are not linearizable."""
+    """``expected`` lists the kinds of violation, followed by each repository name whose uses are not linearizable."""
     operations = [replace(each, repository=each.client) for each in parse(FOUNDING + lines)]
     found = check_family([*operations, *renames], {"a": {1: chain(f"a{in_a}")}, "b": {1: chain(f"b{in_b}")}})
     names = [name for name, finding in found.names.items() if finding.verdict is not Verdict.LINEARIZABLE]

@@ -46,7 +46,7 @@ class LoadOptions:
     pause: float = 0.0
     """Seconds between two pushes of a client."""
     again: int = 1
-    """0 disables the client that re-pushes a branch. That client changes nodes for each push, and so delays the others."""
+    """Set this to 0 to disable the client that re-pushes a branch. It slows other clients down by switching nodes each time."""
     kill_every: float = 0.0
     sweep_every: float = 0.0
     join_packs: int = 128

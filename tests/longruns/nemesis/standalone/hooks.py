@@ -1,10 +1,10 @@
-"""Pushes while a webhook's receiver fails, hangs or is down, and while the sending node is killed. No event may be lost.
+"""Tests that no webhook event is lost when the receiver fails, hangs or is down, or when the sending node is killed.
 
     python -m tests.longruns.nemesis.standalone.hooks --pushes 1000 --repositories 50 --kills 10 --away 60 --json
 
-Bob's hook covers all repositories of a group, which he then leaves. He keeps a grant on each repository except a few secret
-ones, which also get pushes. The receiver redirects some events to a trap, which is also the nodes' proxy and an imported hook's
-URL. The trap is not in ``hook_targets``, so nothing may connect to it. The receiver is down at the end of the run.
+Bob creates a hook for a group's repositories, and then leaves the group. He keeps access to all but a few secret repositories,
+which also get pushes. Nothing may connect to the *trap*, a server missing from ``hook_targets``. The trap is the target of
+some redirects, the nodes' HTTP proxy, and the URL of an imported hook. The receiver is down at the end of the run.
 """
 
 import argparse
@@ -73,7 +73,7 @@ class Judge:
         return (204 if fate == "taken" else 500), {}
 
     def _fate(self) -> str:
-        """Picks a response. Every kind is used once at the start, so that even a short run covers them all."""
+        """Picks the receiver's next response. Unused kinds of response come first, so that even a short run covers them all."""
         return next((fate for fate in FATES if not self.faults[fate]), self._chance.choices([*FATES], [*FATES.values()])[0])
 
     def _check(self, posted: Posted) -> None:
@@ -106,7 +106,7 @@ class Run:
         self._options = options
         self._chance = random.Random(options.seed)
         self._allowed = threading.Semaphore(0)
-        """Paces the pushes, so that they are spread over the faults."""
+        """Limits how many pushes may start, so that every fault overlaps with some pushes."""
 
     def prepare(self, receiver: str, trap: str) -> None:
         self._ask("PATCH", "/access", {"bob": {"kind": "user"}, "acme": {"kind": "group", "members": {"bob": "admin"}}})
@@ -127,7 +127,7 @@ class Run:
                 wait(lambda name=name: self._pushed(name), 120, f"a push to {name}")  # type: ignore[misc]
 
     def disturb(self, receiver: HttpReceiver) -> None:
-        """Injects the faults. Returns after the receiver has been down for long enough, without restarting the receiver."""
+        """Kills the sending node repeatedly, then stops the receiver and waits. The receiver is still down on return."""
         options = self._options
         share = options.pushes // (options.kills + 2)
         for _ in range(options.kills):

@@ -2,8 +2,8 @@
 
     python -m tests.longruns.nemesis.standalone.revocations --count 1000 --seed 1 --json
 
-Each client creates a token, uses it, revokes it, and keeps trying to read and push with it on every node. A request is judged
-by its start time. ``served_after_s`` reports how long revoked tokens still worked, which shows that the test can detect them.
+Each client creates a token, uses it, revokes it, and keeps trying to read and push with it on every node. Only a request's
+start time counts. ``served_after_s`` reports how long revoked tokens kept working, which proves that the test can observe this.
 """
 
 import argparse
@@ -27,7 +27,7 @@ from node.command.local import processes
 from tests.support.cluster.lab import Lab, lab
 
 PROMISED_S = 10.0
-"""``Config.access_max_age_s``."""
+"""How long a revoked token may keep working. This equals ``Config.access_max_age_s``."""
 WATCHED_S = PROMISED_S + 3.0
 CLIENTS = 40
 FAULTS = ("cut off", "frozen", "killed")
@@ -39,7 +39,7 @@ class Seen:
 
     revoked: int = 0
     served_after: list[float] = field(default_factory=list)
-    """For each revocation, the seconds from its acknowledgement to the last request that succeeded with the token."""
+    """How long each token kept working after its revocation was acknowledged, in seconds."""
     violations: list[str] = field(default_factory=list)
     faults: Counter[str] = field(default_factory=Counter)
     answers: Counter[int] = field(default_factory=Counter)
@@ -127,7 +127,7 @@ class Client:
 
 
 def disturb(cluster: Lab, seen: Seen, seed: int, over: threading.Event) -> None:
-    """Injects faults into one node at a time. Some faults outlast the node's cached permissions."""
+    """Injects faults into one node at a time. Some faults last long enough for the node's cached permissions to expire."""
     chance = random.Random(seed)
     while not over.is_set():
         node, fault = chance.choice(cluster.nodes), chance.choice(FAULTS)

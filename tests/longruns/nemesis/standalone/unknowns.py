@@ -1,14 +1,14 @@
 """``python -m tests.longruns.nemesis.standalone.unknowns --count 100``: every ``unknown`` must be resolved correctly.
 
-In each round one node receives a push to each of a few repositories, and answers ``unknown``, because its peers are
+In each round, a node receives pushes to a few repositories. It answers ``unknown``, as its peers fail in one of these ways:
 
-    frozen     they receive its messages when they resume
-    killed     they are frozen, and then killed: they never see the push
-    accepting  they die after accepting the first push, before they vote
+    frozen     the peers are paused, and receive the node's messages when they resume
+    killed     the peers are paused and then killed, so they never see the push
+    accepting  the peers die after accepting the first push, before they vote
 
-Then that node is killed and loses its disk. In every other round another client pushes first. Each client polls its status
-address on a random node, and retries only while the answer is ``unknown``. Later another push advances each
-repository. All nodes must then give the same answer, and must have the pushed ref if and only if that answer is ``committed``.
+Then the node is killed and loses its disk. In every second round, another client now pushes too. Each client polls the status
+URL of its push on a random node, until the answer is no longer ``unknown``. Later another push advances each repository.
+All nodes must then give the same answer. They must have the pushed ref if and only if that answer is ``committed``.
 """
 
 import argparse
@@ -46,7 +46,7 @@ class Rounds:
     def play(self, fault: str, together: int, *, rival: bool) -> None:
         taker, *peers = self._chance.sample(NODES, 3)
         names = [self._cluster.create(f"unknown/r{next(self._numbers)}") for _ in range(together)]
-        for name in names:  # makes the receiver own the round, so that it proposes without a claim
+        for name in names:  # after one commit the node owns the round, so it can propose without sending a claim first
             self._commit(taker, name)
         unknown = self._push_into_fault(fault, taker, peers, names)
         self._lose_disk(fault, taker, peers)
@@ -111,7 +111,7 @@ class Rounds:
                 )
 
     def _ask(self, node: int, address: str) -> tuple[str, str]:
-        """Returns the outcome of a push and the source of that information."""
+        """Polls the status of a push. Returns the outcome, and how the node determined it."""
         told: list[tuple[str, str]] = []
 
         def answered() -> bool:

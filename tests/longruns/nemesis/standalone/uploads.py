@@ -1,10 +1,10 @@
-"""Uploads large files while nodes are killed. After a 200 response a quorum has the file, so any one disk may be lost.
+"""Uploads large files while nodes are killed. Status 200 means that a quorum has the file, so it survives a lost disk.
 
     python -m tests.longruns.nemesis.standalone.uploads [--uploads 200] [--mb 50] [--kill-every 8] [--seed 1] [--bucket]
 
 Every third kill also erases the node's disk, after waiting until all nodes have all files (L6). In the end every node must
 serve every acknowledged file. If ``GITQUORUM_LFS_STORE`` and the other bucket variables are set, the files go to that bucket.
-``--bucket`` starts an in-memory bucket, which suffers one fault after another: a kill, slowness, lack of space and corruption.
+``--bucket`` starts an in-memory bucket. That bucket is killed, slowed down, filled up and corrupted, one fault at a time.
 """
 
 import argparse
@@ -40,7 +40,7 @@ class Run:
         self.counts: Counter[str] = Counter()
         self.wrong: list[str] = []
         self._disks = threading.Lock()
-        """Held while the disks are checked after an upload, and while a disk is destroyed."""
+        """A lock that prevents a disk from being destroyed while the disks are being checked after an upload."""
 
     def upload(self, number: int) -> None:
         """Uploads a file, retrying until the server responds with 200, as git-lfs does."""
