@@ -1,10 +1,10 @@
-"""Checks that web pages reveal nothing about private repositories, even while these receive 50 or more pushes a second.
+"""Checks that web pages reveal nothing about private repositories, even under a load of 50 or more private pushes a second.
 
     .venv/bin/python -m tests.longruns.private_pages [PUSHES]
 
-An account that may read one public repository, and an anonymous visitor, repeatedly request every page from three real nodes.
-They also try the real names of the private repositories and the IDs of their pushes. No response may contain such a name, and
-the response to a correct guess must equal the response to a wrong one. The response times of both kinds of guess are printed.
+Two visitors repeatedly request every page from three real nodes. One is anonymous, and one may read a single public repository.
+They also guess real private repository names and push IDs. No response may contain a private name, and a correct guess must get
+the same response as a wrong guess. The script prints the response times of correct and wrong guesses.
 """
 
 import argparse
@@ -35,7 +35,7 @@ PER_S = 55
 """The upper limit on pushes per second. It is set above the target of 50, so that the target can be reached."""
 PRIVATE = 6
 PUSHERS = 4 * PRIVATE
-"""Enough pushers to sustain the rate if a push takes at most 0.4 s. Each pusher waits for its response."""
+"""The number of pushing clients. Each waits for its response, so they sustain the rate if a push takes at most 0.4 s."""
 REFUSED_EVERY = 10
 PUBLIC = "town/square"
 OWN = "viewer/own"
@@ -69,7 +69,7 @@ class Got:
         return self.status, self.body, {k: v for k, v in self.headers.items() if k not in ("date", "x-request-id")}
 
     def without(self, txn: str) -> "Got":
-        """Masks the transaction ID, for a page that echoes the requested ID."""
+        """Returns this response with the transaction ID masked, because some pages echo the requested ID."""
         headers = {name: value for name, value in self.headers.items() if name not in ("etag", "content-length")}
         return replace(self, headers=headers, body=self.body.replace(txn.encode(), b"ID"))
 
@@ -107,12 +107,12 @@ def _edit(cluster: Lab, patch: Mapping[str, object]) -> None:
 
 @dataclass
 class Tally:
-    """``mark`` is a string in all private data: the owner, repository names, descriptions, branches and file contents."""
+    """The results of a run. All private data contains the string ``mark``: owner, names, descriptions, branches and files."""
 
     mark: str = field(default_factory=lambda: f"x{secrets.token_hex(6)}")
     committed: list[str] = field(default_factory=list)
     refused: list[str] = field(default_factory=list)
-    """The IDs of refused pushes. They are never sent to git, so the test reads one from the cluster page."""
+    """The IDs of refused pushes. The git client never receives these IDs, so the test reads one from the cluster page."""
     refusals: int = 0
     pushed_s: float = 0.0
     answers: int = 0
@@ -145,7 +145,7 @@ class Tally:
 
 
 def watch(cluster: Lab, pushes: int, per_s: float = PER_S) -> Tally:
-    """Pushes until the count is reached and every page has been requested."""
+    """Sends at least ``pushes`` pushes, and continues until the visitors have requested every page."""
     tally, viewers = Tally(), {"account": account(cluster, "viewer"), "stranger": Browser(cluster)}
     admin = account(cluster, "chief", admin=True)
     _edit(cluster, {"town": {"kind": "group"}, tally.mark: {"kind": "group"}})

@@ -41,7 +41,7 @@ EXPECTED_ERRORS = ("this node must rejoin", "request failed: this node is rejoin
 
 
 class Load:
-    """Clients that push to the nodes in ``up``, each to a branch of its own."""
+    """Clients that push to the nodes listed in ``up``. Each client uses its own branch."""
 
     def __init__(self, cluster, pause_s):
         self.up = NODES
@@ -121,7 +121,7 @@ class RollingUpgrade:
             yield {"stage": stage.__name__, **fates, "refusals": reasons.most_common(3), "cluster_id": self.agreed_id()}
 
     def empty_disk(self):
-        """Checks that an upgraded node with an empty disk can join older peers without changing the cluster's level."""
+        """Checks that an upgraded node can rejoin older peers after losing its disk. The cluster's level must not change."""
         with self.restarted(3, NEW) as node:
             shutil.rmtree(node.data)
         assert f"does not support level {HIGHEST}" in gitquorum(NEW, self.home, "upgrade", "finalize", code=1)
@@ -164,7 +164,7 @@ class RollingUpgrade:
         assert self.incarnations() == self.first_incarnations
 
     def rollback(self):
-        """Restores a disk image from before finalization. The old release must be shut out, and the new one must rejoin."""
+        """Restores a disk image from before finalization. Peers must refuse the node until it runs the new release again."""
         with self.restarted(3, NEW) as node:
             shutil.rmtree(node.data)
             self.old_disk.rename(node.data)
@@ -184,7 +184,7 @@ class RollingUpgrade:
 
     @contextmanager
     def restarted(self, number, python):
-        """Kills the node while it receives pushes, and restarts it with ``python`` when the ``with`` block ends."""
+        """Kills the node under load. When the ``with`` block ends, restarts the node using the interpreter ``python``."""
         self.load.up = tuple(each for each in NODES if each != number)
         self.cluster.kill(number)
         yield self.cluster.node(number)
@@ -249,7 +249,7 @@ def rows(data):
 
 
 def logged_errors(cluster):
-    """Returns the logged errors, except message refusals by nodes that were starting or had lost their disks."""
+    """Counts the logged errors. Skips the errors that are expected while a node starts or rejoins."""
     lines = (line for node in cluster.nodes for line in node.log.read_text().splitlines() if line.startswith("{"))
     errors = (f"{entry['event']}: {entry.get('error', '')}" for entry in map(json.loads, lines) if entry["level"] == "error")
     return Counter(error for error in errors if not error.startswith(EXPECTED_ERRORS))

@@ -1,7 +1,7 @@
-"""``python -m tests.longruns.seaweedfs [--weed PATH]``: the real git-lfs, three nodes, and SeaweedFS as their bucket.
+"""``python -m tests.longruns.seaweedfs [--weed PATH]``: runs the real git-lfs against three nodes with a SeaweedFS bucket.
 
-Unlike the mock, SeaweedFS (conda-forge: ``seaweedfs``) checks signatures. It ignores checksums. It runs on loopback
-ports, without telemetry. No test runs this, because the server is not among the test dependencies.
+SeaweedFS (conda-forge: ``seaweedfs``) verifies signatures, unlike the mock, but ignores checksums. It runs on loopback ports,
+without telemetry. No test runs this script, because SeaweedFS is not a test dependency.
 """
 
 import argparse

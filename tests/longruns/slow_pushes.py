@@ -1,4 +1,4 @@
-"""``python -m tests.longruns.slow_pushes --pushes 20``: slows pushes to node-1. ``tx show`` must name the voter and the cause.
+"""``python -m tests.longruns.slow_pushes --pushes 20``: checks that ``tx show`` names the voter that slows a push, and why.
 
 slow disk   the kernel delays each fsync of node-3 by 50 ms
 slow line   a proxy between node-1 and node-2 takes 25 ms each way
@@ -74,7 +74,7 @@ TROUBLES: Mapping[str, tuple[Callable[[Lab], AbstractContextManager[None]], str]
 
 
 def told(cluster: Lab, pushes: int, words: str, name: str) -> dict[str, object]:
-    """Pushes, and counts the diagnoses that contain ``words``. Also returns the diagnoses that do not begin with ``words``."""
+    """Pushes, and counts how many diagnoses contain ``words``. Also returns any diagnosis that starts with other text."""
     txns = []
     with closing(cluster.client(1, cluster.create(name))) as client:
         for number in range(pushes):

@@ -11,7 +11,7 @@ BUCKETS = ("0.01", "0.025", "0.05", "0.1", "0.25", "0.5", "1.0", "2.5", "5.0", "
 FOREVER = 10**9
 
 Value = float | Callable[[int], float]
-"""A number, or a function of the time."""
+"""A constant, or a function that maps a time to a number."""
 
 
 @dataclass
@@ -25,7 +25,7 @@ class Series:
 
 @dataclass
 class Scraped:
-    """The time series of one cluster. With ``busy``, each node serves a push, a clone and their ref listings every second."""
+    """The time series of one cluster. If ``busy`` is set, each node serves a push, a clone and ref listings every second."""
 
     seconds: int
     busy: bool = True

@@ -1,7 +1,7 @@
-"""Lists situations of a cluster, and exactly which alerts must fire in each. ``promtool test rules`` checks them.
+"""Defines cluster situations and the exact alerts that must fire in each one. ``promtool test rules`` runs the checks.
 
-Every situation starts from a healthy cluster with all series that the rules read, so false alarms are detected
-too. ``python -m tests.observability.situations`` prints the situations as promtool's ``rules_test.yml`` (JSON is YAML).
+Every situation starts from a healthy cluster that exports every series used by the rules, so false alarms are detected too.
+``python -m tests.observability.situations`` prints the situations as a ``rules_test.yml`` for promtool (JSON is valid YAML).
 """
 
 import json
@@ -74,7 +74,7 @@ def a_night_has_one_push_and_it_fails(main: Scraped) -> None:
 
 @situation(90)
 def a_node_starts_with_5_tb(main: Scraped) -> None:
-    """The node catches up for five minutes. Its scrub takes a week in total, and twenty minutes per repository."""
+    """The node needs five minutes to catch up. Scrubbing takes twenty minutes per repository, and a week in total."""
     main.set("disk_size_bytes", 8000 * GB)
     main.set("disk_free_bytes", 3000 * GB)
     main.down("node-3", 0, 90)

@@ -57,7 +57,7 @@ def total(watch: Watched, selector: str) -> float:
 
 
 def expect(watch: Watched, wanted: dict[str, float]) -> None:
-    """Waits until the sum of each selector has the expected value."""
+    """Waits until, for each selector, the matching series add up to the expected value."""
     found: dict[str, float] = {}
 
     def equal() -> bool:
@@ -87,7 +87,7 @@ def test_every_metric_reflects_the_activity_of_the_test(cluster: Cluster, tmp_pa
         names = [cluster.create() for _ in range(CLIENTS)]
         created_at = time.time()
         wait(lambda: total(watch, f"clock_seconds > bool {created_at + 1}") == 3, 60, "all nodes were scraped again")
-        # Founding a cluster and creating a repository also write the repository list. Races cause a varying number of retries.
+        # Take a baseline, because the setup also wrote to the repository list, with an unpredictable number of retries.
         earlier = {each: total(watch, each) for each in (COMMITTED, TIMED, JUDGED, DECIDED)}
         works = [Work.init(tmp_path / f"work-{number}") for number in range(CLIENTS)]
         with ThreadPoolExecutor(CLIENTS) as pool:

@@ -23,7 +23,7 @@ from tools import dashboard
 pytestmark = [installed, pytest.mark.cluster, pytest.mark.timeout(600)]
 
 TIMES = 15
-"""The speedup factor for one scrape per second. Nodes cache their metrics for a second, so faster scrapes would not help."""
+"""At this speedup, Prometheus scrapes once a second. Nodes cache their metrics for a second, so more speed would not help."""
 
 NEEDS_TLS = "gitquorum_certificate_end_timestamp_seconds"
 
@@ -58,7 +58,7 @@ def test_every_series_used_by_a_graph_or_rule_exists(cluster: Cluster, tmp_path:
             return not empty
 
         def all_have_series() -> bool:
-            """After a late scrape a node has no series until the next scrape."""
+            """This check is retried, because a late scrape makes a node's series disappear until the next scrape."""
             missing.difference_update([each for each in missing if watch.prometheus.query(each)])
             return missing <= {NEEDS_TLS}
 

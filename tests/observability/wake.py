@@ -67,8 +67,8 @@ class AlertRun:
         return time.time()
 
     def _push_round(self) -> None:
-        """Sends one round of pushes, the last of them to the node with the full disk. It does not run git, because git starts
-        so slowly on a busy machine that too few pushes would fail within the rule's window."""
+        """Sends one round of pushes. The last push goes to the node whose disk is full. The pushes do not use git: on a busy
+        machine, git starts so slowly that too few pushes would fail within the alert rule's window."""
         for node in (*[2] * (self._one_in - 1), 1):
             branch = f"b{next(self._numbers)}"
             tip, pack = commit(ZERO, branch)

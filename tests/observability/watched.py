@@ -20,8 +20,8 @@ class Watched:
     """The alerts received so far."""
 
     def told(self, status: str = "firing") -> dict[str, str]:
-        """Returns the summaries received, keyed by ``ALERT`` or ``ALERT NODE``. Skips alerts without a cluster label, because
-        the sped-up NoWriteQuorum rule may fire before Prometheus has scraped any node."""
+        """Returns the summary of each received alert, keyed by ``ALERT`` or ``ALERT NODE``. Alerts without a cluster label are
+        skipped, because the accelerated NoWriteQuorum rule may fire before the first scrape."""
         alerts = [each for each in self.heard if each["status"] == status and "cluster" in each["labels"]]
         names = [f"{each['labels']['alertname']} {each['labels'].get('node', '')}".strip() for each in alerts]
         return {name: each["annotations"]["summary"] for name, each in zip(names, alerts, strict=True)}

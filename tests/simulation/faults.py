@@ -32,7 +32,7 @@ class Fault(Enum):
     SNAPSHOT = "old snapshot restored"
     """The disk is rolled back to an earlier state."""
     FLIP = "bit flip"
-    """A row of the journal no longer matches its checksum. The node detects this at its next start and treats it as amnesia."""
+    """A journal row no longer matches its checksum. The node detects this when it next starts, and treats its data as lost."""
     PAUSE = "pause"
     """The process is stopped (SIGSTOP); its clock continues."""
     CLOCK = "clock jump"
@@ -113,7 +113,7 @@ class Profile:
     amnesia: tuple[int, ...] = (0,)
     """How many disks are lost. The affected nodes are always a minority."""
     intruders: tuple[int, ...] = (0, 0, 0, 1)
-    """How many messages are forged or replayed, in units of four."""
+    """How many intrusions happen. Each intrusion forges or replays four messages."""
     targeted: tuple[int, ...] = (0, 0, 1)
     targeted_kinds: tuple[str, ...] = ("Claim", "Promise", "Prepare", "Vote", "Vote", "Commit", "Abort")
     """The kinds of messages that targeted losses and delays may affect."""
@@ -121,14 +121,14 @@ class Profile:
     withheld: tuple[int, ...] = (0, 0, 0, 1)
     """How often a node is temporarily unable to fetch objects from the others."""
     aimed_at: str = ""
-    """Aimed crashes happen just before this effect. If the string is empty, they may happen before any effect."""
+    """The effect just before which ``AIMED`` crashes happen. If the string is empty, they may happen before any effect."""
     down_s: float = 2.0
     """The longest time until a crashed node comes back."""
     sizes: tuple[int, ...] = (3, 3, 3, 3, 5)
     joins: tuple[int, ...] = (0, 0, 1)
-    """How often a node combines several of the packs in its register into a single pack (K1)."""
+    """How often a node repacks several of its packs into one (K1)."""
     sweeps: tuple[int, ...] = (0, 0, 0, 2)
-    """How often a node marks or sweeps while a client pushes a ref that points to an old object (K3)."""
+    """How often garbage collection (a mark or a sweep) races with a push that refers to an old object (K3)."""
     files: int = 0
     """How often two nodes get requests for large files or locks at nearly the same time."""
     stranded: tuple[int, ...] = (0,)
@@ -142,7 +142,7 @@ class Profile:
     handovers: tuple[int, ...] = ()
     labels: tuple[int, ...] = ()
     bounded: int = 0
-    """How often a node (usually a non-voter) receives a series of bounded reads while one of its two clocks may fail."""
+    """How often a series of bounded reads goes to one node, usually a non-voter. One of its two clocks may fail meanwhile."""
 
 
 PROFILES = (
@@ -273,4 +273,4 @@ PROFILES = (
         network_s=(0.02, 0.08, 0.2),
     ),
 )
-"""A profile with weight 0 is drawn only if it is the only candidate."""
+"""All profiles. A profile with weight 0 is used only when no other profile is allowed."""

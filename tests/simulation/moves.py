@@ -12,7 +12,7 @@ from tests.simulation.scenarios.simulator import Simulator
 
 
 class Moves:
-    """``begin`` registers a request at a node. ``faults`` lists the faults that may hit one node during a handover."""
+    """Runs handovers. ``begin`` registers a request at a node. ``faults`` lists what may happen to a node during a handover."""
 
     def __init__(
         self,
@@ -36,7 +36,7 @@ class Moves:
             return
         old = node.register.voters
         others = [name for name in sim.nodes if name not in old.nodes]
-        least = len(sim.voters.nodes) if sim.amnesia else 1  # a lost disk must affect only a minority
+        least = len(sim.voters.nodes) if sim.amnesia else 1  # keep enough voters that the lost disks remain a minority
         draw = rng.random()
         shrinks = len(old.nodes) > least and (draw < 0.15 or not others)
         grows = not shrinks and draw > (0.85 if len(old.nodes) > 2 else 0.3)
@@ -65,7 +65,7 @@ class Moves:
             self._faults[Fault.HANDOVER_PUSH](self._rng.choice(node.register.voters.nodes))
 
     def may_stay_dead(self) -> list[NodeId]:
-        """Returns all nodes that have left for good, plus one voter if every proposed set has at least three voters (P8)."""
+        """Returns the nodes that have left permanently (P8). Adds one voter if all proposed sets have 3 or more voters."""
         sim = self._sim
         number = sim.invariants.reference.voters.number
         needed = {name for voters in self._proposed if voters.number >= number for name in voters.nodes}
@@ -77,7 +77,7 @@ class Moves:
         return dead
 
     def _has_left(self, node: Node) -> bool:
-        """Whether the node has left for good (P8). False if it dropped its copy, unaware that it was a voter again."""
+        """Whether the node has left permanently (P8). It has not if it was made a voter again, even without knowing it."""
         sets = self._sim.invariants.reference.in_force.values()
         voted_since = any(node.name in voters.nodes for voters in sets if voters.number >= node.disk.departed)
         return node.disk.departure is not None and not node.disk.history and not voted_since

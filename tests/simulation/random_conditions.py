@@ -46,7 +46,7 @@ def aim_name(aim: tuple[type[Effect | Written | Pending], type[Message] | None])
 RECENT_MAX = 6
 """How many recent deliveries the broker may repeat."""
 SAMPLE_MAX = 40
-"""How many messages an intruder records."""
+"""The maximum number of messages that the simulated intruder records for replay."""
 BACKLOG_MAX = 30
 
 
@@ -170,7 +170,7 @@ class RandomConditions(Conditions):
                 waiting.append((sender, envelope))
 
     def back(self, sim: Simulator, name: NodeId) -> None:
-        """Delivers the queued messages to a node that has restarted."""
+        """Delivers the messages that were queued while the node was down."""
         for sender, envelope in self._backlog.pop(name, ()):
             self.fired[Fault.DELAY] += 1
             sim.after(0.01 * self.rng.random(), sender.deliver, name, envelope)

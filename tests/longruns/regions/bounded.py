@@ -1,6 +1,6 @@
-"""Checks that no bounded read in Europe is older than its bound or its reported age, during partitions and clock jumps.
+"""Tests bounded reads in Europe during partitions and clock jumps. A read's true age must not exceed its bound or reported age.
 
-A response's true age is the time from the acknowledgement of the oldest missing push to the start of the read request.
+The true age runs from the moment when the oldest missing push was acknowledged until the moment when the read began.
 """
 
 import asyncio
@@ -36,7 +36,7 @@ class Answer:
 
 
 def bounded(cluster: Deployment, bound_s: int = 10, cut_s: float = 60.0, rate: int = 100, jump_s: float = 2.0) -> Result:
-    """``jump_s`` is how long each clock stays wrong while the regions are connected."""
+    """Runs the check. Before the link is cut, each clock jump lasts ``jump_s`` seconds."""
     return asyncio.run(_Run(cluster, bound_s, cut_s, rate, jump_s).run())
 
 

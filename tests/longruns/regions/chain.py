@@ -1,4 +1,4 @@
-"""One branch with one writer, and the record of all its pushes."""
+"""Pushes commits to one branch from a single writer, and records every push."""
 
 import time
 from random import Random
@@ -9,7 +9,7 @@ from tests.support.regions.git_session import FAILURES, GitSession
 
 
 class Chain:
-    """Each commit is the parent of the next. Times are from ``time.monotonic``."""
+    """A linear sequence of commits on one branch. All times come from ``time.monotonic``."""
 
     def __init__(self, repository: str, branch: str = "main") -> None:
         self.repository, self.ref = repository, f"refs/heads/{branch}"

@@ -1,7 +1,7 @@
-"""The home region is killed under load, and the cluster continues from the read replicas.
+"""Kills the home region under load, and recovers the cluster from its read replicas.
 
-``repo recover --all`` reports a version for each repository. The new cluster must lack exactly the pushes acknowledged with a
-higher version. Then the old nodes restart and accept a push, which must not appear in the new cluster.
+``repo recover --all`` reports the recovered version of each repository. The new cluster must contain all acknowledged pushes up
+to that version, and no later ones. Then the old nodes restart and accept a push, which must not appear in the new cluster.
 """
 
 import asyncio

@@ -41,13 +41,13 @@ VICTIM = 1
 CLIENTS = 16
 REPAIRED_S = 5.0
 OVERLOADED = "quorum not reached"
-"""The error for a push when the undamaged nodes answer too late on a busy machine. Such failures are counted separately."""
+"""A push gets this error if the machine is so busy that the healthy nodes answer too late. These failures count separately."""
 
 LOOKED_S = 120.0
-"""The timeout for a paced, low-priority scrub of one repository, while the clients pause."""
+"""The timeout for scrubbing one repository while the clients pause. The scrub is throttled and has a low priority."""
 
 MET_S = 30.0
-"""How long to wait until a client requests the damaged repository. That can take long on a loaded machine."""
+"""How long to wait for a client to request the damaged repository. A busy machine can delay that request considerably."""
 
 PACKS = "objects/pack/*"
 FILES = {
@@ -196,14 +196,14 @@ class Damages:
         damage = Damage(len(self.done) + 1, kind, name, str(path), time.time())
         self.done.append(damage)
         if (removed := self.folder / "removed").exists():
-            shutil.rmtree(removed)  # the rename already caused the damage; the slow deletion comes last
+            shutil.rmtree(removed)  # deleting is slow, so the damage was done by renaming the folder
         first = wait(lambda: self._first(damage), MET_S, f"somebody asks for {name}", 0.02)
         give_up_at = time.time() + REPAIRED_S + 10
         while time.time() < give_up_at:
             reports = [each for each in self.reports()[before:] if each["repository"] == name.lower()]
             if reports and not reports[-1]["problem"]:
                 damage.outcome, damage.found = "repaired", reports[-1]["found"]
-                met_at = min(first.began, reports[0]["found_at_ms"] / 1000)  # an earlier request may have hit the damage
+                met_at = min(first.began, reports[0]["found_at_ms"] / 1000)  # an earlier request may have found the damage
                 damage.repaired_s = round(reports[-1]["ended_at_ms"] / 1000 - met_at, 3)
                 return damage
             time.sleep(0.05)
@@ -216,7 +216,7 @@ class Damages:
         return damage
 
     def _first(self, damage: Damage) -> Asked | None:
-        """Returns the first push or shallow clone after the damage. Other requests may be served without reading the disk."""
+        """Returns the first push or shallow clone since the damage. Other kinds of request may never read the disk."""
         later = (each for each in self.asked if each.repository == damage.repository and each.began > damage.at)
         return next((each for each in later if each.what in ("push", "shallow clone")), None)
 
@@ -319,7 +319,7 @@ def run(
     only: str = "",
     pushes: int = 0,
 ) -> dict[str, Any]:
-    """Returns the summary; ``wrong`` lists the problems that the nodes and git found afterwards."""
+    """Runs the test and returns a summary. Its ``wrong`` entry lists the problems found by the final checks."""
     began = time.monotonic()
     cluster = Cluster(folder / "cluster", "direct")
     damages = Damages(cluster, folder, seed, only)
@@ -372,7 +372,7 @@ def main() -> int:
     parser.add_argument("--pushes", type=int, default=0, help="so many pushes into each small repository first")
     parser.add_argument("--log", type=Path, help="where the log of the damaged node is kept")
     given = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that the nodes are stopped too
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # exit cleanly, so that the cleanup code stops the nodes
     with tempfile.TemporaryDirectory(prefix="damages-") as folder:
         say = lambda line: print(line, file=sys.stderr, flush=True)  # noqa: T201, E731
         result = run(given.count, given.seed, Path(folder), say, given.clients, given.log, given.only, given.pushes)

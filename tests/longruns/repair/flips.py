@@ -50,7 +50,7 @@ BACK_S = 60.0
 
 @dataclass
 class Flip:
-    """One round."""
+    """One flipped byte and its outcome."""
 
     number: int
     node: int
@@ -60,7 +60,7 @@ class Flip:
     before: int
     after: int
     changed: list[str] = field(default_factory=list)
-    """If a journal was flipped, the rows that differ before the node is restarted."""
+    """For a flip in a journal, the rows that the flip changed. They are read before the node restarts."""
     outcome: str = ""
     found: list[str] = field(default_factory=list)
     seconds: float = 0.0
@@ -159,7 +159,7 @@ class Flips:
 
     def _file(self, node: int, kind: str, path: Path) -> Flip:
         """Flips a byte in a file while the node is serving."""
-        before, found = self.view(node), self.found(node)  # the node may find the flip before the scrub is requested
+        before, found = self.view(node), self.found(node)  # count first: the node may detect the flip before our scrub
         flip = self.flip(node, kind, path)
         changed = self.view(node) != before
         reports = self.scrub(node, found)
@@ -167,7 +167,7 @@ class Flips:
         return flip
 
     def _journal(self, node: int, path: Path) -> Flip:
-        """Flips a byte in a stopped node's journal. A separate SQLite connection compares the rows before and after."""
+        """Stops a node and flips a byte in its journal. Compares the rows before and after the flip, using SQLite directly."""
         kill = self.chance.random() < 0.5
         if kill and self.chance.random() < 0.5:
             self.push()
@@ -205,7 +205,7 @@ class Flips:
         """Waits until a node that started with a corrupt journal has repaired the journal or has rejoined."""
         node = flip.node
         wait(self.cluster.ready, BACK_S, "ready again")
-        time.sleep(1.0)  # wait for the peers' heartbeats, which report the last state they saw from this node
+        time.sleep(1.0)  # wait for heartbeats, in which the peers report this node's last known state
         wait(self.cluster.ready, BACK_S, "ready again")
         self.scrub(node)
         # Read all reports since startup, because a vote or the first scrub may have found the damage before this scrub.
@@ -230,7 +230,7 @@ class Flips:
         return all(view == views[0] for view in views)
 
     def said(self, node: int) -> list[str]:
-        """Returns the reason for rejoining from the node's log."""
+        """Reads the node's log, and returns the reason why the node rejoined."""
         words = ("journal lost", "acceptor record lost", "rejoin")
         lines = [line for line in self.cluster.log(node).splitlines() if any(word in line for word in words)]
         return [json.loads(line).get("reason", line)[:200] for line in lines[:1]]
@@ -294,7 +294,7 @@ class Flips:
         return seen
 
     def lies(self, node: int) -> bool:
-        """Whether git reads different content from any two replicas."""
+        """Whether the replicas differ when git reads them."""
         views = [self.view(other) for other in NODES]
         return any(view != views[0] for view in views)
 
@@ -324,7 +324,7 @@ class Flips:
 
 
 NOTES = {"synced", "value_sum", "boot", "nonce", "since_ms"}
-"""Columns that may change in a crash or at startup, and the checksums over these columns."""
+"""Columns that a crash or a startup may change, including the checksums that cover them."""
 
 
 def rows(path: Path) -> Any:
@@ -349,8 +349,8 @@ def rows(path: Path) -> Any:
 
 
 def _changed(before: Any, now: Any) -> bool:
-    """Whether any data that must survive a crash has changed. A pack that was dropped after its repository was synced may
-    reappear, because a crash may undo the drop. The node then syncs the repository again at its next start."""
+    """Whether any data that must survive a crash has changed. Dropped packs may reappear, because a crash may undo the drop
+    that follows a repository sync. The node then syncs that repository again when it starts."""
     if isinstance(now, str) or isinstance(before, str):
         return bool(now != before)
     lost = any(set(old) - set(now[2].get(name, ())) for name, old in before[2].items())

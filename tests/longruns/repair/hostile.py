@@ -29,7 +29,7 @@ from tests.support.waiting import wait
 from tests.support.wire import ZERO, call, push
 
 LOOKS_MAX = 8
-"""The limit on full checks. The first is immediate, the second follows after a minute, and then the interval doubles."""
+"""The most full checks that a run may trigger. The node checks at once, again after a minute, and then doubles the interval."""
 
 CLIENTS = 8
 V2 = {"Content-Type": "application/x-git-upload-pack-request", "Git-Protocol": "version=2"}
@@ -58,7 +58,7 @@ class Hostile:
     def absent(self, chance: random.Random) -> bool:
         try:
             data = call(self.url, "POST", f"/{self.name}.git/git-upload-pack", _fetch(chance.randbytes(20).hex()), V2).data
-        except http.client.IncompleteRead as cut:  # git took over a second to exit, after sending its refusal
+        except http.client.IncompleteRead as cut:  # git sent its error, but then took over a second to exit
             data = cut.partial
         return b"not our ref" in data
 
@@ -123,7 +123,7 @@ def _found(cluster: Cluster, name: str, folder: Path) -> float:
     pack = max(cluster.bare(1, name).glob("objects/pack/*.pack"), key=lambda path: path.stat().st_size)
     kept = pack.stat()
     content = bytearray(pack.read_bytes())
-    content[12:14] = b"\x9f\x9f"  # the first entry's type and size: git cannot parse the result
+    content[12:14] = b"\x9f\x9f"  # corrupt the first entry's type and size, so that git cannot parse the pack
     with pack.open("r+b") as file:
         file.write(content)
     os.utime(pack, ns=(kept.st_atime_ns, kept.st_mtime_ns))
@@ -152,7 +152,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--count", type=int, default=10_000)
     given = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that the nodes are stopped too
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # exit cleanly, so that the cleanup code stops the nodes
     with tempfile.TemporaryDirectory(prefix="hostile-") as folder:
         result = run(given.count, Path(folder))
     print(json.dumps(result, indent=2))  # noqa: T201

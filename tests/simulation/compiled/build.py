@@ -13,7 +13,7 @@ ROOT = Path(__file__).parents[3]
 FOLDERS = ("node/protocol", "tests/simulation")
 """These folders are copied in full. Only the modules that a schedule imports are compiled."""
 INTERPRETED = ("__init__.py", "unset.py", "table.py")
-"""mypyc cannot build a class that inherits from ``Mapping``, as ``Table`` does."""
+"""Files that are not compiled. For example, mypyc cannot compile ``Table``, because it inherits from ``Mapping``."""
 
 LIST = (
     "import sys, tests.simulation.schedule; print(*(getattr(each, '__file__', '') for each in sys.modules.values()), sep='\\n')"
@@ -28,7 +28,7 @@ setup(name="simulation", packages=[], ext_modules=modules)
 
 
 def write_copy(folder: Path) -> list[str]:
-    """Writes the copy, and returns the rewritten files. The copy also runs without compilation."""
+    """Copies the simulation into ``folder``, and returns the files that were rewritten. The copy also runs uncompiled."""
     for each in FOLDERS:
         shutil.copytree(ROOT / each, folder / each, ignore=shutil.ignore_patterns("__pycache__"))
     for package in ("node", "tests"):

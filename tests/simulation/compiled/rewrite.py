@@ -26,7 +26,7 @@ def replaced_fields(original: T, /, **changes: Any) -> T:
 def shown_fields(value: Any) -> str:
     return f"{type(value).__name__}({', '.join([f'{name}={getattr(value, name)!r}' for name in value.__match_args__])})"
 """
-"""The module ``native_fields``: ``replace`` and ``repr`` for the rewritten classes."""
+"""The source of the module ``native_fields``, which implements ``replace`` and ``repr`` for the rewritten classes."""
 FOREIGN = ("AssertionError", "Table[")
 """Base classes that mypyc's native classes cannot inherit from."""
 EQUALITY = """
@@ -35,9 +35,9 @@ def __ne__(self, other: object) -> bool: return not self.__eq__(other)
 """
 """mypyc ignores an ``__eq__`` inherited from ``Mapping``, and would compare objects by identity."""
 CACHED = {"check_node_id", "check_txn_id", "check_oid", "check_digest", "check_stored_ref", "digest_of", "oid"}
-"""Pure functions of strings."""
+"""Pure functions whose results are cached. Their arguments are strings."""
 CACHED_PROPERTIES = {"Register": "value", "VoterSet": "digest"}
-"""Digests of immutable objects."""
+"""Properties that can be cached, because each is the digest of an immutable object."""
 
 
 def rewritten(source: str) -> str:

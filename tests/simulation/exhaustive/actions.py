@@ -48,7 +48,7 @@ class Packet:
     to: NodeId
     message: TaggedMessage
     known: Incarnations = ()
-    """The newer incarnations granted by the sender to other nodes (R4)."""
+    """The newer incarnations that the sender has granted to other nodes (R4)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +67,7 @@ class WriteDone:
 
 @dataclass(frozen=True, slots=True)
 class Staged:
-    """The oldest running download of a change's objects ends."""
+    """The node's oldest running object download ends."""
 
     problem: str = ""
 
@@ -91,7 +91,7 @@ class Learn:
 
 @dataclass(frozen=True, slots=True)
 class Skip:
-    """The node installs a peer's snapshot (K9). The ``skipped`` history is written at once, because no machine reads it."""
+    """The node installs a peer's snapshot (K9). No state machine reads the ``skipped`` history, so it is stored immediately."""
 
     page: SnapshotPage
     position: Position
@@ -115,7 +115,7 @@ class Wipe:
     """The whole disk is lost. The node restarts at once and knows that it must rejoin (R4)."""
 
     by_repository: bool = False
-    """Whether the node gets a new incarnation at once, without telling its peers, and must restore the repository (P14)."""
+    """If true, the node starts a new incarnation without telling its peers, and must then restore the repository (P14)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,7 +141,7 @@ class Leave:
 
 @dataclass(frozen=True, slots=True)
 class Restored:
-    """A rejoining node adopts the acceptor records of its source nodes, together with one peer's history (R4.3)."""
+    """A rejoining node restores its state from its peers' acceptor records and one peer's history (R4.3)."""
 
     entries: tuple[HistoryEntry, ...]
     deleted_at_version: int
@@ -200,7 +200,7 @@ class LookedUp:
 
 @dataclass(frozen=True, slots=True)
 class RoundsEnded:
-    """The lookup's result: an attempt is reported as aborted unless it is in the history up to ``version``."""
+    """The result of a lookup. Any attempt that was not committed at or before ``version`` is reported as aborted."""
 
     version: int
 
@@ -213,7 +213,7 @@ class Result:
     """One possible result of an event at a node."""
 
     node: int
-    """The node's part of the resulting state, as an index into the table of all parts."""
+    """The node's new state, as an index into the table of node states."""
     packets: tuple[int, ...]
     facts: tuple[Fact, ...]
     costs: tuple[Cost, ...]

@@ -7,12 +7,12 @@ from tests.simulation.exhaustive.actions import Cost
 
 @dataclass(frozen=True, slots=True)
 class Budget:
-    """How often each event may still happen. It is part of a state, and its fields are in the order of ``Cost``."""
+    """How many more times each kind of event may happen. Every state includes a budget. The field order matches ``Cost``."""
 
     crashes: int = 0
     losses: int = 0
     duplicates: int = 0
-    """The budgets for losses and duplicates are used only to check the reductions; see ``Bound.copies``."""
+    """Losses and duplicates are counted only when the search's reductions are being tested; see ``Bound.copies``."""
     timers: int = 0
     claims: int = 1
     refusals: int = 0
@@ -33,38 +33,38 @@ class Budget:
 
 @dataclass(frozen=True, slots=True)
 class Bound:
-    """One search: a cluster, its clients, and the number of faults."""
+    """The limits of one search: the cluster, the client requests, and the number of faults."""
 
     name: str
     what: str
     voters: int
     pushes: tuple[tuple[int, str], ...]
-    """Pairs of (node number, transaction name). Each push may arrive at any time. A name that ends in "p" has a pack, a name
-    that begins with "c" is a creation, and "h124" is a handover to nodes 1, 2 and 4. A push whose name ends in "s"
-    arrives while its node is in doubt, and may be handed off (C9). "lookup" asks for the outcome of such pushes (C12)."""
+    """Pairs of (node number, transaction name). Each push may arrive at any time. The name encodes the request. Suffix "p"
+    adds a pack. Prefix "c" creates the repository. "h124" is a handover to nodes 1, 2 and 4. With suffix "s", the push arrives
+    while its node is in doubt, and may be handed off (C9). "lookup" asks for the outcome of handed-off pushes (C12)."""
     budget: Budget
     crashers: tuple[int, ...] = (1,)
     """The nodes that may crash, at any point. If ``restarts`` is set, each may restart at any time."""
     wipers: tuple[int, ...] = ()
     """The nodes whose disk may be lost, at any point."""
     apart: tuple[int, ...] = ()
-    """All messages between these nodes are lost, except during the check in ``settling.py``."""
+    """Nodes that cannot reach each other. They are reconnected only for the check in ``settling.py``."""
     restarts: bool = True
     settlers: tuple[int, ...] = ()
-    """The nodes whose timers may fire. Other nodes never start a claim. An empty tuple means all nodes."""
+    """The nodes whose timers may fire. The other nodes never start a claim. If the tuple is empty, all timers may fire."""
     unsettled: tuple[str, ...] = ()
     """Timers that never fire in this search."""
     copies: bool = True
-    """If true, a message may be delivered any number of times. If false, each loss or duplicate is charged to the budget."""
+    """If true, a message may be delivered any number of times. If false, the budget limits losses and duplicates."""
     prompt: bool = False
-    """Whether a write's result is delivered before any other event on its node. Crashes are still explored, both before the
-    write is durable and before its result is delivered. The search skips only the node's other events during the write."""
+    """If true, a node handles no other event between starting a write and receiving its result. The node may still crash,
+    either before the write is durable or before the result arrives."""
     quick: bool = False
     """Whether the search completes within seconds, so that ``make test`` runs it."""
     reduced: bool = True
     """Whether messages that can no longer have an effect are removed at once (``space.py``)."""
     first: int = 0
-    """With handovers, the number of nodes that vote initially. A lost disk is then restored per repository (P14)."""
+    """The number of initial voters, for handover searches. If set, a wiped node restores repositories one by one (P14)."""
     spare: int = 1
     """With handovers, the number of nodes that may be permanently down while the others settle."""
     created: bool = True

@@ -37,7 +37,7 @@ _TIMING_ONLY = {"_pauses": 0, "_accepted_at": PAST}
 
 
 class Keys:
-    """The keys of one search. Equal frozen values get the same number, and equal machines get the same key."""
+    """Computes the keys that identify state machines in one search. Equal machines share a key; equal values share a number."""
 
     def __init__(self) -> None:
         self._number_of: dict[Hashable, int] = {}
@@ -55,7 +55,7 @@ class Keys:
         return number
 
     def settle(self, machine: object) -> Hashable:
-        """Sets every deadline of ``machine`` to ``FAR``, in place, and returns its key."""
+        """Moves all deadlines in ``machine`` to ``FAR``, and returns the key of the modified machine."""
         return self._key(machine, {})
 
     def _key(self, thing: Any, seen: dict[int, int]) -> Hashable:
@@ -154,14 +154,14 @@ def copied(thing: Any, seen: dict[int, Any]) -> Any:
 
 
 def _ordered(of: dict[Any, Any]) -> list[tuple[Any, Any]]:
-    """Numbered sessions stay in arrival order, because they are processed in that order. Other dictionaries are sorted."""
+    """Returns the items sorted by key. Sessions (integer keys) stay in arrival order, because they are processed that way."""
     if len(of) < 2 or isinstance(next(iter(of)), int):
         return list(of.items())
     return sorted(of.items(), key=lambda item: str(item[0]))
 
 
 def _plain_key(value: Any) -> Hashable:
-    """A chained digest identifies a change or a register, because all histories in one search have the same start."""
+    """Identifies a change or a register by its chained digest. This suffices because all histories in a search start alike."""
     if isinstance(value, Register | Change):
         return (type(value).__name__, value.position)
     return (type(value).__name__, value.change.position if isinstance(value, SnapshotOp) else value)

@@ -1,11 +1,11 @@
-"""Explores every interleaving of founding, rejoining and operators' accidents with data directories (I1–I5).
+"""Explores every interleaving of cluster founding, rejoins, and operator mistakes with data directories (I1–I5).
 
     python -m tests.simulation.exhaustive.founding [BOUND…]
 
 The search runs the product's own code: ``recall``, ``ClusterIdentity``, ``founding``, ``has_been_member`` and the comparison of
-epochs. Pushes, growth and rejoins are single steps here, because the other bounds explore their inner workings. A heartbeat
-may arrive at any time or never, and a node may act on an outdated heartbeat. To keep the space small, only the voters of a
-push witness its writes.
+epochs. A push, a cluster growth or a rejoin is a single step here, because other searches explore their details. A heartbeat
+may arrive at any time or never, and a node may act on an outdated heartbeat. To keep the state space small, only the nodes that
+vote on a push observe its writes.
 """
 
 import sys
@@ -69,8 +69,8 @@ class Disk(NamedTuple):
     pushes: tuple = ()
     files: Files = Files()
     outdated: bool = False
-    """Whether the node later advanced further in the same cluster, using another data directory. Only the invariant checks read
-    this field."""
+    """Whether this directory is stale, because the node has since made progress in the same cluster with another directory.
+    Only the invariant checks read this field."""
 
 
 class Node(NamedTuple):
@@ -80,7 +80,7 @@ class Node(NamedTuple):
     """An earlier data directory that an operator may put back."""
     heard: tuple = (None, None, None)
     confirming: tuple | None = None
-    """The verdict that is awaiting confirmation, and the peers' answers in the second round."""
+    """The node's tentative verdict, and the answers received in the second round, which must confirm that verdict."""
 
 
 class State(NamedTuple):

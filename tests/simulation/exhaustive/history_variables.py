@@ -1,8 +1,8 @@
 """The history variables: a global record of past events, used to check the invariants.
 
-They check the invariants of ``tests/simulation/scenarios/invariants.py`` using immutable values. There is a single history. No
-aborted change is committed, and no push is answered twice. A push that was answered "committed" is in the history, and a push
-that was answered "aborted" is not. Invariants about disks and reads need the nodes' state, and are in ``views.py``.
+These immutable values enforce the following invariants of ``tests/simulation/scenarios/invariants.py``. All nodes commit the
+same history. No aborted change is committed. No push is answered twice. The history contains every push answered "committed",
+and no push answered "aborted". The invariants about disks and reads need the nodes' state, so ``views.py`` checks those.
 """
 
 from collections.abc import Iterable
@@ -36,15 +36,15 @@ class HistoryVariables:
     """The initial voters and the voters after each decided handover, each with the version at which they take effect."""
     handed: tuple[TxnId, ...] = ()
     looked_up: tuple[TxnId, ...] = ()
-    """The push attempts handed off before the lookup arrived."""
+    """The push attempts that had been handed off when the lookup arrived."""
     ended: int | None = None
-    """The last version that may contain an attempt from ``looked_up``, according to the lookup (C12)."""
+    """The lookup's answer: no attempt in ``looked_up`` can commit after this version (C12)."""
 
     def in_force(self, version: int) -> VoterSet:
         return next(voters for since, voters in reversed(self.sets) if since <= version)
 
     def after(self, facts: Iterable[Fact]) -> "HistoryVariables":
-        """Returns the history variables with these facts added. Raises ``Broken`` if they contradict earlier ones."""
+        """Returns a copy that includes ``facts``. Raises ``Broken`` if a new fact contradicts an earlier fact."""
         history_vars = self
         for fact in facts:
             match fact:

@@ -1,12 +1,12 @@
-"""One node's part of a cluster state: its disk and, while the node is up, its two state machines and its running work.
+"""The state of one node (its "part" of a cluster state). It includes the disk, the two state machines, and any running work.
 
 ``Step`` feeds one event at a time to the machine of ``protocol/replica.py``, and collects the node's output: messages, answers
 to clients, and facts for the invariants. It works on a copy and leaves the original unchanged. Each half of the machine (voter
 or coordinator) is copied only when it receives an event.
 
-**The journal.** A write is *under way* from its request until the machines receive its result. Anything may happen in between,
-and a crash then chooses how many of these writes had become durable. Nothing else depends on the moment at which a write
-becomes durable, so that moment is not a separate step. A queued commit (J1) has no result: it becomes durable with the next
+**The journal.** A write is *under way* from its request until the machines receive its result. Any event may happen meanwhile.
+On a crash, the search tries each possible number of durable writes. Nothing else depends on when a write becomes durable, so
+that moment is not a separate step. A queued commit (J1) has no result: it becomes durable with the next
 write, and may or may not survive a crash. Peers may learn of the commit before it is durable, although J3 forbids that.
 
 **A crash inside a step** can happen between any two outputs, for example between two messages, or before the answer to the
@@ -110,7 +110,7 @@ from tests.simulation.scenarios.invariants import Broken
 from tests.simulation.scenarios.values import REPOSITORY, delegate, file, genuine, handed_in, pack, sign, try_of, update
 
 TIMING = Timing(hold_s=0.0, turn_s=0.0, grace_s=0.0)
-"""All delays are zero. A delayed claim is equivalent to a slow network (C7), and waiting for votes only postpones an answer."""
+"""Zero delays lose no cases: a slow network also delays a claim (C7), and waiting for votes only postpones an answer."""
 
 DEADLINE_S = TIMING.prepare_s
 """Every deadline in a message is normalized to this value, since any timer may fire at any time."""
@@ -168,7 +168,7 @@ class Local:
         self.writes: tuple[RunningWrite, ...] = ()
         self.staging: tuple[Change, ...] = ()
         self.handed_in: tuple[tuple[TxnId, NodeId, TxnId], ...] = ()
-        """The transaction ID, sender and attempt ID of each unanswered request handed off to this node."""
+        """The unanswered requests that peers handed off to this node, as (transaction ID, sender, attempt ID)."""
         self.catch_to = 0
         self.known_committed: tuple[Position, ...] = ()
 
@@ -251,7 +251,7 @@ class Local:
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """A point inside a step. It records the node's state at that time, and how much output the node had produced."""
+    """A snapshot taken in the middle of a step: the node's state, and the amount of output produced so far."""
 
     local: Local
     out: int
@@ -513,7 +513,7 @@ class Step:
     # ------------------------------------------------------------ rejoining (R4)
 
     def _announce(self) -> None:
-        """Asks every member to store the new incarnation (P14). ``Parts.asks`` produces their answers."""
+        """Asks every other member to store this node's new incarnation (P14). ``Parts.asks`` simulates the replies."""
         local = self.local
         question = AcceptorRecords(local.incarnation, "attempt", repositories=(REPOSITORY,))
         for node in local.members:
@@ -568,7 +568,7 @@ class Step:
                     pass
 
     def _answer_rejoining(self, sender: NodeId, message: Enrol | AcceptorRecords) -> None:
-        """Grants an incarnation: first persists it, then notifies the state machines. A read-only request changes nothing."""
+        """Stores the sender's new incarnation, and then notifies the state machines. A read-only request changes nothing."""
         local = self.local
         table = {node: (number, epoch) for node, number, epoch in local.enrolled}
         known = table.get(sender, (FIRST, ""))
@@ -738,7 +738,7 @@ class Step:
     # ------------------------------------------------------------ results
 
     def cuts(self) -> Iterable[tuple[Local, list[actions.Packet | actions.Fact], str]]:
-        """Yields the result of each crash inside the step, once per possible number of durable writes."""
+        """Yields every way the node can crash in the middle of this step, with each possible number of durable writes."""
         for moment in self.moments:
             then, last = moment.local, self.local
             if (moment.out, then.writes, then.record) == (len(self.out), last.writes, last.record):
@@ -751,7 +751,7 @@ class Step:
 
 
 class _Half:
-    """A voter or a coordinator that is copied before it receives an event."""
+    """Wraps a voter or a coordinator, and copies it before passing it an event."""
 
     def __init__(self, step: Step, name: str) -> None:
         self._step = step

@@ -26,7 +26,7 @@ from tests.simulation.scenarios.values import REPOSITORY, creation, founding_cer
 
 @dataclass(slots=True)
 class Transition:
-    """An event that involves only one node's part, and its results once they are computed."""
+    """An event that affects only one node. Its results are cached here."""
 
     action: actions.Action
     cost: actions.Cost | None
@@ -34,7 +34,7 @@ class Transition:
 
 
 class Parts:
-    """The tables of one search."""
+    """Numbers the node states and messages of one search, and caches the results of events."""
 
     def __init__(self, bound: Bound) -> None:
         self.bound = bound
@@ -47,7 +47,7 @@ class Parts:
         self.wants: list[bool] = []
         """For each part, whether the node is catching up and can accept the next page."""
         self.restoring: list[bool] = []
-        """For each part, whether the node is rejoining and can adopt the records of its sources."""
+        """For each node state, whether the node is rejoining and is ready to adopt its peers' records."""
         self.view_of: list[int] = []
         self.views: list[View] = []
         self.packets: list[actions.Packet] = []
@@ -187,12 +187,12 @@ class Parts:
             if budget.refusals:
                 yield Transition(actions.Staged("nobody in reach has the objects"), actions.Cost.REFUSAL)
         inputs = local.inputs
-        if self.bound.first:  # submit in order, and only to a voter, because any other node refuses at once
+        if self.bound.first:  # submit requests in order, and only to voters, because a non-voter refuses them at once
             inputs = inputs[:1] if local.voter and not local.voter.abstains else ()
         for txn in inputs if not local.rejoining else ():
             if txn == "lookup" and local.record.accepted is None:
-                continue  # a lookup before the first proposal only adds a claim
-            if not txn.endswith("s") or local.voter.record.in_doubt:  # other bounds cover pushes with no change in doubt
+                continue  # before the first proposal, a lookup would merely cause an extra claim
+            if not txn.endswith("s") or local.voter.record.in_doubt:  # other searches cover pushes to a node not in doubt
                 yield Transition(actions.Submit(txn), None)
         if n in self._timed and budget.timers:
             yield from (
@@ -229,7 +229,7 @@ class Parts:
                     yield self._learn(number, other, gossip=True)
 
     def skips(self, number: int, row: Iterable[int]) -> Iterator[Transition]:
-        """Yields one snapshot event for each peer that is up and at least two versions ahead (K9)."""
+        """Yields a snapshot installation for each running peer that is at least two versions ahead of this node (K9)."""
         local = self.locals[number]
         here = local.register.position.version
         for other in row:
@@ -245,7 +245,7 @@ class Parts:
             yield transition
 
     def restores(self, number: int, row: Iterable[int]) -> Iterator[Transition]:
-        """Yields one restore event for each running member that has enough history (R4.3)."""
+        """Yields a restore event for each running peer that can supply the history this node needs (R4.3)."""
         local = self.locals[number]
         if not local.restoring:
             return

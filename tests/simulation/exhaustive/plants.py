@@ -170,7 +170,7 @@ def _read_what_is_committed() -> Iterator[None]:
 
 @contextmanager
 def _old_epoch_counted() -> Iterator[None]:
-    """Removes two rules. With three voters either rule alone suffices, because a rejoining node always asks the coordinator."""
+    """Removes two rules, because each one alone keeps three voters safe: a rejoining node always asks the coordinator."""
     right = Rejoin._gathered
 
     def gathered(self: Rejoin, repository: Any) -> Restore:

@@ -32,7 +32,7 @@ class Pruner:
         self.known: dict[tuple[int, int, int], bool] = {}
 
     def tried(self, key: tuple[int, int, int]) -> bool:
-        """Tests whether a message has no effect. ``key`` identifies the message, the receiver's part and the sender's part."""
+        """Whether a message is obsolete. ``key`` identifies the message, the receiver's state and the sender's state."""
         verdict = self.known[key] = self._try(*key)
         return verdict
 
@@ -52,7 +52,7 @@ class Pruner:
         if dead:
             results = parts.deliver(to, packet)
             if not results:
-                return False  # a copy is already waiting; see Parts.deliver
+                return False  # the receiver already has this message queued; see Parts.deliver
             result = results[0]
             if result.node != to or result.facts or (result.packets and not request):
                 self.surprises += 1

@@ -33,14 +33,14 @@ class Found:
     depth: int = 0
     """The largest distance from the initial state to any state found."""
     decided_most: int = 0
-    """The largest number of changes decided in one run. If the bound is too tight, no run decides the last request."""
+    """The most changes decided in any run. A value below the number of requests can mean that the bound is too tight."""
     at_rest: int = 0
-    """The number of states with no running work. In these, every majority can settle even if all messages are lost."""
+    """The number of idle states. From an idle state, every majority must be able to settle even if all messages are lost."""
     settlings: int = 0
-    """The number of distinct settling runs. ``rounds_most`` is the largest number of timers fired in any one run."""
+    """The number of distinct runs of the settling check. ``rounds_most`` is the most timers that any such run needed."""
     rounds_most: int = 0
     parts: int = 0
-    """The number of distinct node parts. ``steps`` counts how often a real machine was run."""
+    """The number of distinct node states. ``steps`` counts the calls to the real state machines."""
     steps: int = 0
     beyond: int = 0
     """The number of events that were not explored because they would exceed the bound."""
@@ -59,7 +59,7 @@ class Found:
 
 
 class Search:
-    """The search of one bound. ``run`` may reach its time limit before the search is complete."""
+    """Explores the states within one bound. ``run`` stops early if it reaches its time limit."""
 
     def __init__(self, bound: Bound) -> None:
         self.space = Space(bound)
@@ -75,7 +75,7 @@ class Search:
         progress: Callable[[Found], None] | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> Found:
-        """``clock`` measures ``seconds``. Tests pass a CPU-time clock, so that they do not time out on a busy machine."""
+        """Searches for at most ``seconds``, as measured by ``clock``. Tests use CPU time, so that load cannot time them out."""
         began = reported_at = clock()
         cpu_began = time.process_time()
         space, found, parent = self.space, self.found, self._parent
@@ -130,7 +130,7 @@ class Search:
         return found
 
     def _problem(self, state: bytes) -> str:
-        """Checks that every majority can settle from an idle state, and describes any failure. The cache key omits messages."""
+        """If the state is idle, checks that every majority can settle, and describes any failure. Messages are ignored."""
         *row, _, aux = self.space.unpacked(state)
         key = (state[:-8], self.space.history_vars_of[aux])
         known = self._rest.get(key)

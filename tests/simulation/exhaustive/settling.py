@@ -19,7 +19,7 @@ ROUNDS_MAX = 120
 
 
 class Settling:
-    """Runs the settling check. It caches earlier runs, because many states differ only in details that no longer matter."""
+    """Checks that a cluster can settle. Results are cached, because many states differ only in irrelevant details."""
 
     def __init__(self, space: Space) -> None:
         self._space = space
@@ -45,7 +45,7 @@ class Settling:
 
     def _of(self, row: Sequence[int], aux: int, live: tuple[int, ...]) -> str:
         history_vars = self._space.history_vars_of[aux]
-        view_of = self._space.parts.view_of  # for the other nodes, only the disks matter
+        view_of = self._space.parts.view_of  # for nodes outside ``live``, only the disk contents matter
         key = (live, tuple(number if n in live else view_of[number] for n, number in enumerate(row)), history_vars)
         known = self._known.get(key)
         if known is None:

@@ -32,10 +32,10 @@ Net = tuple[int, ...]
 """The sorted numbers of the messages in flight. Without ``Bound.copies`` a message may appear twice."""
 
 Move = tuple[int, "actions.Action | int", actions.Result, int, bool]
-"""(node, event or message number, result, index of the lost outgoing message, whether the message is duplicated)"""
+"""One transition: the node, the event or message number, the result, which sent message is lost, and a duplication flag."""
 
 Next = tuple[bytes, str, Move]
-"""(the next state, the invariant that is broken on the way, the event)"""
+"""A successor: the new state, any invariant that the transition breaks, and the transition itself."""
 
 _OVER = -1
 
@@ -97,7 +97,7 @@ class Space:
     # ------------------------------------------------------------ successors
 
     def successors(self, state: bytes) -> list[Next]:
-        """Returns the successors in the order in which their parts were first seen. ``trace.in_order`` gives a stable order."""
+        """Returns the successors of a state. Their order depends on the search so far; ``trace.in_order`` sorts them."""
         *row, net, aux = self.unpacked(state)
         parts, copies = self.parts, self.bound.copies
         _, budget = self.aux[aux]
@@ -221,8 +221,8 @@ class Space:
     # ------------------------------------------------------------ history variables and budget
 
     def _effect_ids(self, result: actions.Result) -> tuple[int, int, int, int]:
-        """Returns the IDs of a result's effect on the history variables and the budget, in four variants: plain, with a
-        duplicate, with a loss, and with both. The ID 0 means no effect."""
+        """Returns four IDs that describe how a result changes the history variables and the budget. The IDs stand for normal
+        delivery, a duplicate, a loss, and a duplicate plus a loss. ID 0 means that nothing changes."""
         costs = ((), (actions.Cost.DUPLICATE,), (actions.Cost.LOSS,), (actions.Cost.DUPLICATE, actions.Cost.LOSS))
         first, second, third, fourth = (self._effect(result.facts, (*result.costs, *more)) for more in costs)
         self._kept.append(result)
@@ -240,8 +240,8 @@ class Space:
         return number
 
     def _apply_effect(self, aux: int, effect: int) -> int | str:
-        """Returns the history variables and budget after an effect. If the effect breaks an invariant, returns a description of
-        that invariant instead. If the effect exceeds the bound, returns ``_OVER``."""
+        """Applies an effect, and returns the ID of the new history variables and budget. Returns ``_OVER`` instead if the
+        budget is exceeded, or a description if an invariant breaks."""
         after = self._aux_after.get((aux, effect))
         if after is None:
             facts, costs = self._effects[effect - 1]

@@ -1,4 +1,4 @@
-"""Checks that no interleaving of cluster founding and operator mistakes breaks an invariant, and that each rule is needed."""
+"""Checks that cluster founding is safe in every interleaving, even with operator mistakes, and that each rule is needed."""
 
 import pytest
 
@@ -28,7 +28,7 @@ def test_two_clusters_interfere_with_each_other_unless_founders_are_compared(mon
 
 
 @pytest.mark.slow
-def test_an_intact_node_is_wrongly_fenced_if_founding_has_no_second_round():
+def test_skipping_the_second_founding_round_fences_a_healthy_node():
     with pytest.raises(Broken, match="intact directory is fenced"):
         Explorer(BOUNDS["first-start"]._replace(pushes=0), confirms=False).run()
 
@@ -39,13 +39,13 @@ def test_wiped_nodes_form_a_second_cluster_if_no_membership_file_is_saved(monkey
         Explorer(GROWTH).run()
 
 
-def test_the_real_journal_is_fenced_if_an_empty_journal_counts_as_evidence(monkeypatch):
+def test_remembering_an_empty_journal_wrongly_fences_the_real_journal(monkeypatch):
     monkeypatch.setattr(rules, "has_been_member", lambda epoch, record: record.state is not MemberState.NEW)
     with pytest.raises(Broken, match="intact directory is fenced"):
         Explorer(LATE).run()
 
 
-def test_a_restored_founder_forks_the_history_without_its_saved_node_list(monkeypatch):
+def test_history_forks_if_founders_do_not_save_the_node_list(monkeypatch):
     async def do_nothing(*_):
         pass
 

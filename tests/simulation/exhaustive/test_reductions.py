@@ -1,4 +1,4 @@
-"""Checks that the history variables reach the same values with and without the reductions, for correct and broken machines.
+"""Checks that the search's reductions do not change which histories are reachable, even when a bug is planted.
 
 The invariants about clients and history use only the history variables (``history_variables.py``). Modeling losses as events,
 or keeping obsolete messages, must add states but no new values of these variables.
@@ -57,7 +57,7 @@ def test_modeling_losses_and_duplicates_explicitly_adds_no_new_histories(bound: 
 
 
 @pytest.mark.parametrize("name", ["forget-on-abort", "late-votes", "abort-alone"])
-def test_a_bug_is_found_in_as_many_steps_with_and_without_reductions(name: str) -> None:
+def test_reductions_do_not_change_the_length_of_a_counterexample(name: str) -> None:
     with PLANTS[name].planted():
         reduced, whole = (
             Search(replace(SMALL[2], reduced=reduced)).run(SECONDS_MAX, clock=time.process_time) for reduced in (True, False)

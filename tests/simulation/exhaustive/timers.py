@@ -1,7 +1,7 @@
-"""The pending deadlines of a node's state machines, and the effect of their expiry.
+"""Lists the pending timers of a node's state machines, and fires them.
 
-To fire a timer, only its deadline is set to the past, and the machine gets a ``Tick``. ``copying.py`` explains why time is
-not modelled in any other way.
+Firing a timer moves that one deadline into the past, and sends the machine a ``Tick``. The search has no other model of time;
+``copying.py`` explains why.
 """
 
 from collections.abc import Iterable
@@ -19,7 +19,7 @@ from tests.simulation.exhaustive.actions import Timer
 from tests.simulation.exhaustive.copying import PAST
 
 JUST_PAST = -0.1
-"""A deadline that passed less than ``Timing.abort_s`` ago, so that the client is not yet told ``unknown``."""
+"""An expired deadline. It is less than ``Timing.abort_s`` in the past, so the client is not yet told ``unknown``."""
 
 _UNDER_WAY = (State.PREPARING, State.ABORTING)
 
@@ -56,7 +56,7 @@ def pending(voter: Voter, coordinator: Coordinator) -> Iterable[Timer]:
 
 
 def pending_at(rejoin: Rejoin) -> Iterable[Timer]:
-    """Like ``pending``, for a rejoining node."""
+    """Yields the timers that may fire now on a rejoining node."""
     if rejoin.step is RejoinStep.WAITING:
         yield Timer("rejoin pause")
     elif rejoin.step in (RejoinStep.ASKING, RejoinStep.ENROLLING, RejoinStep.LISTING):

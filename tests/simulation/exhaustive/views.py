@@ -25,14 +25,14 @@ class View:
     """One node, as the invariants see it."""
 
     held: frozenset[Digest]
-    """The changes that are committed on the node's disk, and the last accepted change. Running writes do not count."""
+    """The changes on the node's disk: all committed changes, plus the last accepted one. Unfinished writes do not count."""
     committed: int
     rejoining: bool
-    """A rejoining node counts as part of the failed minority. Its lost data survives on other nodes, unless too many failed."""
+    """A rejoining node counts as failed. As long as only a minority has failed, other nodes still store the data it lost."""
     status: Status | None
     """The node's answer to a reader's query (R5), or ``None`` while the node is down."""
     known: Incarnations
-    """The incarnations sent along with the node's answer to a reader."""
+    """The incarnations that the node reports when it answers a reader."""
     departed_at: int
     """The version at which the node handed the repository over to other voters (P7)."""
 

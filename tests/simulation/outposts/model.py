@@ -1,8 +1,8 @@
-"""Models one branch at home and at its outposts. A commit is a bit, and a branch value is a set of commits.
+"""Models one branch in the home region and its outposts. Each commit is one bit, and a branch's value is a set of commits.
 
-Each copy of the branch is an "end". Users commit, rewind the branch, and delete it, at any end and at any time. Jobs read
-the ends one after the other, and write later or never. A job that stops, or whose push has an unknown outcome, is modeled as
-not being scheduled for a while. Clocks are arbitrary. Each end is linearizable, so a push is one compare-and-set.
+Each copy of the branch is an "end". At any time, users may commit to, rewind or delete the branch at any end. A job reads the
+ends one by one, and writes later or never. A job may stay unscheduled for a while, which models a stopped job or a push with an
+unknown outcome. Clocks are arbitrary. Each end is linearizable, so a push is one compare-and-set. The invariants are:
 
     loss          every commit is on a branch or a conflict ref, unless a person has removed it
     repetition    a job changes a branch only to apply a user's update that this end has not seen yet
@@ -39,7 +39,7 @@ class Bound:
     """The total number of branch updates by users."""
     claims: int = 1
     exists: bool = True
-    """Whether the first outpost has created the branch at the start."""
+    """Whether the branch exists initially. If so, it was created at the first outpost."""
 
 
 class End(NamedTuple):
@@ -61,12 +61,12 @@ class End(NamedTuple):
 
 class Job(NamedTuple):
     number: int
-    """The index of this job's outpost in the list of ends."""
+    """The index of this job's outpost in ``State.ends``."""
     name: str
     outpost: End | None = None
     home: End | None = None
     follows_only: bool = False
-    """Whether the job read the home region before the outpost. That happens between two pages of one round."""
+    """Whether the job read the home region first, and so may only follow it. Real jobs do this between two pages of a round."""
 
 
 class State(NamedTuple):
@@ -75,7 +75,7 @@ class State(NamedTuple):
     moves: int = 0
     claims: int = 0
     owed: int = 0
-    """Acknowledged commits, except those removed by a user."""
+    """The commits that must not be lost: all acknowledged commits that no user has removed."""
 
 
 class Broken(Exception):
@@ -95,7 +95,7 @@ def _contains(commit, ancestor):
 
 
 def _written(end, updates):
-    """Returns the end after the updates, or ``None`` if an old value is stale."""
+    """Applies the ref updates to ``end`` and returns the result. Returns ``None`` if an update expects the wrong old value."""
     refs = dict(end.refs)
     if any(refs.get(each.ref, ZERO_OID) != each.old for each in updates):
         return None
@@ -244,7 +244,7 @@ class Explorer:
                 yield f"{who} {what}", idle._replace(ends=ends, claims=state.claims + (what == "claims"))
 
     def _check_convergence(self, state):
-        """Each push to the home region increments a counter, so if the search ends, the jobs cannot push forever."""
+        """Each push to the home region increments a counter. So jobs that pushed forever would keep the search from ending."""
         home, quiet = state.ends[HOME], True
         for number, outpost in enumerate(state.ends[1:], 1):
             for _, target, updates in self._pushes(number, "a", outpost.refs, home.refs):

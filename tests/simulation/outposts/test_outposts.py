@@ -20,8 +20,8 @@ def test_the_copies_converge_without_losing_commits_or_repeating_updates(policy,
     assert min(counts["conflicts"], counts["rejected"], counts["quiet"]) > 0
 
 
-def test_recording_a_stale_read_also_checks_an_unchanged_common_ref():
-    """Tested directly, because the search needs three moves and two jobs to find a violation (H8)."""
+def test_copying_a_receipt_also_verifies_unchanged_common_refs():
+    """This rule (H8) has its own test, because the search would need three moves and two jobs to find a violation."""
     explorer = Explorer(Bound(LAST, 1, 2, 0))
     home, outpost = explorer._first().ends
     ends = explorer._ends(1, outpost.refs, home.refs)

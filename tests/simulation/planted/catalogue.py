@@ -1,8 +1,8 @@
-"""The catalogue: each entry removes one rule of docs/rules.md from the real core, or adds another plausible mistake.
+"""Lists all planted bugs. Each one removes a rule of docs/rules.md from the real core, or adds another plausible mistake.
 
 Each entry is a small change to the source of one method (``planting.py``). ``search.py`` measures how many schedules it takes
-to break an invariant. If a mutation names a scenario, that scenario is run first. Some mutations change the test cluster, not
-the core, because ``tests/simulation/scenarios`` stands in for the code that enforces their rule: the journal,
+to break an invariant. If a mutation names a scenario, that scenario is run first. Some mutations patch the test cluster instead
+of the core. Their rules are enforced by code that ``tests/simulation/scenarios`` only simulates: the journal,
 ``node/replica/host.py``, ``node/replica/reads.py``, ``node/membership/membership.py`` or ``node/membership/restore.py``.
 """
 # ruff: noqa: E501 - the text of a method is not wrapped
@@ -50,7 +50,7 @@ def _barrier_of_lowest(answers: list[Status]) -> Barrier:
 
 
 def _only_remember(self: Membership, peer: NodeId, epoch: JournalEpoch | None) -> bool:
-    """A replacement that also accepts outdated epochs. The real method rechecks the epoch, which would hide the planted bug."""
+    """Accepts every epoch, even an outdated one. The real method rechecks the epoch, which would hide the planted bug."""
     if epoch is not None:
         self.counted(peer, epoch)
     return True

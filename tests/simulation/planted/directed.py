@@ -1,9 +1,9 @@
-"""Directed scenarios. Each is the shortest schedule that passes normally but breaks an invariant if one rule is removed.
+"""Scripted scenarios. Each is a minimal schedule that normally passes, but breaks an invariant if one rule is removed.
 
-Other rules nearly always compensate when one of these rules is missing, so random schedules need too many tries: two rules must
-fail at once, or five voters and a specific message order are needed. ``tests/simulation/scenarios/script.py`` defines
-the commands. A scenario fails if an invariant breaks, or if a push named by ``answered`` is not committed yet. It also fails if
-a running voter is in doubt, closed, or at a different position than the others, at the end or at a ``settled`` command.
+Random schedules seldom find these bugs, because other rules nearly always compensate. A violation needs either two rules to
+fail at once, or five voters and a specific message order. ``tests/simulation/scenarios/script.py`` defines the commands.
+A scenario fails if an invariant breaks, or if an ``answered`` command names an uncommitted push. At each ``settled`` command
+and at the end, all running voters must be open and at the same position, and none may be in doubt.
 """
 
 from node.protocol.consensus.outcome import OutcomeKind
@@ -13,8 +13,8 @@ from tests.simulation.scenarios.script import Script
 from tests.simulation.scenarios.simulator import Simulator
 
 SCENARIOS: dict[str, str] = {
-    # node-1 aborts t1, which node-3 has accepted; only node-1 has stored the abort. node-1 loses its round, claims again, and
-    # finds no accepted change locally or on node-2. That does not prove the abort: node-3 and node-2 can still commit t1.
+    # node-3 has accepted t1. node-1 aborts t1, but no other node stores the abort. node-1 loses its round and claims again.
+    # Neither node-1 nor node-2 reports an accepted change. Even so, t1 is not safely aborted: node-3 and node-2 can commit it.
     "nothing found": """
         cluster 3
         drop prepare node-1 node-2 99
@@ -37,8 +37,8 @@ SCENARIOS: dict[str, str] = {
         run 5
         start node-1
     """,
-    # node-2's vote for t1 is delayed. node-2 loses its disk and rejoins from node-3, 4 and 5, which have accepted nothing. Then
-    # node-3 accepts t1. node-1 must not count the old vote: t1 is on only two disks, and node-4's claim reaches neither.
+    # node-2's vote for t1 is delayed. node-2 loses its disk, and rejoins from three peers that have accepted nothing. Then
+    # node-3 accepts t1. node-1 must ignore the delayed vote, because only two disks store t1, and node-4's claim misses both.
     "old vote": """
         cluster 5 amnesia
         drop prepare node-1 node-4 99
@@ -85,8 +85,8 @@ SCENARIOS: dict[str, str] = {
         run 0.2
         start node-1
     """,
-    # node-2 and node-3 promised round 2 to node-4. node-2 rejoins from node-1, node-3 and node-5, and adopts t1 from round 1.
-    # Unless it also adopts the promise, it votes for t1 again, and then for node-4's t2.
+    # node-2 and node-3 promised round 2 to node-4. node-2 then rejoins from node-1, node-3 and node-5, and adopts t1 (round 1).
+    # node-2 must also adopt the promise. Otherwise it would vote both for t1 and for node-4's t2.
     "promise taken over": """
         cluster 5 amnesia
         drop prepare node-1 node-3 99
@@ -143,8 +143,8 @@ SCENARIOS: dict[str, str] = {
         run 0.8
         start node-4
     """,
-    # node-3 finds t1 and proposes it to node-2, just as node-1's abort of t1 reaches node-2. The abort may drop objects that
-    # lower ballots staged, but must keep the objects of the proposal that is being accepted.
+    # node-2 receives node-1's abort of t1 just as node-3 proposes t1 again. node-2 may delete objects that were staged for
+    # lower ballots, but must keep the objects for node-3's proposal.
     "stage in use": """
         cluster 5
         drop prepare node-1 node-4 99
@@ -182,8 +182,8 @@ SCENARIOS: dict[str, str] = {
         run 1
         start node-1
     """,
-    # node-1 and node-2 have accepted t1, but the others committed t2 as version 2. Only node-3 tells node-1, then node-3 dies.
-    # node-1 must not treat the change that node-2 has merely accepted as committed history.
+    # node-1 and node-2 have accepted t1, but the others committed t2 as version 2. node-1 hears of version 2 only from node-3,
+    # which then dies. node-1 must not mistake node-2's accepted t1 for the committed version.
     "history unproved": """
         cluster 5
         drop prepare node-1 node-3 99
@@ -217,8 +217,8 @@ SCENARIOS: dict[str, str] = {
         run 8
         settled
     """,
-    # node-2 decides t1 with its own vote and node-3's, and then its disk is rolled back. Only the prepare told node-3 that
-    # node-2 had accepted t1. Without that knowledge, node-1 and node-2 would decide another change.
+    # node-2 and node-3 decide t1, and then node-2's disk is rolled back. node-3 must remember from the prepare that node-2 had
+    # accepted t1. Otherwise node-1 and node-2 would decide a different change.
     "coordinator set back": """
         cluster 3 amnesia
         run 1
@@ -236,8 +236,8 @@ SCENARIOS: dict[str, str] = {
         push node-1 t2 topic - b
         run 0.2
     """,
-    # node-2 infers t1 from the base of t2, so it has no certificate for t1. node-1 has the certificate, but is gone. node-3
-    # must learn t1 from node-2, because t1 is the base of node-2's prepare for t2. Otherwise node-2 and node-3 would be stuck.
+    # node-2 has no certificate for t1: it inferred the commit because t2 builds on t1. node-1 has the certificate, but is gone.
+    # node-2's prepare for t2 also proves t1, so node-3 must learn t1 from node-2. Otherwise both nodes would be stuck.
     "proved by a base": """
         cluster 3
         drop commit node-1 node-2 99
@@ -252,7 +252,7 @@ SCENARIOS: dict[str, str] = {
         settled
         start node-1
     """,
-    # node-1 finds its own t2 after a restart. Only node-3 receives t2, but it lacks the previous version and answers "lagging".
+    # node-1 restarts and proposes its t2 again. Only node-3 receives t2, but node-3 is a version behind and answers "lagging".
     "lagging voter": """
         cluster 3
         cut node-3
@@ -270,8 +270,8 @@ SCENARIOS: dict[str, str] = {
         supply node-3
         run 8
     """,
-    # node-3's claims fail for a while, and then the network recovers. Its next push is outbid by a node that proposes nothing.
-    # node-3 must wait only for that node's turn, and not for an extra second because of the earlier failures.
+    # node-3's claims fail until the network recovers. On its next push, node-3 is outbid by a node that proposes nothing.
+    # node-3 must wait only until that node's turn ends. The earlier failures must not add a second of backoff.
     "old contention": """
         cluster 3
         drop claim node-3 node-1 99
@@ -300,7 +300,7 @@ SCENARIOS: dict[str, str] = {
         run 0.5
         answered t8
     """,
-    # node-3 misses the deletion and re-creation of the repository. Then it repacks the old packs, which it still lists.
+    # node-3 does not learn that the repository was deleted and re-created, so it repacks the old repository's packs.
     "joined too late": """
         cluster 3
         push node-1 t1 main - a pack
@@ -355,7 +355,7 @@ SCENARIOS: dict[str, str] = {
         crash node-1
         start node-1
     """,
-    # node-3 has a wrong value in memory, and learns a change that the others have decided.
+    # node-3's in-memory state is corrupted. Then node-3 learns a change that the other nodes have decided.
     "spoilt learner": """
         cluster 3
         spoil node-3
@@ -377,7 +377,7 @@ SCENARIOS: dict[str, str] = {
         run 1.5
         answered h1 t1
     """,
-    # node-2 and node-3 do not know the handover's outcome yet when node-1 and node-4 acknowledge t1.
+    # node-1 and node-4 acknowledge t1 before node-2 and node-3 learn the outcome of the handover.
     "read across a handover": """
         placed 4 3
         hold commit node-1 node-2
@@ -395,7 +395,7 @@ SCENARIOS: dict[str, str] = {
         run 0.02
         release
     """,
-    # node-1 and node-3 acknowledge t1. node-3 loses its disk, and rejoins through a majority of members that excludes node-1.
+    # node-1 and node-3 acknowledge t1. node-3 loses its disk. It rejoins by asking a majority of the members, but not node-1.
     "sources without a copy": """
         placed 6 3 amnesia
         cut node-2
@@ -424,7 +424,7 @@ SCENARIOS: dict[str, str] = {
         push node-2 t1 main - a
         run 3
     """,
-    # node-3 hands its voter role over, its commit messages are lost, and node-1 dies. Only node-3 can tell node-2 the decision.
+    # node-3 hands over its voter role, but its commit messages are lost. node-1 dies, so only node-3 can inform node-2.
     "only the replaced voter knows": """
         placed 4 3
         drop commit node-3 node-1
@@ -447,7 +447,7 @@ SCENARIOS: dict[str, str] = {
         run 1
         answered h1
     """,
-    # node-1 decides the handover, acknowledges t1 with node-4, and loses its disk. The peers it asks know only the old voters.
+    # node-1 decides a handover, commits t1 with node-4, and loses its disk. It then asks peers that know only the old voters.
     "lost after a handover": """
         placed 5 3 amnesia
         drop commit node-1 node-2 2
@@ -466,7 +466,7 @@ SCENARIOS: dict[str, str] = {
         push node-2 t2 topic - b
         run 3
     """,
-    # node-2 hands its voter role over and loses its disk. Only node-1 knows the decision, so node-1 must keep its disk.
+    # node-2 hands over its voter role and loses its disk. Now only node-1 knows of the handover, so its disk must not be lost.
     "replaced and lost": """
         placed 5 3 amnesia
         drop prepare node-2 node-3
@@ -481,8 +481,8 @@ SCENARIOS: dict[str, str] = {
         run 3
         answered t1
     """,
-    # node-1 waits for a promise. Meanwhile node-2 commits t2 in a later round, and deletes t2's branch. node-1 catches up, and
-    # then gets the promise. If t2 had been handed to node-1, t2 would be proposed again on a version not blocked by any recall.
+    # While node-1 waits for a promise, node-2 commits t2 in a later round and deletes t2's branch. node-1 catches up, and then
+    # gets the promise. If t2 had been handed off to node-1, node-1 would now propose t2 again, and no recall would stop it.
     "hand-off during a claim": """
         cluster 3
         handing
@@ -505,7 +505,7 @@ SCENARIOS: dict[str, str] = {
         run 0.3
         release
     """,
-    # node-2 recalls t2 and commits it itself. The hand-off arrives when node-1 owns a later round and has deleted the branch.
+    # node-2 recalls t2 and commits it. The delayed hand-off reaches node-1 in a later round, after node-1 deleted t2's branch.
     "late hand-off": """
         cluster 3
         handing
@@ -562,8 +562,8 @@ SCENARIOS: dict[str, str] = {
         run 1.5
         answered t2
     """,
-    # Only node-1 has accepted t2. The recall does not find t2, and only node-2 accepts the next attempt. If "no change" were
-    # not proposed, node-1 would find t2 when it claims with node-3.
+    # Only node-1 has accepted t2, so the recall does not find it. Only node-2 accepts the next attempt. The recall must propose
+    # "no change". Otherwise node-1 would revive t2 when it claims with node-3.
     "recall misses the proposal": """
         cluster 3
         handing
@@ -581,7 +581,7 @@ SCENARIOS: dict[str, str] = {
         push node-1 t3 other - c
         run 0.5
     """,
-    # node-1 is asked about t2 while the hand-off is still on its way.
+    # node-1 receives a lookup for t2 while the hand-off of t2 is still in flight.
     "lookup at the owner": """
         cluster 3
         handing
@@ -594,8 +594,8 @@ SCENARIOS: dict[str, str] = {
         run 0.15
         release
     """,
-    # Only node-1 has accepted t2, and node-2 has forgotten t2. The lookup's claim does not find t2. If "no change" were not
-    # proposed, node-1 would find t2 when it claims again.
+    # Only node-1 has accepted t2, and node-2 has forgotten it, so the lookup's claim does not find t2. The lookup must propose
+    # "no change". Otherwise node-1 would revive t2 with its next claim.
     "lookup misses the proposal": """
         cluster 3
         handing
@@ -629,11 +629,11 @@ SCENARIOS: dict[str, str] = {
 
 
 AFTERWARDS = "calm", "run 8", "push {node} last last - d", "run 4"
-"""Commands that end all faults and then push once more on the last running voter, so that all nodes reach the same history."""
+"""These commands end all faults and push once more to the last running voter. All nodes should then have the same history."""
 
 
 def play(name: str, script: Script | None = None) -> None:
-    """Raises ``Broken`` if an invariant is broken, or something is left unsettled."""
+    """Runs a scenario. Raises ``Broken`` if an invariant breaks or the cluster does not settle."""
     script = script or Script()
     for line in map(str.strip, SCENARIOS[name].splitlines()):
         if line == "settled":

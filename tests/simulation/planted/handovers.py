@@ -1,6 +1,6 @@
 """The planted bugs for handovers (P1–P16) and labels (N5).
 
-P5 has no planted bug. A later voter set has higher ballots (P11), so taking the highest ballot overall would also be safe.
+P5 has no planted bug, because simply choosing the highest ballot would also be safe: later voter sets use higher ballots (P11).
 """
 
 from node.protocol.consensus import clients, coordinator

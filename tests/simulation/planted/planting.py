@@ -14,7 +14,7 @@ from typing import Any
 
 
 class Stale(Exception):
-    """The core has changed, and no longer contains the text to be replaced by a mutation."""
+    """A mutation is out of date: the core no longer contains the text that the mutation replaces."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +37,7 @@ class Patch:
 
 @dataclass(frozen=True, slots=True)
 class Mutation:
-    """One removed rule."""
+    """A planted bug, which removes one rule."""
 
     name: str
     rule: str

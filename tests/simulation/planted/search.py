@@ -70,13 +70,13 @@ def named(name: str) -> Mutation:
 
 
 def run_schedule(mutation: Mutation, seed: int) -> None:
-    """Runs a schedule from the mutation's profiles, without planting the mutation. Hand-offs are disabled, because the seeds
-    were recorded without them. Hand-off bugs have directed scenarios instead."""
+    """Runs one schedule, using the mutation's profiles. The caller must plant the bug. Hand-offs are disabled, because the
+    seeds were recorded without hand-offs. Directed scenarios cover the hand-off bugs."""
     profiles = tuple(profile for profile in PROFILES if mutation.profile in ("", profile.name))
     Schedule(seed, profiles=profiles, hand_offs=False).run()
 
 
 def search_with(options: argparse.Namespace, name: str) -> Result:
-    """Searches with the command-line options. Defined here because workers cannot import a function from ``__main__``."""
+    """Runs ``search`` with the command-line options. This function is not in ``__main__``, because workers must import it."""
     first = SEEDS.get(name, options.first) if options.record else options.first
     return search(named(name), options.bound, first=first, seconds_max=options.seconds, directed=not options.random_only)

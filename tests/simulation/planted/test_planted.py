@@ -22,7 +22,7 @@ def test_a_planted_bug_is_found(mutation: Mutation) -> None:
         run_schedule(mutation, result.seed)
 
 
-def test_every_scenario_and_seed_belongs_to_a_mutation() -> None:
+def test_no_scenario_or_recorded_seed_is_unused() -> None:
     names = {mutation.name for mutation in CATALOGUE}
     assert len(names) == len(CATALOGUE)
     assert names >= SEEDS.keys()

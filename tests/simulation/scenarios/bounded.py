@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 
 
 class BoundedReader:
-    """Serves one node's bounded reads, until the node crashes."""
+    """Serves bounded reads on one node. A crash of the node ends this reader."""
 
     def __init__(self, node: "Node") -> None:
         self._node = node

@@ -107,7 +107,7 @@ class Node:
         self.sim = sim
         self.disk = Disk(Register(REPOSITORY, sim.voters), epoch=new_epoch(f"{name}-1"))
         self.up = self.open = self.restoring = False
-        """``up``: the process runs. ``open``: the node may serve (R4). ``restoring``: the repository is being restored (P6)."""
+        """Whether the process is running, whether the node may serve (R4), and whether it is restoring the repository (P6)."""
         self.epoch = 0
         self.requests = 0
         self.rate, self.skew_s, self.wall_skew_s = 1.0, 0.0, 0.0
@@ -128,7 +128,7 @@ class Node:
         self.membership.start()
 
     def begin(self) -> None:
-        """Builds the state machines from the disk, once the node is allowed to answer."""
+        """Builds the state machines from the data on disk. Called once the node is allowed to serve requests."""
         if self.disk.unrestored:
             self.restoring = True
             Restorer(self).query()
@@ -152,7 +152,7 @@ class Node:
         self.replica = Replica(self.voter, self.coordinator, disk.register, disk.aside, sim.value)
         self.applied = disk.register
         disk.applied = disk.register.position.version
-        """Refs that are missing on the disk are replayed before anything else (V6)."""
+        """At startup, the node first replays any ref updates that are missing from its disk (V6)."""
         self._senders: dict[int, NodeId] = {}
         self._boxes: dict[NodeId, list[Message]] = {}
         self._ticks: Counter[int] = Counter()
@@ -171,7 +171,7 @@ class Node:
         self.feed(Tick())
 
     def crash(self, kept: int | None = None) -> None:
-        """Kills the process. All unsynced writes reach the disk, except in a power cut, where only the first ``kept`` do."""
+        """Kills the process. Unsynced writes normally survive. In a power cut, only the first ``kept`` writes survive."""
         self.sim.occasions[Occasion.CRASHED] += self.open and self.learner.skipping
         self.up = self.open = self.restoring = False
         self.epoch += 1
@@ -202,7 +202,7 @@ class Node:
 
     @property
     def departure(self) -> Moved | None:
-        """The newest voter set known to this node, or ``None`` unless that set is newer than the one in its replica (P7)."""
+        """The newest voter set known to this node, if it is newer than the replica's voter set. Otherwise ``None`` (P7)."""
         return self.disk.departure if self.disk.departed > self.register.voters.number else None
 
     def clock(self) -> float:
@@ -273,12 +273,12 @@ class Node:
         self.submit(txn, ChangeKind.UPDATE, (update(txn, "-", word),), packs, after=register.deleted_at_version)
 
     def upload(self, txn: TxnId, word: str) -> None:
-        """Uploads a large file to this node only, as if all peers had since lost their copies (L1)."""
+        """Uploads a large file, but stores it only on this node. This simulates all peers losing their copies (L1)."""
         self.disk.files.add(file(word))
         self.submit(txn, ChangeKind.UPLOAD, (), lfs=LfsUpdate(adds=(file(word),)))
 
     def point(self, txn: TxnId, word: str) -> None:
-        """Pushes a pointer to a large file, based on this node's view of the repository's file list (L4)."""
+        """Pushes a pointer to a large file. The push relies on this node's current list of large files (L4)."""
         self.submit(txn, ChangeKind.UPDATE, (update(txn, "-", word),), (pack(word),), after=self.register.deleted_at_version)
 
     def unneeded(self) -> tuple[Digest, ...]:
@@ -592,7 +592,7 @@ class Node:
             self._apply(effect.register)
 
     def _apply(self, register: Register) -> None:
-        """Makes this value visible to reads, and updates the refs on disk. The previous ref update counts as fsynced (V6)."""
+        """Makes ``register`` visible to reads, and updates the refs on disk. The previous ref update is now durable (V6)."""
         if register.position.version <= self.applied.position.version:
             return
         self.disk.marked, self.disk.applied = self.disk.applied, min(register.position.version, len(self.disk.history))
@@ -682,7 +682,7 @@ class Node:
                 receiver.feed(Received(self.name, message, receiver.membership.known))
 
     def _finished(self, reply: TransportReply) -> TransportReply:
-        """Completes a reply as the runtime does: signs a yes vote, and records in a promise whether the objects are staged."""
+        """Completes a reply like the real runtime. It signs yes votes, and notes in promises whether the objects are staged."""
         if isinstance(reply, Vote) and reply.kind is VoteKind.YES:
             return replace(reply, signature=sign(self.name, reply.statement.encode()))
         if isinstance(reply, Promise) and reply.accepted is not None and reply.accepted.change is not None:
