@@ -141,7 +141,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
-    """Fails the run if a test was skipped in CI, where every tool should be installed. The summary lists skipped tests."""
+    """Fails the run if a test was skipped although ``GITQUORUM_TEST_REQUIRE_DOCKER`` is set. The summary names the test."""
     if hasattr(session.config, "workeroutput"):
         session.config.workeroutput["notes"] = list(_notes)
     reporter = session.config.pluginmanager.get_plugin("terminalreporter")

@@ -44,7 +44,7 @@ def receiving():
 
 
 def announcement(deliveries, hook, commit):
-    """Waits until the hook delivers an event for the commit, and returns (headers, body). Matches the short commit ID."""
+    """Waits for the hook's event for the commit, and returns (headers, body). Slack's format has only the short commit ID."""
 
     def found():
         return [(headers, body) for path, headers, body in deliveries if path == hook and commit[:7].encode() in body]

@@ -55,7 +55,7 @@ def test_the_compose_file_is_valid(compose: str, engine: Engine, tmp_path: Path,
 
 
 def test_every_profile_is_valid(compose: str, engine: Engine, tmp_path: Path) -> None:
-    """The test starts no containers, because it cannot pull their images from a registry."""
+    """The test does not start the profiles' services, because it cannot pull their images from a registry."""
     profiles = {
         "observability": {"prometheus", "alertmanager", "grafana"},
         "traces": {"jaeger"},

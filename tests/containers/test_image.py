@@ -48,14 +48,14 @@ def test_the_image_contains_no_build_or_test_tools(image: str) -> None:
     assert sh(image, f"find / -xdev \\( {names} \\) -not -path '/usr/*' 2>/dev/null || true") == ""
 
 
-def test_the_image_contains_precompiled_modules(image: str) -> None:
+def test_modules_are_precompiled_so_that_a_read_only_container_starts_fast(image: str) -> None:
     done = docker("run", "--rm", "--network", "none", "--entrypoint", "python", image, "-v", "-c", "import node.config")
     assert "import 'node.config'" in done.err, "it says what it does"
     compiled = [line for line in done.err.splitlines() if re.search(r"code object from .*site-packages.*\.py'?$", line)]
     assert compiled == []
 
 
-def test_s3_request_signing_works_in_the_image(image: str) -> None:
+def test_s3_request_signing_works_although_the_image_omits_botocores_data_files(image: str) -> None:
     script = (
         "from node.storage.lfs.bucket import AWSRequest, Credentials, SigV4Auth\n"
         "SigV4Auth(Credentials('a', 'b'), 's3', 'c').add_auth(request := AWSRequest('GET', 'https://d/e'))\n"

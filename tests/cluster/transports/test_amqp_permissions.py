@@ -306,7 +306,7 @@ def test_the_broker_refuses_guest_logins_and_ui_logins_by_nodes(broker: Broker) 
 
 
 async def test_a_node_connects_even_if_the_broker_refuses_passive_declares(broker, monkeypatch):
-    """RabbitMQ 4.2.6 and 4.3.0 refuse passive declares with a 403. The test uses active declares to simulate that error."""
+    """RabbitMQ 4.2.6 and 4.3.0 require the configure permission for passive declares. Active declares cause the same 403."""
     make_missing, checked = consuming._make_missing, []
 
     async def strictly(session, act, what):

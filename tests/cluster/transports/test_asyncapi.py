@@ -90,7 +90,7 @@ def test_messages_of_a_running_cluster_match_the_document(own_rabbitmq: Cluster,
         work.commit()
         work.git("push", own_rabbitmq.url(node, name), "HEAD:main")
     work.commit()
-    work.hook("pre-push", own_rabbitmq.will_be_paused(2, 3))  # node 1 would not contact peers paused earlier
+    work.hook("pre-push", own_rabbitmq.will_be_paused(2, 3))  # an earlier pause would make node 1 suspect and skip both peers
     work.git("push", own_rabbitmq.url(1, name), "HEAD:main", ok=False)
     own_rabbitmq.resume(2)
     own_rabbitmq.resume(3)

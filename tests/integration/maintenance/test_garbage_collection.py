@@ -457,7 +457,7 @@ async def test_a_pack_is_unstaged_within_15_minutes_after_a_late_download(tmp_pa
 
 
 async def test_looking_up_a_pack_for_a_promise_does_not_keep_it_staged(tmp_path: Path) -> None:
-    """When B tries to become coordinator, A looks up the packs of its last accepted change, which it has already applied."""
+    """When B tries to become coordinator, A looks up the packs of the change that A last accepted and has already applied."""
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         await push(cluster, A, MAIN, None, things := history(1, os.urandom(LARGE_BYTES)))

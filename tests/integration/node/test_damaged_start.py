@@ -100,7 +100,7 @@ async def test_accepting_data_loss_sets_aside_a_repository_that_the_journal_does
 
 
 @pytest.mark.parametrize("torn", ["emptied", "zeroed", "gone"])
-async def test_f4_a_power_cut_does_not_damage_the_pack_of_an_undecided_change(tmp_path: Path, torn: str) -> None:
+async def test_f4_startup_repairs_the_pack_of_an_undecided_change_after_a_power_cut(tmp_path: Path, torn: str) -> None:
     """A power cut can leave an empty index, which must be repaired before the change in doubt is settled (F4)."""
     script = next(script for script in all_scripts() if script.name == "commit-small")
     script.make(tmp_path / "packs")

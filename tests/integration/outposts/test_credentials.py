@@ -1,4 +1,4 @@
-"""An outpost's push is applied even if its credential has since expired. A revoked credential causes a conflict (H6)."""
+"""The home region applies an outpost's push even if the credential has expired. A revoked credential causes a conflict (H6)."""
 
 from unittest.mock import patch
 

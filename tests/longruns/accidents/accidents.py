@@ -162,7 +162,7 @@ class Accidents:
     def found_second_cluster(self):
         """Starts all nodes on empty mount points. The state files next to their keys are missing, as in a read-only key folder.
 
-        The nodes then inevitably found a second cluster, so no client pushes to them. Some volumes may never be mounted again.
+        Nothing can stop the nodes from creating a second cluster, so no client pushes to it. Some volumes may be lost for good.
         """
         nodes = self._deployment.nodes
         if len(self._ready()) < len(nodes) or self._witnessed() != nodes:

@@ -172,7 +172,7 @@ class _SerialExecutor(ExitStack):
 
 
 class _KeyedNetwork(Network):
-    """A network that refuses a message if the receiver does not know the sender's key. Only vouchers skip this check."""
+    """A network that refuses a message if the receiver does not know the sender's key. Vouchers and probes are exempt."""
 
     def __init__(self, machines):
         super().__init__()

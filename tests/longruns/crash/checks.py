@@ -114,8 +114,8 @@ def _repository(node: Subject, register: Register) -> list[str]:
 
 
 async def leftovers(node: Subject) -> list[str]:
-    """Reports unfinished files that remain after journal replay. A staged pack is allowed if the journal references it now or
-    did so at startup; the next start removes it. A pack that was just applied may also stay staged for one minute."""
+    """Reports unfinished files that remain after journal replay. A pack may stay staged while the journal references it. It may
+    also stay until the next start if the journal referenced it at startup, or for one minute after it was applied."""
     named = await node.journal.packs_in_use() | held_packs(node.store)
     wrong = [f"left in {QUARANTINE}: {path.name}" for path in (node.data_dir / QUARANTINE).iterdir()]
     wrong += [f"left in {TRASH}: {path.name}" for path in (node.data_dir / TRASH).iterdir()]

@@ -40,7 +40,7 @@ REPOSITORIES = tuple(RepositoryName("alice", f"r{number}") for number in range(3
 BRANCHES = 4
 SMALL_PACKS, LARGE_PACKS = 24, 4
 STEPS_MAX, DELAY_S_MAX = 24, 0.06
-"""Upper bounds on the number of request events and on the extra delay before a power cut. Counting events suits any machine."""
+"""The power is cut after a random number of request events plus a random delay, which suits both slow and fast machines."""
 LIFE_S_MAX = 8.0
 PATIENCE_S = 60.0
 PREFIX = "gitquorum-power-"
@@ -183,7 +183,7 @@ class Cuts:
     def _child(
         self, function: Callable[[Callable[..., None]], Any], cut_after: tuple[int, float] | None
     ) -> list[dict[str, Any]]:
-        """Runs ``function`` in a child process. ``cut_after=(n, s)`` cuts the power s seconds after the n-th message."""
+        """Runs ``function`` in a child process. ``cut_after=(n, s)`` cuts the power s seconds after message number n + 1."""
         ours, theirs = socket.socketpair()
         pid = os.fork()
         if pid == 0:

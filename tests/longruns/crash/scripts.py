@@ -94,7 +94,7 @@ async def _created(script: Script, node: Subject) -> bool:
 
 
 async def _push(script: Script, node: Subject) -> bool:
-    """Pushes the next branch. The attempt may merely complete a push that a restart left in doubt; then it pushes another."""
+    """Pushes the next branch. If that merely completes a push that a restart left in doubt, pushes one more branch."""
     replica = await node.replica()
     for number, pack in enumerate(script.packs):
         ref = RefName(f"refs/heads/b{number}")

@@ -227,7 +227,7 @@ def points_of(place: Place) -> Counter[str]:
 
 
 def faults(kind: str, points: Counter[str]) -> list[Fault]:
-    """Returns a fault of this kind for each system call counted in ``points``."""
+    """Returns a fault of this kind for each call counted in ``points``. A full disk affects only calls that need space."""
     calls = [call for call in sorted(points) if kind != "full" or call in watch.NEEDS_ROOM]
     return [Fault(kind, call, number) for call in calls for number in range(1, points[call] + 1)]
 
