@@ -77,7 +77,7 @@ class Moves:
         return dead
 
     def _has_left(self, node: Node) -> bool:
-        """Whether the node has left permanently (P8). It has not if it was made a voter again, even without knowing it."""
+        """Whether the node has left permanently (P8). Returns False if it is a voter again, even without knowing it."""
         sets = self._sim.invariants.reference.in_force.values()
         voted_since = any(node.name in voters.nodes for voters in sets if voters.number >= node.disk.departed)
         return node.disk.departure is not None and not node.disk.history and not voted_since

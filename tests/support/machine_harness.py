@@ -101,7 +101,7 @@ def coordinator_harness(record: AcceptorRecord = RECORD, quorum: str = "majority
 
 
 def made(txn: str) -> Change:
-    """Returns the change that the coordinator proposes for ``submitted(txn)``. The change also sets HEAD to the new branch."""
+    """Returns the change that the coordinator proposes for ``submitted(txn)``. The first branch also becomes HEAD."""
     plain = change(txn)
     first = replace(plain, requests=(replace(plain.requests[0], head=RefName(f"refs/heads/{txn}")),))
     return replace(first, value=REGISTER.value_after(first))

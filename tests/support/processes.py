@@ -15,7 +15,7 @@ def is_alive(pid: int) -> bool:
 
 
 def command_line(process: psutil.Process) -> list[str]:
-    """Returns an empty list if the process has exited, or belongs to another user."""
+    """Returns an empty list if the process has exited, or if access to it is denied."""
     with suppress(psutil.Error):
         return process.cmdline()
     return []

@@ -110,7 +110,7 @@ async def test_a_node_low_on_disk_space_rejects_changes_and_recovers_without_a_r
         await node.stop()
 
 
-async def test_a_rejection_by_a_voter_mentions_low_disk_space(disk: Path, tmp_path: Path) -> None:
+async def test_a_voter_low_on_disk_space_votes_no_and_states_the_reason(disk: Path, tmp_path: Path) -> None:
     told = RecordedEvents()
     script = Script("voter", (A, B, C), _learned_creation)
     script.make(tmp_path / "packs")

@@ -527,7 +527,7 @@ class FaultyCluster:
         subprocess.run(["cp", "-a", f"{self.nodes[number].place.data}/.", str(kept)], check=False, capture_output=True)
 
     def vanish(self, number: int, part: str, *, copied: bool) -> None:
-        """Deletes ``part`` (or all) of a running node's data directory. If ``copied`` is true, then restores the saved copy."""
+        """Deletes ``part`` (or all) of a running node's data directory. If ``copied`` is true, the saved copy replaces it."""
         data, kept = self.nodes[number].place.data, self.folder / f"kept-{number}"
         for path in [data / part] if part else list(data.iterdir()):
             if path.is_dir():

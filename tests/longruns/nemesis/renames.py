@@ -1,6 +1,6 @@
 """The rename workload: clients push and read while names move from one repository to another.
 
-A *family* is two repositories that share three names, so every rename reuses a former name of one of the two.
+A *family* is two repositories that share three names, so renames keep reusing the former names of both repositories.
 Each push either creates a new ref with a root commit, or deletes such a ref. This makes errors visible. Creating the ref works
 in either repository, so a misrouted push is acknowledged rather than rejected. Likewise, a duplicated push would create the ref
 again after its deletion. ``checks/names.py`` checks the operations.

@@ -119,7 +119,7 @@ def run(count: int, folder: Path) -> dict[str, Any]:
 
 
 def _found(cluster: Cluster, name: str, folder: Path) -> float:
-    """Silently corrupts a pack while a client keeps retrying. Returns the time to repair, in seconds."""
+    """Silently corrupts a pack, and then clones repeatedly until the node repairs it. Returns the elapsed seconds."""
     pack = max(cluster.bare(1, name).glob("objects/pack/*.pack"), key=lambda path: path.stat().st_size)
     kept = pack.stat()
     content = bytearray(pack.read_bytes())

@@ -143,7 +143,7 @@ class Conditions:
         return 0.0
 
     def may_stage(self, node: NodeId) -> bool:
-        """Whether ``node`` can download objects now. A node retries a failed download, and eventually votes no."""
+        """Whether ``node`` can download objects now. If not, the node retries, and votes no if the retries keep failing."""
         return True
 
     def crashes(self, sim: "Simulator", node: NodeId, before: Effect | Written | Pending) -> bool:

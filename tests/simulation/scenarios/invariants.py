@@ -128,7 +128,7 @@ class Invariants:
 
     def woken(self, node: NodeId, incarnation: int, record: AcceptorRecord, departed: int) -> None:
         """Checks that a restarted node remembers every promise and vote that it sent in this incarnation. The node may forget
-        the promises and votes that it sent as a member of an earlier voter set."""
+        the promises and votes that it sent before it left the repository's voters."""
         key = (node, incarnation)
         if (told := self._promised.get(key, NO_BALLOT)) > record.promised and told.set_number >= departed:
             raise Broken(f"{node} promised {told}, and wakes with {record.promised}: a promise fell")
@@ -158,7 +158,8 @@ class Invariants:
             raise Broken(f"{node} drops its copy, and {copies} whole ones are left for {len(register.voters.nodes)} voters")
 
     def restored_without_copy(self, node: NodeId, voters: VoterSet) -> None:
-        """Checks that a majority of ``voters`` know of their handover before a non-voter counts as restored."""
+        """Checks that a majority of ``voters`` know of their handover before a non-voter counts as restored. From then on,
+        another node may lose its disk."""
         version = min(version for version, each in self.reference.in_force.items() if each.number == voters.number)
         having = 0
         for name in voters.nodes:

@@ -58,7 +58,7 @@ def test_a_large_change_commits_within_its_extended_deadline(meanwhile: str) -> 
     assert re.search(r"ANSWER large\S* committed", transcript)
 
 
-def test_constant_reads_abort_a_slow_large_change(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_constant_reads_abort_a_large_change_if_promises_are_also_slow(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Slow, "kinds", (Prepare, Promise))
     transcript = played(f"{LARGE}; {READS}; run 20; push node-2 small x - a; run 1")
     assert re.search(r"ANSWER large\S* aborted", transcript)

@@ -52,7 +52,7 @@ class Ledger:
         return outcome
 
     async def unmet(self, home_url: str, far_url: str, timeout_s: float = MEET_TIMEOUT_S) -> list[str]:
-        """Waits until both regions have the same refs and all acknowledged commits. Returns the problems left at timeout."""
+        """Waits until both regions list the same refs and home has every acknowledged commit. Returns any remaining problem."""
         give_up_at = time.monotonic() + timeout_s
         async with GitSession(self.headers) as session:
             while (wrong := await self._difference(session, home_url, far_url)) and time.monotonic() < give_up_at:  # noqa: ASYNC110

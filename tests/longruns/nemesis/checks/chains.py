@@ -96,7 +96,7 @@ def check_chains(operations: Sequence[Operation], histories: Mapping[int, Sequen
 
 
 def check_histories(histories: Mapping[int, Sequence[Change]]) -> list[Violation]:
-    """Checks the nodes' histories and ignores client operations. Use it if recreating a repository restarts its versions."""
+    """Checks only the nodes' histories. With the repository list enabled, a recreated repository restarts its versions."""
     return _divergence(histories) + replay(max(histories.values(), key=len, default=()))[1]
 
 

@@ -21,7 +21,7 @@ from enum import Enum
 from typing import Generic, Protocol, TypeVar
 
 CONFIGURATIONS_MAX = 200_000
-"""How many configurations may be visited to explain one response. Real histories need a few hundred; this many take seconds."""
+"""The most configurations visited for one response. Real histories need a few hundred. Reaching the limit takes seconds."""
 
 State = TypeVar("State", bound=Hashable)
 Action = TypeVar("Action", contravariant=True)

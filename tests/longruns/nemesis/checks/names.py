@@ -5,7 +5,7 @@
 3. Each name is a register that holds an ID. A rename to the name writes the register, and every other use of the name reads
    it. That register must be linearizable, so a request reaches a repository only if the name resolved to it during the request.
 
-Names and refs are not linearizable together, and need not be: a push may commit just after its repository was renamed.
+Names and refs are not linearizable together, and need not be: a push may commit just after another repository took its name.
 """
 
 import math

@@ -210,7 +210,7 @@ def look_at_disks(cluster: FaultyCluster, seen: FinalChecks, acknowledged: Mappi
 
 
 def _look_at_read_replicas(cluster: FaultyCluster, seen: FinalChecks, name: str, acknowledged: set[str]) -> None:
-    """Checks that a read replica matches the voters. It should, as the second region served a read after the last change."""
+    """Checks that a read replica matches the voters. A read in the second region has updated it since the last change."""
     folders = {number: cluster.nodes[number].place.data / seen.folders[name] for number in cluster.far}
     voter = next(iter(seen.replicas[name].values()))
     flaws = {number: list(_flaws(bare, voter, acknowledged)) for number, bare in folders.items() if bare.is_dir()}

@@ -3,8 +3,8 @@
     python -m tests.longruns.nemesis.standalone.hooks --pushes 1000 --repositories 50 --kills 10 --away 60 --json
 
 Bob creates a hook for a group's repositories, and then leaves the group. He keeps access to all but a few secret repositories,
-which also get pushes. Nothing may connect to the *trap*, a server missing from ``hook_targets``. The trap is the target of
-some redirects, the nodes' HTTP proxy, and the URL of an imported hook. The receiver is down at the end of the run.
+which also get pushes. Nothing may connect to the *trap*, a server missing from ``hook_targets``. Some redirects and an
+imported hook point to the trap, which is also set as the nodes' HTTP proxy. The receiver is down at the end of the run.
 """
 
 import argparse

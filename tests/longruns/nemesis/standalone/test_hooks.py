@@ -9,7 +9,7 @@ import pytest
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_webhooks_are_delivered_correctly_despite_faults() -> None:
+def test_webhooks_report_every_ref_and_leak_no_secret_repository_despite_faults() -> None:
     small = ["--pushes", "60", "--repositories", "6", "--kills", "1", "--away", "2", "--within", "60", "--json"]
     command = [sys.executable, "-m", "tests.longruns.nemesis.standalone.hooks", *small]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=280)
