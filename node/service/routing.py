@@ -277,7 +277,7 @@ async def require_local(repository: RepoId, *, read: bool = False) -> None:
 
 
 def require_first(repository: RepoId) -> None:
-    """Raises ``Elsewhere`` unless this node is the first live voter, so one node runs a job. Call ``require_local`` first."""
+    """Raises ``Elsewhere`` unless this node is the first live voter. For single-node jobs. Call ``require_local`` first."""
     request = current()
     if request is not None and request.via is None and request.failure is None and request.routing.defers(repository):
         raise Elsewhere(repository)

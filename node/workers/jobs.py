@@ -16,7 +16,7 @@ GIT_S = 4.5
 """The time limit for a whole job. The node kills the process half a second later."""
 
 BEYOND_GIT = re.compile(r"[Tt]imestamp (too large|before)|path too long|tree depth|working-tree-encoding|memory")
-"""Matches git's errors about content that it can store but not show. Any pusher can cause these errors without corruption."""
+"""Matches git's errors about content that it can store but not show. Any pusher can cause them, so they do not mean damage."""
 
 IMAGES = {
     ".png": "image/png",

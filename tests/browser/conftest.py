@@ -1,4 +1,4 @@
-"""One cluster and one browser, shared by this folder's tests. The tests run in one process, and do not affect each other."""
+"""This folder's tests share one cluster, one browser and one process, so no test may change data that another test reads."""
 
 from collections.abc import Iterator
 

@@ -87,8 +87,8 @@ class NodeSnapshots:
         return (await self._registry.get(repository)).register
 
     async def known(self, node: NodeId, since: int) -> SummaryPage:
-        """Returns all repository IDs, including deleted ones, without their versions. The IDs come from the repository list, or
-        from the given node's journal if the cluster has no such list. Raises ``ReadUnavailable``."""
+        """Returns one page of repository IDs, including those of deleted repositories. The page comes from the repository list,
+        which has no versions, or from the given node's journal if that list is incomplete. Raises ``ReadUnavailable``."""
         journal, catalog = self._storage.journal, self._cluster.catalog
         self._registry.check()
         await self._refresh()

@@ -59,7 +59,7 @@ class Transitions:
         raise Busy("this repository is being renamed or deleted by other requests; try again")
 
     async def finish(self, repository: RepoId) -> Outcome | None:
-        """Finishes the pending transition. Returns its outcome, or ``None`` if another node did so. Raises ``NodeError``."""
+        """Finishes the pending transition. Returns the outcome, or ``None`` if another node was first. Raises ``NodeError``."""
         listing = self._catalog.get(repository)
         if listing is None or not listing.pending or (step := listing.last) is None:
             return None

@@ -257,7 +257,7 @@ class Pushes:
         return too_low("a SHA-256 repository", FORMAT_LEVEL, level) if level < FORMAT_LEVEL else ""
 
     async def _receive(self, push: _Push) -> Quarantine:
-        """Receives the pack. A buffered pack can be validated again. A streamed pack cannot, so the node catches up first."""
+        """Receives the pack. Only a buffered pack can be validated twice, so the node catches up before it streams a pack."""
         pack, clock = push.request.pack, self._env.clock
         start, whole = await _beginning(pack)
         push.watch.since = clock.now()
@@ -349,7 +349,7 @@ class Pushes:
         return replace(outcome, rejections=(*push.refusals.items(), *outcome.rejections)) if push.refusals else outcome
 
     async def _lacking_files(self, push: _Push, quarantine: Quarantine) -> set[Digest]:
-        """Returns the large files that the push needs, but that neither this repository nor a related one can supply (L4)."""
+        """Returns the push's large files that are neither in this repository nor in a related one the client may read (L4)."""
         name, by = push.request.name, push.request.by
         if OPTION in push.request.options or not (push.has_files or by):
             return set()

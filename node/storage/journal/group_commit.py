@@ -47,12 +47,12 @@ Work = Callable[[sqlite3.Connection], T]
 WAITING_MAX = 10_000
 WAITING_BYTES_MAX = 256 * 1024**2
 LINGER_S = 0.25
-"""How long a low-priority write waits for a transaction to join. After this time it gets a transaction of its own."""
+"""How long a low-priority write (a note or a ``later`` write) waits to join a transaction before it gets its own."""
 RETRY_S = 1.0
 """After a failed transaction, low-priority writes wait this long instead of ``LINGER_S``."""
 ALONE_S_MAX = 900.0
 PROGRESS_OPS = 20_000
-"""A standalone job checks whether it should stop each time SQLite has run this many VM instructions."""
+"""An ``alone`` job checks whether it should stop each time SQLite has run this many VM instructions."""
 
 
 @dataclass(slots=True)
@@ -116,7 +116,7 @@ class GroupCommit:
         self._thread.start()
 
     def submit(self, work: Work[T], size_bytes: int = 0, *, later: bool = False) -> "asyncio.Future[T]":
-        """Queues a write. The future completes when the write is durable or has failed. Deferred writes bypass the queue limit.
+        """Queues a write. The future completes when the write is durable or fails. ``later`` writes bypass the queue limit.
 
         Raises:
             DiskRefused: the queue is full, or the journal has failed before; nothing was written.
@@ -192,7 +192,7 @@ class GroupCommit:
         self._transaction(self._gather())
 
     def _gather(self) -> Sequence[_Write]:
-        """Waits until a write is due or the timeout expires. Returns the writes that are queued before any standalone job."""
+        """Waits until a write is due or the timeout expires. Returns the next queued writes, or a single ``alone`` job."""
         while True:
             try:
                 self._wake.get(not self._closing, self._patience_s)
@@ -332,8 +332,8 @@ class GroupCommit:
         self._notify([(write, None, problem) for write in writes])
 
     def _put_back(self, failed: Sequence[_Write]) -> Sequence[_Write]:
-        """Moves the failed deferred writes to the front of the queue (J2). Returns the jobs that must fail: the other writes,
-        and any standalone jobs that the requeued writes would have preceded directly."""
+        """Moves the failed ``later`` writes to the front of the queue (J2). Returns the jobs that must fail: the other failed
+        writes and, if any write is requeued, the ``alone`` jobs that were next in the queue."""
         staying, refused = [write for write in failed if write.later], [write for write in failed if not write.later]
         with self._lock:
             while staying and self._writes and self._writes[0].alone:

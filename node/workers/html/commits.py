@@ -70,7 +70,7 @@ def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
 
 
 def _having(refs: list[str], git: Git) -> list[str]:
-    """Picks the refs to display: the default branch, or else a few other branches, plus the oldest tag (the first release)."""
+    """Picks from ``refs`` the oldest tag (the first release), and the default branch or, failing that, a few other branches."""
     head = text_of(git.output("symbolic-ref", "HEAD")).strip() if refs else ""
     branches = sorted((ref for ref in refs if ref.startswith("refs/heads/")), key=lambda ref: ref != head)
     tags = [ref for ref in refs if ref.startswith("refs/tags/")]

@@ -48,7 +48,7 @@ def show(git: Git, job: PageJob) -> PageResult:
 
 
 def _names(paths: list[str], query: str) -> list[str]:
-    """Returns the paths that contain every query word, shortest first. A file name that contains the last word ranks higher."""
+    """Returns the paths that contain every query word. File names with the last word come first; ties sort by path length."""
     words = query.lower().split()
     found = [path for path in paths if all(word in path.lower() for word in words)]
     return sorted(found, key=lambda path: (words[-1] not in path.lower().rpartition("/")[2], len(path))) if words else found

@@ -1,5 +1,5 @@
 """Erases, rolls back and clones the disks of real nodes. The nodes must detect and repair this without an operator, unless a
-majority is gone (R4). Each test asserts that the node has a new incarnation, which proves that the fault took effect.
+majority is gone (R4). The tests assert each fault's effect, such as a new incarnation, to prove that the fault took place.
 """
 
 import shutil

@@ -99,7 +99,7 @@ def test_git_discards_a_stored_password_only_if_the_password_is_wrong(closed: Cl
 @pytest.mark.long
 @pytest.mark.slow
 def test_operator_can_mirror_a_repository_from_an_isolated_node(closed: Cluster) -> None:
-    """The node's cached permissions have expired. Mirroring works, but plain git fails: it waits for a 401 to authenticate."""
+    """Mirroring works after the node's cached permissions expire. Plain git fails, as it sends a password only after a 401."""
     closed.cli("repo", "create", "ada/app")
     work, copy = Work.init(closed.folder / "app"), closed.folder / "app.git"
     work.commit("first")

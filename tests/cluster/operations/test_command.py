@@ -272,7 +272,7 @@ def test_an_unknown_outcome_has_its_own_exit_code(direct: Cluster, work: Work, c
     name = f"command/doubt-{time.monotonic_ns()}"
 
     def edit_here() -> Ran:
-        """Runs the command in this process. Starting a new process is so slow that node 1 might notice its peers' failure."""
+        """Runs the command in this process. A new process starts so slowly that node 1 might suspect its peers and not send."""
         capsys.readouterr()
         with timed() as seconds:
             code = main(["-C", str(direct.home), "repo", "edit", name, "--default-branch", "main", "--node", "1"])

@@ -1,6 +1,6 @@
 """Removes packs from a repository while git processes are reading it, in three steps (K4).
 
-    left out   the multi-pack index drops the pack. Otherwise git would look for the pack's objects in no other pack
+    left out   the multi-pack index drops the pack. Otherwise git would look for the pack's objects only in that pack
     hidden     the ``.idx`` is renamed, so git uses another pack instead. Peers can still fetch the hidden pack
     deleted    the files are removed. This step must wait, because git opens an index first and its pack only on demand
 

@@ -136,7 +136,7 @@ def delta_sizes(head: bytes) -> tuple[int, int]:
 
 
 def scan(pack: bytes, object_format: ObjectFormat, inflated_bytes_max: int) -> Parents | None:
-    """Walks a small, complete pack, and returns the parents of each commit that is not a delta. Trust the result only after
+    """Walks a small, complete pack, and returns the parents of its first non-delta commits. Trust the result only after
     git has accepted the pack. Returns ``None`` if the pack cannot be read to its end; git will report the reason.
 
     Raises:

@@ -50,7 +50,7 @@ def _names(base: str, first: int, object_format: ObjectFormat) -> Iterator[tuple
 def next_piece(
     scratch: ScratchRepository, source: Path, target: Path, tips: Collection[Oid], known: Collection[Oid], bytes_max: int
 ) -> NextPiece:
-    """Implements ``Repacker.next_piece``. Assumes that a repository never has a commit without the objects that it reaches."""
+    """Implements ``Repacker.next_piece``. Assumes that a repository has every object that is reachable from its commits."""
     scratch.borrow(source)
     alternates, held = scratch.folder / "info" / "alternates", set[Oid]()
     of_source = alternates.read_bytes()

@@ -226,7 +226,7 @@ def _bases(repository: Path, packs: Sequence[PackRef]) -> list[str]:
 
 
 def _surplus(scratch: ScratchRepository, swept: str, roots: Collection[Oid]) -> str:
-    """Reports unreachable objects in the pack, since they may have dangling links. git fails if the pack lacks an object."""
+    """Reports unreachable objects, which may have dangling links. git sees only this pack, so a missing object is an error."""
     reached = int(scratch.git(["rev-list", "--objects", "--count", "--stdin"], roots)) if roots else 0
     with Pack(swept, scratch.object_format) as pack:
         return "" if len(pack) == reached else f"has {len(pack)} objects, but refs reach {reached}"

@@ -52,7 +52,7 @@ def committed(db: sqlite3.Connection, repository: RepoId) -> Position:
 
 
 def verify(db: sqlite3.Connection, repository: RepoId, since: int) -> tuple[list[JournalDamaged], int | None]:
-    """Checks one page, starting with ``since=0``. Returns the damage and the next ``since`` (``None`` after the last page)."""
+    """Checks one page. The first page has ``since=0``. Returns the damage and the next ``since`` (``None`` at the end)."""
     try:
         found, accepted = read_record_row(db, repository)
     except JournalDamaged as error:

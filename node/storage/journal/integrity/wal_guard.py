@@ -79,7 +79,7 @@ class WalGuard:
             return f"{self._paths[0]} cannot be read any more: {error.strerror}"
 
     def _is_database_intact(self) -> bool:
-        """Checks the file's stamp and size. During a VACUUM's checkpoint, the file may be larger than its header says."""
+        """Checks the file's stamp and size. A partly checkpointed VACUUM can leave the file larger than its header says."""
         header, size = os.pread(self._database, file_check.HEADER_BYTES, 0), os.fstat(self._database).st_size
         stamp = file_check.stamp_in(header)
         if (

@@ -305,7 +305,7 @@ def _held(row: RegisterRow, accepted: str | None, members: VoterSet) -> HeldReco
 
 
 def _enrol(db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -> tuple[int, str]:
-    """Stores the node's incarnation if it is the highest so far. Returns the highest incarnation and its first epoch."""
+    """Stores the incarnation if it is the node's highest. Returns the highest incarnation and the first epoch to claim it."""
     known: tuple[int, str] | None = db.execute("SELECT incarnation, life FROM enrolled WHERE node = ?", (node,)).fetchone()
     if incarnation <= (known[0] if known else FIRST):
         return known or (FIRST, "")

@@ -112,7 +112,7 @@ def unsynced_uses(db: sqlite3.Connection, repository: RepoId, synced: int) -> li
 
 
 def store_change(db: sqlite3.Connection, row: RegisterRow, change: Change, sequence: int) -> RegisterRow:
-    """Applies ``change`` to the rows. Tests check that this matches ``Register.applied``. ``row`` needs the new position."""
+    """Applies ``change`` to the rows, as ``Register.applied`` does in memory. ``row`` must already have the new position."""
     repository = row.repository
     if change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
         for table in (_REFS, _PACKS, _FILES, _LOCKS):
