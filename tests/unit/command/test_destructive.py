@@ -1,4 +1,4 @@
-"""Error messages never suggest a destructive command. Destructive commands prompt in interactive use, but not in scripts."""
+"""No suggested command destroys data. Destructive commands prompt in interactive use, but not in scripts."""
 
 import io
 import os

@@ -77,7 +77,7 @@ async def test_only_a_cluster_admin_may_write_a_hook_record_directly() -> None:
 
 
 @simulated
-async def test_each_account_has_a_limit_on_hooks_and_on_test_deliveries() -> None:
+async def test_each_account_has_a_limit_on_hooks_and_on_concurrent_test_deliveries() -> None:
     async with HookCluster() as world:
         for number in range(MAKER_HOOKS_MAX):
             await world.hook("bob/*", name=f"h{number}")

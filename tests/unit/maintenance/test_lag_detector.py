@@ -127,7 +127,7 @@ async def test_heartbeats_reveal_a_missed_push_even_if_the_disk_is_slow(read_s: 
 
 
 @simulated
-async def test_a_heartbeat_reply_omits_changes_if_the_peer_was_rolled_back() -> None:
+async def test_a_heartbeat_reply_omits_changes_if_the_replying_node_was_rolled_back() -> None:
     async with Placed() as cluster:
         await cluster.settle(2)
         peers = cluster[cluster.second].runtime.cluster.peers

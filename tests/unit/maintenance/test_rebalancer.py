@@ -108,7 +108,7 @@ async def test_a_node_receives_at_most_two_copies_at_a_time():
 
 
 @simulated
-async def test_a_nearly_full_node_accepts_replicas_only_from_a_draining_node():
+async def test_a_nearly_full_node_accepts_replicas_for_a_drain_but_not_for_rebalancing():
     async with Placed() as cluster:
         for box in cluster.boxes.values():
             box.store.used_share = lambda: 0.9

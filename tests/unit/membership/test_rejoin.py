@@ -190,7 +190,7 @@ async def test_peers_detect_an_old_disk_copy_by_its_epoch() -> None:
 
 @simulated
 async def test_a_rollback_that_loses_a_vote_is_detected_without_a_heartbeat() -> None:
-    """B commits a push with its own vote and A's vote, and answers the client. B then crashes before sending a heartbeat.
+    """B could commit a push with its own vote and A's vote, answer the client, and crash before it sends a heartbeat.
     If a rollback of B's disk went undetected, two changes could be decided for one version.
     """
     async with InProcessCluster() as cluster:

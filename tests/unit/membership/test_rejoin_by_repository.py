@@ -79,7 +79,7 @@ async def test_repositories_that_a_dead_peer_does_not_store_are_restored_without
         cluster.network.cut = {frozenset((A, B))}  # B can learn the push only from C
         await cluster[A].start()
         await restored(cluster[C])
-        await cluster[A].crash()  # C may only have accepted the push, because A's commit may not be durable
+        await cluster[A].crash()  # A's commit may not be durable, so C may have accepted the push without committing it
         await cluster.settle(3)
         assert number((await cluster.read(C, shared)).refs[MAIN].oid) == 2
         cluster.network.cut = set()

@@ -51,7 +51,7 @@ async def test_heartbeats_relay_the_epochs_that_an_unreachable_peer_has_seen():
 
 @simulated
 async def test_a_promise_is_discarded_when_a_peer_reports_the_rollback_of_the_voter(monkeypatch):
-    """B, C and E acknowledged a push, then B was rolled back. A, B and D must not overwrite it: D saw B's later epoch."""
+    """B, C and E acknowledged a push. B was rolled back, but D saw B's later epoch. A, B and D must not replace the push."""
     monkeypatch.setattr(Membership, "seen_of_others", lambda *_: UNSET)
     async with InProcessCluster((A, B, C, D, E)) as cluster:
         network = cluster.network

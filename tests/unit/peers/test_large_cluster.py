@@ -134,7 +134,7 @@ async def test_concurrent_pings_are_limited_but_urgent_pings_are_sent_at_once():
 
 
 @simulated
-async def test_a_node_verifies_a_failure_that_a_peer_reports():
+async def test_a_node_verifies_a_reported_failure_and_a_neighbor_detects_a_rollback():
     async with Placed(7) as cluster:
         await cluster.rebalanced()
         await cluster.settle(QUIET_S)
@@ -208,7 +208,7 @@ async def test_a_relayed_confirmation_of_access_rights_keeps_its_age():
 
 
 @simulated
-async def test_non_voters_depend_on_voters_to_refresh_access_rights():
+async def test_non_voters_get_no_webhook_marks_and_cannot_keep_access_rights_fresh_without_a_voter():
     async with HookCluster(nodes=node_ids(7), replicas=3) as cluster:
         await cluster.make("bob/web")
         await cluster.rebalanced()

@@ -95,7 +95,7 @@ class TestQueue:
         (answer,) = clients.fail_fast()
         assert answer.outcome.reason == "quorum not reachable (1/2): node-2 unreachable, node-3 unreachable; nothing was sent"
 
-    def test_a_retried_request_goes_ahead_of_newer_requests(self, clients: Clients) -> None:
+    def test_a_request_is_retried_before_newer_requests_if_its_local_acceptance_fails(self, clients: Clients) -> None:
         add(clients, "t1")
         propose(clients)
         add(clients, "t2")

@@ -365,7 +365,7 @@ class TestAbort:
         assert told(harness.receive(vote(None, attempt=2))) == [("t1", OutcomeKind.ABORTED)]
 
     @pytest.mark.parametrize("kind", [VoteKind.LAGGING, VoteKind.BEHIND_COORDINATOR, VoteKind.ALREADY_COMMITTED])
-    def test_c5_only_rejecting_votes_can_abort_a_change(self, kind: VoteKind) -> None:
+    def test_c5_a_vote_that_reports_a_version_mismatch_does_not_abort_the_change(self, kind: VoteKind) -> None:
         harness = preparing()
         for peer in (B, C):
             harness.receive(vote(change("t1"), kind=kind), peer)

@@ -90,7 +90,7 @@ def test_voters_and_label_survive_a_deletion_and_are_included_in_a_snapshot():
     assert proved(REPOSITORY, [msgspec.json.decode(text, type=SnapshotPage)], None, {again.position}).register == again
 
 
-def test_a_request_is_rejected_if_it_is_based_on_an_outdated_repository_list():
+def test_a_request_is_rejected_if_its_repository_list_is_older_than_the_label_of_the_repository():
     labeled = after(CREATED, ChangeKind.LABEL, label=Label(5))
     assert formed(labeled, ChangeKind.DELETE, listed=4) == LABELED_MEANWHILE
     assert formed(labeled, ChangeKind.DELETE, listed=5).kind is ChangeKind.DELETE

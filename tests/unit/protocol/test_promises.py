@@ -58,7 +58,7 @@ def test_an_accepted_change_counts_only_for_its_own_base_version() -> None:
 
 
 def test_a_higher_ballot_for_an_older_version_does_not_override_the_current_change() -> None:
-    """Ballots are compared only among changes that are based on the current version (P5)."""
+    """Ballots are compared only among the changes and aborts that are based on the current version (P5)."""
     old = Accepted(Ballot(8, A, 1), position(3), change("old", position(3)))
     new = Accepted(Ballot(2, B, 1), HERE, change("new", HERE))
     assert gathered(a=promise(position(3), old), b=promise(accepted=new)).top(HERE) == new

@@ -289,7 +289,7 @@ class TestCommits:
         assert isinstance(replies(harness.request(prepare(TWO)))[0], Refused)
         assert isinstance(replies(harness.request(claim(9)))[0], Refused)
 
-    def test_v3_a_voter_ignores_its_accepted_change_when_a_different_change_commits(self) -> None:
+    def test_v3_a_voter_does_not_commit_its_accepted_change_when_a_different_change_commits(self) -> None:
         harness = voter_harness(in_doubt())
         out = harness.request(commit(change("other")))
         assert (harness.record.committed, len(only(CatchUp, out))) == (BASE, 1)

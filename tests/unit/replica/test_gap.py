@@ -243,7 +243,7 @@ async def test_a_missing_pack_is_fetched_before_it_is_rewritten() -> None:
 
 @simulated
 async def test_a_change_committed_during_a_repair_is_not_assumed_to_be_applied() -> None:
-    """A repair starts while the replica learns a change. The disk is full, so the change commits but is not applied."""
+    """The replica learns a change while it is being repaired. The disk is full, so the change commits but is not applied."""
     async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED

@@ -43,7 +43,7 @@ async def committed(box):
 
 
 @simulated
-async def test_only_the_node_that_received_a_handed_off_push_records_its_transaction():
+async def test_a_handed_off_push_is_recorded_only_by_the_node_that_the_client_pushed_to():
     async with InProcessCluster() as cluster:
         pushes = await crowd(cluster)
         assert {outcome.kind for _, outcome in pushes} == {OutcomeKind.COMMITTED}
@@ -63,7 +63,7 @@ async def test_only_the_node_that_received_a_handed_off_push_records_its_transac
 @pytest.mark.parametrize(("fault", "sent"), [("dies", True), ("freezes", False)])
 @simulated
 async def test_a_handed_off_push_commits_exactly_once_if_the_owner_fails(fault, sent):
-    """With ``sent``, the owner's prepare reaches the other voters. The node that handed off the push then finds it there."""
+    """With ``sent``, the owner's prepare reaches the other voters. B then finds the push when it recalls the hand-off."""
     async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster.push(A, 1)

@@ -80,7 +80,7 @@ def test_a_yes_vote_counts_only_with_the_signature_of_its_sender(node: Node) -> 
     assert node.messages.genuine(B, refused(1, 1, 2, C))
 
 
-def test_a_prepare_is_answered_with_exactly_one_signed_vote(node: Node) -> None:
+def test_a_prepare_is_answered_only_once_and_a_yes_vote_is_signed(node: Node) -> None:
     request = node.messages.receive(B, "7", prepare(change("t1")))
     assert node.messages.owed == 1
     yes = vote(change("t1"))

@@ -67,7 +67,7 @@ async def test_a_node_that_missed_everything_serves_no_stale_data() -> None:
 @pytest.mark.parametrize("frozen", [B, C])
 @simulated
 async def test_a_lagging_node_catches_up_from_the_peer_that_answered(frozen: NodeId) -> None:
-    """A push waits only briefly for this read. If the frozen peer were asked first, the read would time out with stale refs."""
+    """A push waits only briefly for this read. If the node asked the frozen peer first, git would be shown stale refs."""
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)

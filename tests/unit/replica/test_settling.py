@@ -38,7 +38,7 @@ async def lose_disk(cluster: InProcessCluster, node: NodeId) -> None:
 
 
 async def unknown_that_nobody_got(cluster: InProcessCluster) -> Outcome:
-    """Pushes through A while no peer is reachable, then wipes A's disk. Returns the unknown outcome."""
+    """Pushes through A while all prepares and aborts are dropped, then wipes A's disk. Returns the unknown outcome."""
     lose(cluster, lambda sender, to, message: isinstance(message, Prepare | Abort))
     told = await cluster.push(A, 1, content=b"x")
     assert told.kind is UNKNOWN

@@ -37,7 +37,7 @@ async def test_clients_cannot_write_the_repository_list_even_in_an_open_cluster(
 
 @pytest.mark.parametrize(("keep_access", "shown"), [(False, WEB), (True, "sales/secret")])
 @simulated
-async def test_a_hook_survives_a_transfer_only_if_its_creator_keeps_read_access(keep_access, shown):
+async def test_a_hook_follows_a_transfer_only_if_its_creator_keeps_read_access(keep_access, shown):
     async with with_web(access="tokens", hook_targets=[TARGET]) as (cluster, client):
         bob = await account(cluster, "bob")
         await client.service.edits.edit(OPERATOR, {WEB: {"grants": {"bob": "admin"}}})

@@ -163,7 +163,7 @@ async def test_a_concurrent_rename_leaves_no_setting_under_the_old_name():
 
 
 @simulated
-async def test_a_transfer_requires_rights_for_both_the_old_and_the_new_owner():
+async def test_a_transfer_requires_rights_for_both_owners_and_drops_the_old_grants():
     async with with_web(access="tokens") as (cluster, client):
         old, new, deployer = await account(cluster, "acme"), await account(cluster, "bob"), await holder(cluster, WEB)
         await client.service.edits.edit(OPERATOR, {WEB: {"grants": {"bob": "admin"}, "about": "stays"}})

@@ -258,7 +258,7 @@ async def test_applying_a_change_is_retried_after_an_internal_error() -> None:
 
 
 @simulated
-async def test_a_replica_is_set_aside_if_its_disk_keeps_failing() -> None:
+async def test_a_replica_is_set_aside_until_a_restart_if_its_disk_keeps_failing() -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster[B].store.failures["apply"] = DiskFailed("disk failure: input/output error")

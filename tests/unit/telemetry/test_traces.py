@@ -134,7 +134,7 @@ async def test_excess_traces_are_dropped_and_counted_while_the_receiver_hangs(ja
 
 
 @pytest.mark.parametrize("trouble", ["status 503", "status 307", "no answer"])
-async def test_rejected_traces_are_counted_and_logged_once(
+async def test_undelivered_traces_are_counted_and_logged_once(
     jaeger: Receiver, monkeypatch: pytest.MonkeyPatch, trouble: str
 ) -> None:
     if trouble == "no answer":

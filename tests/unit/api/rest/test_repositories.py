@@ -138,7 +138,7 @@ async def test_an_invalid_name_in_a_path_is_422_and_has_no_effect(
 @pytest.mark.parametrize(
     "head", ["main", "refs/tags/v1", "refs/heads/a..b", "refs/heads/", "refs/replace/x", 7, "refs/heads/\ud800"]
 )
-async def test_setting_head_to_a_non_branch_ref_is_422(app: Any, service: FakeService, head: Any) -> None:
+async def test_a_creation_is_refused_if_its_head_is_not_a_branch(app: Any, service: FakeService, head: Any) -> None:
     answer = await ask(app, "POST", "/repos", json_body={"repo_id": "a/b", "head": head})
     assert answer.status in (400, 422)
     assert service.calls == []

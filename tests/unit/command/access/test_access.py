@@ -133,7 +133,7 @@ def test_a_new_secret_is_shown_even_if_the_node_stops_responding(
     assert "Password: gqt_" in capsys.readouterr().out
 
 
-def test_removing_a_user_requires_confirmation(node: AccessNode) -> None:
+def test_removing_a_user_requires_confirmation_and_the_name_is_never_reused(node: AccessNode) -> None:
     with refused(Exit.FAILED, "bob was not removed"):
         users.remove(node.url, "bob", Recorder(), lambda question: False)
     assert node.record("bob")["kind"] == "user"

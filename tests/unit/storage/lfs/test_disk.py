@@ -79,7 +79,7 @@ async def test_a_damaged_file_is_never_served_in_full(files: DiskFiles, tmp_path
 
 
 async def test_a_file_is_not_deleted_if_a_concurrent_vote_uses_it(files: DiskFiles) -> None:
-    """The cleanup first checks that the journal does not need a file. A vote that uses the file later must protect it (L1)."""
+    """The cleanup deletes a file only if no vote has used that file since the cleanup checked the journal (L1)."""
     await put(files)
 
     async def overtaken() -> Collection[str]:
