@@ -146,7 +146,7 @@ def piped(content: bytes) -> Iterator[Path | None]:
 
 
 def unverified_context() -> ssl.SSLContext:
-    """Returns a TLS context that skips certificate checks. Messages must be signed, and must be either public or encrypted."""
+    """Returns a TLS context that skips certificate checks. Use it only for signed messages that are public or encrypted."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context

@@ -17,7 +17,7 @@ from node.protocol.model.ids import RepoId
 
 AT_ONCE = 4
 PAUSE_S, PAUSE_S_MAX = 1.0, 600.0
-"""Bounds on the pause between events. The minimum also applies after a success, in case each event triggers another push."""
+"""Bounds on the pause between events. The minimum also follows a success, to slow a receiver that pushes on every event."""
 PAUSE_SHARE = 1 / 30
 
 

@@ -155,7 +155,7 @@ def organization(config: Config, login: str) -> Json:
 
 
 def owner(config: Config, login: str, access: Snapshot) -> Json:
-    """Describes an owner. An owner without an account becomes an organization, since gh replaces a user with the caller."""
+    """Describes an owner. Without an account it is an organization: gh uses the caller's account if the owner is a user."""
     return user(config, login) if access.user(login.lower()) else organization(config, login)
 
 

@@ -84,7 +84,7 @@ class Restoring:
     @property
     def _has_replaced_voters(self) -> bool:
         """Whether peers report a voter set that the local history lacks. If the local history is also longer, it was written by
-        voters that forgot they had been replaced, such as a founder restored from a backup older than the other nodes (I6)."""
+        voters that forgot they had been replaced, such as a founder restored to a time before other nodes joined (I6)."""
         own, wanted = self._register.voters, self._wanted.voters
         return own.number < wanted.number or (own.number == wanted.number and own.nodes != wanted.nodes)
 

@@ -159,7 +159,7 @@ class Restorer:
                 marked.set()
 
     async def _drop_unlisted(self, repository: RepoId) -> None:
-        """Drops a key that is not in the repository list, usually a name. Any local copy is left over from lost history."""
+        """Drops an unlisted key, which is usually a name rather than an ID. Any local copy is left over from lost history."""
         founders = self._cluster.nodes.founders
         if await self._has_copy(repository, founders):
             nothing = Restore(repository, founders, NO_BALLOT, None, ORIGIN, ())

@@ -39,7 +39,7 @@ class Credentials:
         self._home = home
 
     async def of(self, admission: Admission) -> Credential:
-        """Returns the credential that made the push, in its current state, as input for ``rules.decide``."""
+        """Returns the push's credential for ``rules.decide``. If history lacks its label, returns the current credential."""
         recorded, _, label = admission.actor.rpartition("/")
         if self._access.open or recorded in ("", "operator"):
             return Credential(actor=admission.actor)

@@ -1,6 +1,6 @@
 """Schedules the reconciliation of outposts. An outpost's first live voter runs the job when the outpost or its home changes.
 
-Two nodes may briefly both act as the first live voter. That is safe (H5), and only costs time. A node has nothing to schedule
+For a while, two nodes may both act as the first live voter. That is safe (H5), and only costs time. A node schedules nothing
 if its region has no outpost.
 """
 
@@ -158,7 +158,7 @@ class Scheduler:
             self._running.discard(outpost)
 
     async def _leads(self, outpost: RepoId) -> bool:
-        """Whether this node is the outpost's first live voter. That voter receives all pushes, so none races with the job."""
+        """Whether this node is the outpost's first live voter. Pushes are forwarded to it, so they do not race the job."""
         replica = await self._parts.registry.get(outpost)
         if not replica.votes:
             await self._require_voter(outpost)

@@ -214,7 +214,7 @@ class Heartbeats:
         return self._table[node].asked_at
 
     def unheard_s(self, count: int, among: Container[NodeId]) -> float:
-        """Returns for how many seconds fewer than ``count`` of the given peers have been answering queries. 0 if enough do."""
+        """Returns the seconds since ``count`` of these peers last answered queries, or 0 if that many are answering now."""
         now, peers = self._clock.now(), (peer for node, peer in self._table.items() if node in among)
         ages = sorted(0.0 if peer.answers else now - (peer.answered_at or self._started_at) for peer in peers)
         return max(ages[:count], default=0.0)

@@ -80,7 +80,7 @@ class ClusterIdentity:
         await self.save()
 
     async def record_growth(self) -> None:
-        """Saves the current epoch outside the journal when the cluster has grown. It reveals a later disk rollback (I5)."""
+        """Saves the current epoch outside the journal, to detect a disk rollback to a time before the cluster grew (I5)."""
         if self._epochs.member_record.state is MemberState.MEMBER:
             self._grown_at = self._epochs.epoch
             await self.save()

@@ -52,7 +52,7 @@ class Locator:
         return self.ranked(repository, nodes)[0]
 
     async def find(self, repository: RepoId, *, fresh: bool = False) -> Location:
-        """Returns a voter's answer, linearizable if ``fresh``. If no voter answers, raises ``ReadUnavailable``."""
+        """Returns a voter's answer, linearizable if ``fresh``. Silence raises ``ReadUnavailable``, and never means absence."""
         if found := await self.find_all((repository,), fresh=fresh):
             return found[repository]
         voters = self.known.get(repository)

@@ -26,7 +26,7 @@ from node.protocol.messages import Commit, Pong, TransportReply
 from node.protocol.model.ids import NodeId
 
 HEDGE_S = 0.25
-"""How long to wait for a reply through the broker before resending over HTTP. A frozen broker delays a push by this much."""
+"""Requests are resent over HTTP if the broker stays silent this long. A frozen broker delays a push by about this much."""
 COPY_S = 1.0
 """How long this node keeps copying all requests to an unresponsive broker. Afterwards it sends only one envelope per
 ``COPY_S``, because the broker delivers its whole backlog when it recovers."""

@@ -71,7 +71,7 @@ class Epochs(Protocol):
         ...
 
     async def records_of(self, repositories: Sequence[RepoId], members: VoterSet) -> Mapping[RepoId, HeldRecord | None]:
-        """Maps repositories to records, or to ``None`` if there is no row. Omits damaged records, and stops after one page."""
+        """Maps repositories to records, or to ``None`` if there is no row. Omits damaged records and any that do not fit."""
         ...
 
     @property

@@ -8,7 +8,7 @@ from node.ports.errors import NodeError
 from node.protocol.model.lfs import LargeFile
 
 SYNC_BYTES = 64 * 1024**2
-"""A file is synced each time this many bytes were written. An upload may run at most this far ahead of a quorum (L2)."""
+"""A file is synced each time this many bytes are written. An upload runs at most this far ahead of a quorum's disks (L2)."""
 
 
 class IncomingFile(Protocol):

@@ -46,7 +46,7 @@ class ObjectReader(Protocol):
         ...
 
     async def contains(self, first: str, second: str, commit: Oid, ancestor: Oid) -> bool:
-        """Whether ``commit`` descends from ``ancestor``. Searches both repositories, and returns false if git cannot tell."""
+        """Whether ``ancestor`` is in the history of ``commit``. Uses both repositories. Returns false if git cannot tell."""
         ...
 
     async def size_bytes(self, name: str) -> int:

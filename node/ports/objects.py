@@ -161,7 +161,7 @@ class ObjectStore(Protocol):
         ...
 
     async def stage_inline(self, packs: Iterable[tuple[PackRef, InlinePack]], *, own: bool = False) -> None:
-        """Checks small packs, and keeps them in a bounded cache until the journal stores them. Bigger ones may go to the
+        """Checks small packs, and keeps them in a bounded cache until the journal stores them. Non-tiny packs may go to the
         staging area instead. Set ``own`` for packs from this node's quarantine, whose checksums were already computed from the
         same bytes in memory. Raises ``PackRefused``, ``Busy`` or ``StorageError``."""
         ...

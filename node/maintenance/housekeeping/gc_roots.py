@@ -25,7 +25,7 @@ STORED_PREFIX = "object "
 async def oldest_kept(env: Environment, journal: Journal, peers: Peers, register: Register) -> int:
     """Returns the version that was current ``sweep_days`` ago, but never a version that the last sweep has dropped.
 
-    Timestamps may be out of order, because the search advances only to versions that a majority has confirmed as old. Raises
+    Unordered timestamps do no harm, as the search advances only to versions that a majority has confirmed as old. Raises
     ``ReadUnavailable`` if the current time cannot be read from a majority.
     """
     clocks = ClockQuorum(peers, env.clock)

@@ -55,7 +55,7 @@ class ObsoletePackRemoval:
         """Renews the bitmap, and hides or deletes obsolete packs. Returns the seconds until the next round. ``urgent`` reports
         whether a sweep has happened, even during this call. If so, no bitmap is built first. Raises ``NodeError``."""
         replica = await self._registry.get(repository)
-        if not await replica.write_out(patient=True):  # wait, because a repack may still be being written to disk
+        if not await replica.write_out(patient=True):  # wait, or this round would miss a half-written repack
             raise RemovalDeferred("the repository's latest changes are not written to disk yet")
         if not (before := replica.disk_register).exists:
             return None

@@ -248,7 +248,7 @@ class PackScheduler:
             done = True
         except Interrupted as why:
             log.info("packing called off", repository=repository, reason=str(why))
-            plan.pause_s = RETRY_S  # a peer was faster, but its packs may still be refused, so retry later
+            plan.pause_s = RETRY_S  # do not back off, so that this node gets a turn if a faster peer's packs are refused
         except NodeError as error:
             if joins:
                 log.info("packs not joined", repository=repository, reason=str(error))

@@ -296,7 +296,7 @@ class ReadRepair:
 
 
 async def _logging_errors(repository: RepoId, check: Coroutine[Any, Any, str]) -> str | None:
-    """Runs the check and logs its errors, because the request may have ended. Even an internal error fails no request."""
+    """Runs the check and logs its errors, because the request may have ended. No error of the check fails the request."""
     try:
         return await check
     except Exception as error:

@@ -52,7 +52,7 @@ BREAK_OFF_S = 30.0
 """How long to wait for an aborted repair to end. An aborted repair only has to wait for a running git check."""
 SHOWN_MAX = 5
 REPORTED_MAX = 20
-"""The maximum number of lines in a report. Without a limit, a missing folder could produce a line for thousands of packs."""
+"""The maximum number of lines in a report. Without a limit, a missing folder could produce thousands of lines, one per pack."""
 
 REPAIR_NUMBERS_MAX = 4096
 """The maximum number of repositories in the cache of recent repairs."""

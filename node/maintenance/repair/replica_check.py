@@ -160,7 +160,7 @@ class ReplicaChecker:
     async def _broken(
         self, register: Register, spend: Spend, named: Collection[str] | None = None, *, lengths: bool = True
     ) -> list[Finding]:
-        """Returns the damaged packs. If ``named`` is given, other packs get only a size check, and only with ``lengths``."""
+        """Returns the damaged packs. Packs outside ``named`` get only a size check, or none if ``lengths`` is false."""
         store, broken = self._storage.store, list[Finding]()
         self._storage.dirty.checked(register)
         listed = [pack for pack in register.needs(0).packs if lengths or named is None or pack.name in named]

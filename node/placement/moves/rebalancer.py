@@ -1,6 +1,6 @@
 """Moves repositories to their target voters, adds and drops read replicas, and counts the remaining work.
 
-A pass over the journal finds the work. A pass runs when the repository list, the live nodes or any voters change. The first
+A pass over the journal finds the work. It runs when the node or repository list, live nodes or voters change. The first
 live voter moves a repository, and the other voters take over after a timeout. Two nodes may safely try the same move, because
 a handover names the voter set that it replaces. No state is stored: after a restart, the next pass finds the remaining work.
 """
@@ -83,7 +83,7 @@ class _View:
         self._home_of = cluster.catalog.home_of
 
     def least(self, repository: RepoId, wanted: int) -> int:
-        """Returns the repository's minimum number of voters. Marking nodes as gone cannot push this number below a floor."""
+        """Returns how many voters the repository needs. A gone node lowers that number only if enough voters remain."""
         floor = COPIES_MIN if repository == REGISTER.key else self._replicas or COPIES_MIN
         return max(1, wanted, min(floor, wanted + self._gone[self._home_of(repository)]))
 

@@ -144,7 +144,7 @@ class CommitOp:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotOp:
-    """Skips ahead to the decided ``change``, whose result is ``register`` (K9). Only the committed position changes."""
+    """Skips ahead to the decided ``change``, whose result is ``register`` (K9). Keeps ``promised`` and ``accepted``."""
 
     repository: RepoId
     change: Change

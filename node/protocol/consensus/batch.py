@@ -148,7 +148,7 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
 
 
 def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Request | None:
-    """Returns the part of a push that can be applied to the draft. If no part can, adds the push to ``batch.rejected``."""
+    """Applies the acceptable part of a push to the draft, and returns it. Adds a rejected push to ``batch.rejected``."""
     asked = pending.submitted
     if not register.exists:
         batch.rejected.append((pending, "repository does not exist"))

@@ -325,7 +325,7 @@ class Coordinator:
             self._examine(now)
 
     def _examine(self, now: float) -> None:
-        """Finish the accepted change with the highest ballot. If there is none, propose "no change" to settle a doubt (C3)."""
+        """If the highest accepted ballot has a change, finish it. Otherwise propose "no change" if a doubt remains (C3)."""
         here = self.register.position
         top = self._promises.top(here)
         if top is not None and top.change is not None:
