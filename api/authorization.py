@@ -169,7 +169,7 @@ class Authorizer:
                 name = request.state.name = nearest(access, found, request.scope) if has_outpost_route(path) else found
             elif path.startswith(("/scrub/", "/repair/")) and access.snapshot.lists.enabled:
                 lists, typed = access.snapshot.lists, named(request)
-                is_id = lists.get(typed.key) and not lists.holder(typed.key)  # ids are accepted because alarms print them
+                is_id = lists.get(typed.key) and not lists.holder(typed.key)  # alarms print ids; a name wins over an id
                 request.state.name = typed if is_id or "id" in request.query_params else lists.resolve(typed)
             who = request.state.who = await admitted(access, by, needs.right, name, request.scope, self._rate_limiter)
             self._rate_limiter.count(client_of(access, who, request.scope))

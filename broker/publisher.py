@@ -1,8 +1,8 @@
 """Publishes messages to the broker. It uses a separate connection, so the node still receives while an alarm blocks publishers.
 
-Publisher confirms are not used, because only the peer's vote proves that a message arrived. The broker even confirms a publish
-to a missing queue. For the same reason, messages are not persistent. (A classic queue lost all 2,978 unconfirmed messages to a
-``kill -9``.) The ``mandatory`` flag is set, so the broker returns an unroutable message at once.
+Messages are neither confirmed by the broker nor persistent, because only the peer's vote proves that a message arrived. The
+broker even confirms a publish to a missing queue, and a classic queue lost all 2,978 unconfirmed messages to a
+``kill -9``. The ``mandatory`` flag is set, so the broker returns an unroutable message at once.
 
 For an envelope with one message, the AMQP ``type`` and the routing key name that message's kind. For an envelope with several
 messages, the headers give the number of messages of each kind (M6).

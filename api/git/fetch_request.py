@@ -103,7 +103,7 @@ def read_request(body: bytes, version: int) -> FetchRequest:
 
 
 def _v0(first: bytes | Special, lines: Iterator[bytes | Special]) -> Objects:
-    """Parses a v0 request. If the request has ``done`` and no haves, git's response is a NAK followed by the pack."""
+    """Parses a v0 request. After ``done`` without haves, git sends a NAK, then side-band packets if the client allows it."""
     if not (isinstance(first, bytes) and first.startswith(b"want ")):
         raise BadFetchRequest("a fetch must begin with a want line")
     want, oid, *capabilities = first.split(b" ")

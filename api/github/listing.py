@@ -35,7 +35,7 @@ class Filter(NamedTuple):
     matches: Callable[[RepoId], bool]
     """The filter predicate. Its argument is a repository's name in lower case."""
     related_to: str | None = None
-    """If set, only repositories that are public, or that this holder owns or has a grant on, are listed (``Reach.of``)."""
+    """If set, a match must be public, or be owned by or granted to this holder or one of its groups (``Reach.of``)."""
 
 
 class Selected(NamedTuple):

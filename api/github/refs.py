@@ -140,7 +140,7 @@ def _protection(req: ApiRequest) -> Callable[[str], bool]:
 async def _page(
     req: ApiRequest, paging: Paging, wanted: Callable[[str], bool], *, newest_first: bool = False, is_slow: bool = False
 ) -> list[RefName]:
-    """Returns one page of refs. ``is_slow`` runs the filter in a thread. Set it if ``wanted`` does pattern matching."""
+    """Returns one page of refs. Set ``is_slow`` if ``wanted`` matches patterns, which could block the event loop."""
 
     def select() -> list[RefName]:
         return sorted(filter(wanted, visible(req.register.refs)), key=_version if newest_first else None, reverse=newest_first)

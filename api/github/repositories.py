@@ -47,7 +47,7 @@ class _NewFork(Struct):
 
 
 async def user(req: ApiRequest) -> Response:
-    """Describes an owner. Every valid name is a possible owner, so guests cannot use this route to discover accounts."""
+    """Describes an owner. Answers for every valid name, as any name can own repositories. Hides accounts from guests."""
     named, access = "owner" in req.parts, req.service.access
     login = check_owner(req.parts["owner"].lower()) if named else req.login
     await req.identify()

@@ -75,7 +75,7 @@ async def index(call: Call) -> None:
 
 
 async def verify(call: Call) -> None:
-    """Lists all locks before a push, split into ours and theirs. A 404 or 501 here would make git-lfs stop checking locks."""
+    """Lists the caller's and other users' locks before a push. A 404 or 501 makes git-lfs disable this check in the clone."""
     me = holder_of_locks(await call.admit(Right.WRITE))
     asked = await call.json(_Page)
     locks, following = _page((await call.register()).locks.values(), asked)

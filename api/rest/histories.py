@@ -14,7 +14,7 @@ from node.protocol.model.register import Register
 
 UPDATES_PER_REQUEST_SHOWN = 1_000
 UPDATES_PER_PAGE_SHOWN = 10_000
-"""A page ends once it has this many ref updates. The last change can add 64 requests, for a total of 74,000 updates."""
+"""A page ends once it has this many ref updates. Its last change may contain 64 requests, so the maximum is 74,000 updates."""
 
 
 def history_page(register: Register, entries: Sequence[HistoryEntry]) -> HistoryAnswer:

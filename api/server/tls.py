@@ -90,7 +90,7 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
     # ------------------------------------------------------------ TLS
 
     def _choose_context(self, peers: PeerTls, data: bytes) -> bool:
-        """Requires a node certificate if the ClientHello offers the peer protocol. Returns False while the hello is incomplete.
+        """Requires a node certificate if the first TLS record offers the peer protocol. Returns False for a partial record.
 
         The choice is made now because ``ssl`` cannot change it mid-handshake. A client gains nothing by posing as a peer.
         """

@@ -20,7 +20,7 @@ IDLE_S = 60.0
 NEXT_COMMAND_S = 1.0
 """How long a stopping node waits for an idle client to send its first command, or to disconnect."""
 TRIES = 3
-"""The number of attempts to reach a majority. The node then disconnects, and the user must retype the key's passphrase."""
+"""The number of attempts to reach a majority. If all fail, the node disconnects and the user must retype the passphrase."""
 
 _CROWDED = "this node has too many SSH connections: try again in a moment, or ask another node"
 

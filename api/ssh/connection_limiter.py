@@ -14,7 +14,7 @@ Who = TypeVar("Who", bound=Evictable)
 
 
 class ConnectionLimiter(Generic[Who]):
-    """A new client may evict a connection that is ``sure_s`` seconds old, or whose client has ``lead`` more connections."""
+    """A connection is evicted only if it is ``sure_s`` old, or its client has ``lead`` more connections than the new client."""
 
     def __init__(self, count: int, *, lead: int, sure_s: float = inf) -> None:
         self._sure_s = sure_s

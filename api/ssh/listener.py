@@ -1,7 +1,7 @@
 """Listens on the SSH port. The node accepts each connection itself, and hands it to a process (``node/ssh``).
 
 The port is open only while the node can serve reads (see ``/readyz``). A closed port makes ``ssh`` try the host's next address
-(S9). The port also stays closed until a peer knows the host keys (S8).
+(S9). The port is also closed while the peers report host keys and none of them knows this node's keys (S8).
 """
 
 import asyncio

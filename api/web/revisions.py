@@ -57,7 +57,7 @@ def rev_and_path(register: Register, text: str) -> tuple[Rev, str]:
 
 
 def guess(register: Register, text: str) -> tuple[Rev, str]:
-    """Splits a GitHub-style location, such as ``main/src/pkt.py``, into revision and path. A ``tag/`` prefix is optional."""
+    """Splits a location from another server's URL, such as ``main/src/pkt.py`` or ``tag/1.0/src``, into revision and path."""
     if found := qualified(register, text):
         return found
     places = [(rev_of(register, word), path) for word, path in _splits(text)]

@@ -27,7 +27,7 @@ _OWN = re.compile(r"/(?![/\\])[!-~]{0,2000}")
 
 
 async def ask(req: PageRequest) -> Page | Response:
-    """Shows the form. ``next`` defaults to the referrer. If pages embedded their own URL instead, 404 pages would differ."""
+    """Shows the form. ``next`` defaults to the referrer, so that pages need not embed their URL and all 404s are identical."""
     back = _own(req.query("next") or _referrer(req))
     return RedirectResponse(req.root + back, 303) if req.service.access.open else _form(req, back)
 

@@ -174,7 +174,7 @@ def right_for(access: Snapshot, by: Credential, patch: Mapping[str, object]) -> 
 
 def needs_cluster_admin(access: Snapshot, changed: Changed) -> bool:
     """Whether the change needs a cluster admin. Only a cluster admin may add or remove accounts and groups, change account
-    flags or quotas, link logins, or add externally generated tokens. Hooks count too, as they could name any creator."""
+    flags or quotas, link logins, add externally generated tokens, or write a hook (which could name any creator)."""
     return any(_needs_cluster_admin(access.records.get(name), after) for name, after in changed.items())
 
 

@@ -61,7 +61,7 @@ def refused(
         return protected(ref)
 
     def hides(update: RefUpdate) -> str:
-        """Refuses a ref whose short name would shadow a protected ref. Admins are exempt, so that restores and imports work.
+        """Shadowing a protected ref's short name counts as moving that ref. Admins are exempt, so restores and imports work.
 
         Release scripts often name a tag after a branch. Anyone may do that if the tag points to the branch's tip.
         """

@@ -291,7 +291,7 @@ class Decision(NamedTuple):
 def decide(access: Snapshot, credential: Credential, now: datetime, right: Right, on: Target = CLUSTER) -> Decision:
     """Decides whether a client has ``right`` on a repository, an account, a group or the cluster.
 
-    Creating a repository requires ``ADMIN`` on the owner. Grants on the name may be left over from a deleted repository.
+    Creating a repository requires ``ADMIN`` on the owner, because grants on the name may be left from a deleted repository.
     """
     key, shown = (on, on) if isinstance(on, str) else (on.key, requested_name(on).key)
     on = access.lists.subject(key) if access.lists.enabled else key

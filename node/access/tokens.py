@@ -54,7 +54,7 @@ def sha256_of(secret: str) -> str:
 
 
 def added(name: str, token: Token, old: Token | None, now: datetime) -> dict[str, object]:
-    """Returns a merge patch that adds a token. The token it replaces gets a ``~`` suffix and expires by tomorrow night."""
+    """Returns a merge patch that adds a token. The old token gets a ``~`` suffix and is valid through tomorrow at most."""
     tokens = {name: token}
     if old is not None:
         tomorrow = now.date() + timedelta(days=1)

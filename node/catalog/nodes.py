@@ -77,7 +77,7 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     def supersedes(self, other: "NodeList") -> bool:
         """Whether this node list is newer than ``other`` (I5).
 
-        The higher version wins, unless that list lacks an admitted node. A rolled-back founder may have edited an old list.
+        The higher version wins unless it lacks an admitted node, because a rolled-back founder may have edited an old list.
         """
         return not other.has_admitted_more(self) and (self.version > other.version or self.has_admitted_more(other))
 

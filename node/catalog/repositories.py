@@ -216,7 +216,7 @@ class Lists:
         return listing if listing is None or listing.name else replace(listing, name=repository)
 
     def id_of(self, name: str) -> RepoId:
-        """Returns the repository id for a current or former name. An unknown name is returned unchanged."""
+        """Returns the repository id for a current or former name. An unknown name is returned in lower case."""
         key = name.lower()
         return RepoId(self.entries.get(key, NO_ENTRY).leads_to or key)
 
@@ -240,7 +240,7 @@ class Lists:
         return next((each for each in home.outposts if each.id == repository), None) if home else None
 
     def named(self, register: Register) -> RepositoryName:
-        """Returns the repository's current name. The result has the same type as the result of ``resolve``."""
+        """Returns what ``resolve`` would return for the repository's current name."""
         name = RepositoryName.parse(self.shown(register))
         return Resolved(name.owner, name.name, register.repository, name) if self.enabled else name
 

@@ -41,7 +41,7 @@ class Settings(Struct):
 
 
 def repository_settings(req: ApiRequest) -> Settings:
-    """Decodes and checks a repository's settings. Terraform's ``auto_init`` and ``topics`` are ignored here."""
+    """Decodes and checks a repository's settings. Ignores two fields from Terraform, which sets them in other requests."""
     asked = decode(req, Settings, REPOSITORY, ignored=["auto_init", "topics"] if from_terraform(req.request.headers) else [])
     features = asked.security_and_analysis or {}
     check({"security_and_analysis": [name for name in features if features[name] != {"status": "disabled"}]}, {})

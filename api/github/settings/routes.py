@@ -15,7 +15,7 @@ Handler = Callable[[ApiRequest], Awaitable[object]]
 
 
 async def serve(handler: Handler, req: ApiRequest) -> Response:
-    """Refreshes the access records, then runs the handler. A stale 404 would make Terraform recreate the resource."""
+    """Refreshes the access records from a majority first, because a stale 404 would make Terraform recreate a resource."""
     if req.found is None and "repo" in req.parts:
         await req.read_repository()
     if not req.service.access.open:

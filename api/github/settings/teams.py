@@ -197,7 +197,7 @@ async def _save(req: ApiRequest, team: Team, name: str, about: str | UnsetType |
 
 
 async def _named(req: ApiRequest, *, for_grant: bool = False) -> Team:
-    """Returns the team in the URL. ``for_grant`` skips the visibility check, as admins may grant roles to hidden teams."""
+    """Returns the team in the URL. ``for_grant`` also finds hidden teams, because a repository's admin may give them roles."""
     for team in (await _in_organization(req))[1]:
         if _is_in_path(req, "team", team.slug, team.group) and (for_grant or req.may(Right.ADMIN, team.group)):
             return team

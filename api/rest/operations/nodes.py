@@ -1,4 +1,4 @@
-"""``/-/nodes``: the node list. Admins may read it. Only operators may change it, because every node has operator rights."""
+"""``/-/nodes``: the node list. Admins may read it. Only operators may change it, as a new node's key grants operator rights."""
 
 from base64 import b64encode
 from collections.abc import Callable, Iterator

@@ -92,7 +92,7 @@ class RecoveryRoutes:
             self.router.add_api_route(path, endpoint, dependencies=[Depends(only(*parameters))], include_in_schema=False)
 
     async def stranded(self, after: str = "", voter: str = "") -> Response:
-        """Returns a page of stranded repositories. These have lost their majority, or have ``voter`` as one of their voters."""
+        """Returns a page of the repositories that have lost their majority, or that have ``voter`` as one of their voters."""
         return _json(await self._service.recovery.stranded(after, voter=NodeId(voter) or None))
 
     async def stored(self, name: Name) -> Response:
