@@ -363,6 +363,7 @@ def _bucket(config: Config) -> Bucket | None:
 
 
 def _transports(config: Config, nodes: Nodes, codec: Codec, over_http: Transport) -> tuple[Transport, Transport | None]:
+    """Returns the configured transport and its fallback, if it has one."""
     if config.transport == "amqp":
         assert config.amqp_url is not None, "checked by Config"
         broker = AmqpTransport(

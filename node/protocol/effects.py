@@ -37,7 +37,7 @@ class WriteLater:
 
 @dataclass(frozen=True, slots=True)
 class Decide:
-    """Sign the decision once a quorum has voted yes (C4). ``events.Decided`` is delivered after the remaining effects."""
+    """Sign the decision and this node's vote after a quorum votes yes (C4). ``events.Decided`` follows the other effects."""
 
     change: Change
     ballot: Ballot

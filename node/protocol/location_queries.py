@@ -49,7 +49,7 @@ class Locations:
 
 @dataclass(frozen=True, slots=True)
 class Latest:
-    """Asks for the most recently changed repositories. If set, ``before`` is an upper bound on the journal sequence number."""
+    """Asks for the most recently changed repositories. If ``before`` is set, their journal sequence numbers are below it."""
 
     before: int | None
     limit: int

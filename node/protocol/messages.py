@@ -447,7 +447,7 @@ class Pong:
     voucher: bytes | Unset = UNSET
     """Proof of the asking node's membership. The asking node saves it in case the answering node forgets this member (I6)."""
     access: tuple[int, float] | Unset = UNSET
-    """The latest version of ``gitquorum/access`` that a majority has confirmed, and the confirmation's age in seconds."""
+    """The last version of ``gitquorum/access`` confirmed by a majority read, and the seconds since that read started."""
 
 
 @dataclass(frozen=True, slots=True)

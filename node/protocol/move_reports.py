@@ -21,7 +21,7 @@ class Progress:
     incoming: Mapping[NodeId, int] = field(default_factory=dict)
     """How many copies each node will receive. Only a repository's first live voter counts a move, so reports can be added."""
     under_replicated: int = 0
-    """How many repositories this node must restore, plus those with too few live voters if this node is the first live one."""
+    """How many repositories await a restore here or have too few live voters. Only the first live voter counts the latter."""
     without_quorum: int = 0
     """The number of repositories for which this node is a voter and cannot reach a quorum."""
     read_replicas: int = 0

@@ -158,7 +158,7 @@ class RecoveryService:
             raise RecoveryRefused(f"no copy is reachable: start {active}, or first run 'gitquorum node drain' for each node")
 
     async def _frozen(self, actor: str, stored: Stored, listing: Listing, accept_loss: bool) -> Stored:
-        """Stops all pushes to a repository that still has a majority, and waits until this node has the earlier pushes.
+        """Requires a repository with a majority to be archived or trashed, and waits until this node has all its pushes.
 
         This method writes a label. The label forces every node to load the archived flag before it checks another push (N5).
         """

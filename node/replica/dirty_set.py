@@ -29,7 +29,7 @@ class DirtyEntry:
     mine: bool = False
     """Whether this node coordinated the last change, and therefore owns the current round."""
     filled: bool | None = None
-    """Whether this node coordinated the change that filled the pack list. The value is ``None`` if the list is not full."""
+    """Whether this node coordinated the change that raised the pack count to ``packs_full``. It is ``None`` until then."""
 
 
 class DirtySet:

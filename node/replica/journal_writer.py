@@ -194,7 +194,7 @@ class JournalWriter:
         self._host.feed(Written(op, WriteVerdict.REFUSED, self._host.voter.record))
 
     def _written_later(self, position: Position, writing: Writing) -> None:
-        """Set the replica aside if its commit was not written (J2). If the whole journal has failed, voting stops anyway."""
+        """Set the replica aside if a failed write left it ahead of the journal (J2). A failed journal stops voting anyway."""
         self.pending -= 1
         if problem := unwritten(writing):
             log.error("journal refused a write", repository=self._host.repository, op="CommitOp", error=problem)

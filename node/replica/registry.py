@@ -144,7 +144,7 @@ class Registry:
         return await asyncio.shield(self._load_by(repository, work))
 
     async def drop(self, repository: RepoId, moved: Moved) -> bool:
-        """Delete this node's copy, unless its voters are newer than ``moved.voters`` (P7, P13). See ``get`` for the errors."""
+        """Delete this node's copy, unless its voters differ from ``moved.voters`` (P7, P13). See ``get`` for the errors."""
         old = self._replicas.get(repository)
         if old is None or old.voters != moved.voters or self._env.config.me in moved.voters.nodes:
             return False

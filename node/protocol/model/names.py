@@ -26,7 +26,7 @@ REFUSED_NAMESPACES = {
     **dict.fromkeys(("pull", "merge-requests", "changes", "for"), "it belongs to another server's code review"),
     **dict.fromkeys(("home", "conflicts"), "it is reserved for gitquorum"),
 }
-"""Maps each forbidden ref namespace (ignoring case) to the reason. Adding an entry would invalidate stored changes (U1)."""
+"""Maps each forbidden namespace (ignoring case) to the reason. Never add one, because stored changes are checked too (U1)."""
 
 HIDDEN_PREFIX, CONFLICTS_PREFIX = NODE_PREFIXES = "refs/home/", "refs/conflicts/"
 """From cluster level 2 on, nodes write refs with these prefixes for outposts (``outpost_refs.py``)."""

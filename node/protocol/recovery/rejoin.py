@@ -106,7 +106,7 @@ class Restore:
     committed: Position
     """The highest committed position."""
     holders: tuple[NodeId, ...]
-    """The nodes to download from. Nodes at the committed position come first, followed by nodes with the accepted change."""
+    """The nodes to download from, in order: those at ``committed``, those with the ``accepted`` record, and all others."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,7 +150,7 @@ class Rejoin:
         self._wanted: frozenset[NodeId] = frozenset()
         """Voters whose answers are needed to reach a majority for some repository. The next attempt waits for them."""
         self._answered: set[NodeId] = set()
-        """The members that have answered in the current step. After ENROLLING, only these members are queried."""
+        """The members that answered (ASKING) or stored the incarnation (ENROLLING). Only the latter are asked for records."""
         self._pages: dict[NodeId, AcceptorPage] = {}
         self._held: dict[NodeId, dict[RepoId, HeldRecord]] = {}
         self._cursor: dict[NodeId, str] = {}
@@ -239,7 +239,7 @@ class Rejoin:
             self._again(f"{sender} knows incarnation {message.newest} already", now)
 
     def _enough(self) -> bool:
-        """Whether enough other members have answered. This normally takes a majority; with ``sources``, it takes them all."""
+        """Whether a majority of the members, not counting this node, has answered. With ``sources``, all peers must answer."""
         if self._sources is not None:
             return self._answered >= set(self._others)
         return len(self._answered) >= self._members.majority and self._answered >= self._wanted

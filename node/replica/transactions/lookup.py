@@ -52,7 +52,7 @@ class Records:
         """Return the most complete record of a transaction. A record with a final outcome is preferred. Only the node that
         received the request has all votes and phases. If that node's record is unavailable, a record is built from history.
 
-        ``shown`` must not query peers, because the extra query would reveal that a hidden record exists."""
+        ``shown`` must not query peers, because a hidden record must take the same lookup steps as a missing record."""
         own = await self._own(txn)
         if own is not None and own.phases_ms and certain(own) and await shown(own):
             return own

@@ -1,6 +1,6 @@
 """Determines a transaction's outcome from its base version alone. Any node can do this, even without a record (C6).
 
-A client that receives ``unknown`` also receives the ID and base of its last attempt. That attempt is never retried. So the
+A client that receives ``unknown`` also receives the ID and base of its last attempt. The request is never retried. So the
 transaction was committed if the change after that base contains the ID, and was aborted otherwise.
 
 If the base is still the last version, history proves nothing yet, because the change may survive on one voter (C3). This node's

@@ -82,7 +82,7 @@ class FileCopies:
             self.came.set()
 
     async def for_vote(self, change: Change, holders: tuple[NodeId, ...] = ()) -> str:
-        """Briefly wait for missing files. Return "" if all are durable here (L1), or an error. Raises ``StorageError``."""
+        """Fetch missing files, and wait briefly. Return "" if all are durable (L1), or an error. Raises ``StorageError``."""
         if lacking := await self._store.lacking(change.files, durably=True):
             self._rely_on_uploads(change)
             coming = [

@@ -49,7 +49,7 @@ class AccessAge:
         return UNSET if self._long or age_s is None else (self._version, age_s)
 
     def adopt(self, version: int, age_s: float, asked_at: Instant) -> None:
-        """Adopts a peer's confirmation of a loaded version. ``age_s`` is the age at the time when the ping was sent (B1)."""
+        """Adopts a peer's confirmation of a loaded version, and dates it ``age_s`` before this node sent the ping (B1)."""
         if not self._long:
             self._record(Instant(asked_at.boot_s - age_s, asked_at.wall_s - age_s), version)
 

@@ -290,7 +290,7 @@ class Access:
 
     @property
     def _wall_ms(self) -> int:
-        """The median of the members' clocks. A single wrong clock could reject a login, and git would forget the password."""
+        """The members' median clock. One wrong clock must not reject a login, because git would then forget the password."""
         return self._cluster.peers.heartbeats.wall_ms()
 
     # ------------------------------------------------------------ the records

@@ -48,7 +48,7 @@ ENABLE_S = 20.0
 """How long a client waits for the lists to be enabled. The work continues after this timeout."""
 POLL_S, RETRY_S = 0.05, 0.5
 RACING_MAX = 7
-"""In a cluster with more founding nodes than this, the nodes take turns to write. Each competing claim would go to them all."""
+"""With more founding nodes than this, the nodes take turns to write, because each competing claim is sent to all of them."""
 LAST_STEP_S = 5.0
 """In a large cluster, the last founding node marks the lists as complete. The other nodes wait this long before they try."""
 FIRST_STEP_S = 10.0

@@ -37,7 +37,7 @@ from node.replica.registry import Registry
 CATCH_UP_S = 0.5
 """How long a query waits for this node to catch up on a missed handover."""
 ABANDONED_S = 60.0
-"""When an abandoned snapshot of the on-disk list expires. Until then, the snapshot keeps overwritten entries in memory (N7)."""
+"""How long an abandoned snapshot of the on-disk list is kept. Meanwhile, it holds every overwritten entry in memory (N7)."""
 SNAPSHOTS_MAX = 64
 """The maximum number of multi-page snapshots that are kept for peers to read. A snapshot shares its replica's tables."""
 

@@ -153,7 +153,7 @@ class PeerService:
             self._pass_on(replica, sender, number, message)
 
     def _pass_on(self, replica: ReplicaHost, sender: NodeId, number: str, message: TransportRequest) -> None:
-        """Pass a request to its replica. A new read replica acts on the first commit at once; later copying is rate-limited."""
+        """Pass a request to its replica. Only the commit of version 1 starts a read replica; later copying is rate-limited."""
         if not (type(message) is Commit and message.position.version > 1 and self._read_replicas.defers(replica)):
             replica.request(sender, number, message, self._obstacle(message))
 

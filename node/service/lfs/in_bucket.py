@@ -106,7 +106,7 @@ async def _checked(file: LargeFile, pieces: AsyncIterator[bytes]) -> AsyncIterat
 
 
 async def named(config: Config, storage: Storage, nodes: Nodes, prefix: str) -> UploadPage:
-    """Return the uploaded files that are listed in this node's journal. Raises ``NodeError``."""
+    """Return the upload IDs of the files that are listed in this node's journal. Raises ``NodeError``."""
     journal, before = storage.journal, _generation(config, storage, prefix)
     found = await journal.integrity.named_files(prefix)
     uploads = tuple({file.upload for file in (*found.listed, *found.accepted) if file.upload})

@@ -56,7 +56,7 @@ class _Search:
     unlisted: frozenset[Digest] = frozenset()
     """The files that pointers in these packs refer to, and that the repository lacked at the time of the search."""
     since: tuple[int, ...] = ()
-    """Changes with each deletion or sweep, which invalidates the search. No other operation removes pointers or files."""
+    """A deletion or sweep changes this value, and so invalidates the search. No other operation removes pointers or files."""
 
     def __len__(self) -> int:
         return len(self.packs) + len(self.unlisted)

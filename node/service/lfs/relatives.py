@@ -51,7 +51,7 @@ class Relatives:
         return found
 
     async def all_readable(self, register: Register, by: Credential) -> list[Register]:
-        """Returns the related repositories that the client may read. Use it instead of ``find`` if file names are not known."""
+        """Returns the related repositories that ``find`` would search. Use it if the file names are not known in advance."""
         found = list[Register]()
         with suppress(TimeoutError):
             async with asyncio.timeout(SEARCH_S), aclosing(self._readable(register, by)) as relatives:

@@ -31,9 +31,9 @@ DEMAND_S = 3600.0
 WAIT_S = 20.0
 """How long a clone waits for a bundle that is being built."""
 GROWTH = 1.05
-"""An outdated bundle is replaced when its repository's packs have grown by this factor."""
+"""If a bundle's refs have moved, the bundle is replaced when its repository's packs have grown by this factor."""
 AGE_S = 86_400.0
-"""An outdated bundle is also replaced when it reaches this age."""
+"""If a bundle's refs have moved, the bundle is also replaced when it reaches this age."""
 AGAIN_S = 600.0
 """The pause before a failed or invalidated bundle is rebuilt. It limits rebuilds if every CI run moves a tag."""
 CHECK_S = 60.0

@@ -40,7 +40,7 @@ ALONE_BYTES_MAX = 64 * 1024**2
 
 STRICTER_S = 30.0
 """A slow reader blocks git, and thereby the queued fetches. The minimum reading speed therefore rises by ``PACE_BYTES_PER_S``
-each time a queued fetch has waited this long. The slowest reader is dropped first, which resets the minimum speed."""
+for every ``STRICTER_S`` that a queued fetch waits. The slowest reader is dropped first, which resets the minimum speed."""
 
 POSITIONS_S = 1.0
 """How long queue positions are cached. Hundreds of readers may each ask for their position every few seconds."""
@@ -78,7 +78,7 @@ class Turns:
         return Load(self._at_once - self._free, len(self._waiting), self._at_once, self._refused)
 
     def before(self, answer: SharedAnswer) -> int | None:
-        """Returns how many answers are ahead in the queue, or ``None`` if this one is not queued. Positions are cached."""
+        """Returns how many answers are ahead in the queue, or ``None`` if it is not queued. Positions are cached briefly."""
         now = self._clock.now()
         if now >= self._positions_until:
             self._positions = {waiter.answer: place for place, (_, waiter) in enumerate(self._order())}
