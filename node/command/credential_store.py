@@ -74,7 +74,7 @@ class CredentialStore:
             return self._own[url]
 
     def operator(self, to: str = "") -> str:
-        """Returns an operator's secret for use on node ``to`` only. The first readable node key signs the secret."""
+        """Signs an operator's secret with the first readable node key, if any. If ``to`` is set, only that node accepts it."""
         with self._lock:
             made_at, secret = self._signed.get(to, (float("-inf"), ""))
             if time.monotonic() - made_at > RENEWED_AFTER_S:

@@ -4,7 +4,7 @@ The queue's length and waiting time are limited too. Excess requests get ``Busy`
 only a share of the running slots and of the queue, so a burst on one repository leaves room for the others. While a repository
 is at its limit, its waiting requests do not block other repositories.
 
-A turn is the right to run one request. The next turn goes to the client with the fewest turns. On a tie, the longest waiter
+A turn is the right to run one request. The client that now holds the fewest turns goes next. On a tie, the longest waiter
 wins. So a build farm can use all turns while it is alone, but another client does not wait behind the whole farm. A short
 string identifies each client (``access.rules.client_of``). Unknown clients share the empty string, and may fill the queue.
 

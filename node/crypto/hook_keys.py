@@ -82,7 +82,7 @@ def read_hook_keys(path: Path) -> tuple[bytes, ...]:
 
 
 def write_hook_keys(path: Path, keys: Sequence[bytes]) -> None:
-    """Writes the keys. A crash never loses a key, and never leaves an outdated successor file. Raises ``OSError``."""
+    """Writes the keys. A crash never loses a key, and never pairs a key with an abandoned successor. Raises ``OSError``."""
     successor = successor_of(path)
     if successor.exists() and successor.read_bytes().strip() not in keys:
         remove_file(successor)

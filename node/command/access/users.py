@@ -140,7 +140,7 @@ def disable(url: NodeUrl, name: Account, output: Output) -> None:
     account = owner_name(name)
     change(url, {account: {"disabled": True}}, f"{account} is not locked out", check_with=LIST_COMMAND)
     late = f"a node that is cut off from the others may still accept {account}'s tokens for up to {OUTDATED_S} s"
-    known, said = made_by(url, account)  # credentials that this user created for others remain valid
+    known, said = made_by(url, account)  # credentials made for others still work, and this user may know their secrets
     output.result(
         {"account": account, "disabled": True, "may_know": known}, "\n".join([f"{account} is locked out; {late}", *said])
     )

@@ -163,7 +163,7 @@ def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Audit
 
 
 def _changes_rights(change: Change) -> bool:
-    """Whether a change affects rights. A change without a ``value`` is ignored, because anyone could write one in c5eb477."""
+    """Ignores changes without a ``value``. They date from release c5eb477, where anyone could create ``gitquorum/access``."""
     return change.repository == REGISTER.key and change.kind is ChangeKind.UPDATE and bool(change.value)
 
 

@@ -26,7 +26,7 @@ def settings_changed(update: RefUpdate, blobs: Mapping[Oid, bytes]) -> Iterator[
 
 
 def _settings(key: str, blob: bytes | None) -> dict[str, str]:
-    if blob is None or (key.startswith("lists/") and key != ENABLED):  # skip progress markers of the list's setup
+    if blob is None or (key.startswith("lists/") and key != ENABLED):  # skip the intermediate steps of enabling lists
         return {}
     if key != NODES_KEY:
         return {f"cluster {key}": blob.decode(errors="replace")}

@@ -182,7 +182,7 @@ class Run:
             try:
                 self._save(name)
             except CommandError as error:
-                in_a_row += not self._lists.outpost(name)  # ignore failed outposts, because their region may be cut off
+                in_a_row += not self._lists.outpost(name)  # do not count outposts, as their region may be cut off
                 if in_a_row == MISSED_IN_A_ROW_MAX or error.code is Exit.USAGE:
                     raise
                 self._output.warning(f"missed {error}")

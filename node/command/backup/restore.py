@@ -7,7 +7,7 @@ it. A retry adds only refs that have not been modified in the meantime. It never
 A repository that needs several requests has temporary refs until the last one (``repo/importing/pieces.py``). While they exist,
 the nodes refuse to let clients fetch it.
 
-If a saved repository's name now belongs to a different repository (``identity.py``), it is skipped and the command fails.
+If a different repository now has a saved repository's name (``identity.py``), the command skips the saved repository and fails.
 """
 
 import secrets

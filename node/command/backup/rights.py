@@ -84,7 +84,7 @@ class Rights:
         return "" if harmless or self._trust_names else owner
 
     def restore(self, restored: AbstractSet[str], other: str) -> str:
-        """Restores the records and returns a summary. Restores nothing if ``other`` names a repository outside the backup."""
+        """Restores the records, unless the cluster has accounts or a repository (``other``) of its own. Returns a summary."""
         if not self._saved:
             return "the backup has no accounts"
         if not self._is_new or other:

@@ -65,7 +65,7 @@ class Source:
             self._received.close()
 
     def level(self) -> int:
-        """The highest cluster level seen in the node's responses so far."""
+        """Asks the node for its cluster level. Nothing that the node has served so far needs a higher level."""
         return int(msgspec.json.decode(self._get("", "cannot read the cluster level", self._all)).get("level", LOWEST))
 
     def repositories(self) -> Iterator[RepoId]:

@@ -31,7 +31,7 @@ def stored(url: str, repository: str) -> Stored:
 
 
 def stranded(url: str, voter: str = "") -> list[Stored]:
-    """Returns the repositories that have lost their majority, plus those stored on ``voter``. The list is in recovery order."""
+    """Returns the repositories that have lost their majority or have ``voter`` as a voter. The list is in recovery order."""
     return in_order(stranded_pages(url, voter))
 
 

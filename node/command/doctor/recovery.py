@@ -176,7 +176,7 @@ def _bring_back(cluster: Availability, names: Sequence[str]) -> str:
 
 
 def _node(cluster: Availability, *arguments: str) -> tuple[str, ...]:
-    """Builds ``gitquorum node`` commands that contact a working node. Avoids contacting a node that is being removed."""
+    """Builds ``gitquorum node`` commands that contact a working node, preferably a node that is not being removed."""
     staying = [name for name in cluster.working if not any(name in each.split() for each in arguments)]
     return tuple(f"gitquorum node {each} --node {(staying or cluster.working)[0]}" for each in arguments)
 

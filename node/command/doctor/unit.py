@@ -1,4 +1,4 @@
-"""Checks the node's systemd unit. A unit installed as the 0.3.0 manual advised is unsafe: it links to the service's folder."""
+"""Checks the node's systemd unit. The 0.3.0 manual advised linking to a unit file in the service's folder, which is unsafe."""
 
 import re
 import shlex

@@ -73,7 +73,7 @@ class _Shared:
 
 
 class Doubts(threading.Thread):
-    """Polls the healthy nodes (``watchers``) for the outcomes of pushes in doubt. ``forgotten`` is the killed node, if any."""
+    """Polls the healthy ``watchers`` about pushes in doubt. ``forgotten`` names a killed node, which lost its open pushes."""
 
     def __init__(self, watchers: Iterable[Target], repository: str, forgotten: str = "") -> None:
         super().__init__(name="doubts", daemon=True)

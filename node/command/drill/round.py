@@ -201,7 +201,7 @@ def _judge(seen: Round, limits: DrillLimits, ended_at: float, equal: bool) -> Se
 
 
 def _until_current(hit: Target, others: Sequence[Target], repository: str) -> float | None:
-    """Waits until the faulted node catches up with the other nodes, under load. Returns that time, or ``None`` on a timeout."""
+    """Returns the monotonic time at which ``hit`` catches up with ``others`` under load, or ``None`` on a timeout."""
     give_up_at = time.monotonic() + CURRENT_TIMEOUT_S
     while time.monotonic() < give_up_at:
         wanted = max((version_of(other, repository) or 0 for other in others), default=0)

@@ -20,7 +20,7 @@ TIMEOUT_S = 10.0
 
 
 def settings(home: Home) -> list[tuple[str, str]]:
-    """Returns the git settings that locate the user's token, as (name, value) pairs. Returns none if there is no account."""
+    """Returns the (name, value) git settings that locate the user's token. The list is empty if the user has no account."""
     cluster = home.load()
     if not cluster.account:
         return []

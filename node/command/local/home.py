@@ -59,7 +59,7 @@ class ClusterNode:
     port: int
     folder: Path
     address: str = ""
-    """The node's URL. It is set only for a remote node, whose process this command does not manage."""
+    """The node's URL. It is set only if the cluster is not local, in which case this command does not manage the process."""
     region: str = ""
     """The node's region. Set only in a cluster created with ``up --regions``."""
 

@@ -20,7 +20,7 @@ from node.common.text.files import read_text, read_toml
 from node.crypto.keys import write_private
 
 NODES_MAX = 30
-"""The largest supported local cluster. Each node is a process on this machine."""
+"""The most nodes that ``up`` or ``init`` creates. In a local cluster, each node is a process on this machine."""
 
 PORT = 3001
 

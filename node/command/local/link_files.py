@@ -8,7 +8,7 @@ from node.command.local.home import ClusterNode, write_private_text
 
 
 class Route(msgspec.Struct, frozen=True):
-    """One route through the link: nodes in the ``source`` region connect to ``listen`` to reach the ``target`` address."""
+    """Nodes in the ``source`` region connect to ``listen`` to reach the ``target`` address in the ``destination`` region."""
 
     source: str
     destination: str

@@ -1,4 +1,4 @@
-"""``gitquorum node reset``: removes nodes from their current cluster. Their data is moved aside, and is not deleted.
+"""``gitquorum node reset``: detaches nodes from their current cluster. Their data is moved aside, and is not deleted.
 
 If the nodes belong to a local cluster, the command also restarts them.
 """

@@ -113,7 +113,7 @@ def dataloss(home: WholeCluster, output: Output) -> None:
         for name in names
     )
     repositories = DiskMap(dict[str, Any], ((row["id"], row) for row in rows)).values()
-    # If the cluster has no repository list, the unreadable nodes may store repositories that no other node knows.
+    # If no repository list is available, the unreadable nodes may store repositories that no other node knows.
     sizes = (len(held.voters.nodes) for source in sources for held in source.holds.values() if held.voters)
     all_seen = bool(listed) or len(nodes) - len(known) < majority(min(sizes, default=len(nodes)))
     certain = all_seen and all(repository["certain"] for repository in repositories)

@@ -42,7 +42,7 @@ def recover(
 ) -> None:
     """Continue a repository from one copy, after most of its nodes are lost for good.
 
-    --id and --all also recover trashed or erased repositories and outposts. Recover these before you remove lost nodes.
+    --id and --all also recover outposts and trashed or erased repositories. Until then, these block the removal of lost nodes.
     """
     if everything == (name is not None) or (into and not everything) or (by_id and everything):
         raise CommandError("specify either one repository or --all; --into needs --all", Exit.USAGE)

@@ -71,7 +71,7 @@ def _has_no_copy(repository: Stored) -> bool:
 
 
 def _obstacle(home: Home, name: str, chosen: list[str]) -> str:
-    """Explains why the node cannot rejoin yet. It needs an answer from every node in ``chosen``."""
+    """Returns what blocks the rejoin, or an empty string. The rejoining node waits for every node in ``chosen``."""
     cluster = Availability.of(home)
     if name in cluster.working and (not cluster.has_majority or any(map(_has_no_copy, cluster.stranded))):
         raise _NeedsNextStep

@@ -75,6 +75,6 @@ def _holders_of_id(url: str, repository: str) -> list[str]:
 
 
 def _untouched(plan: NodeAnswer) -> str:
-    """Explains why nothing was repaired. Either the replica is intact, or it is beyond repair and was set aside."""
+    """Explains why nothing was repaired. The replica is either intact, or set aside for a problem that a repair cannot fix."""
     would = plan.body["would"] if plan.ok else ""
     return f"nothing was done; {would}" if would else "not damaged, nothing was done"

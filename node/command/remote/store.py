@@ -98,7 +98,7 @@ def _keep(kept: Sequence[Login]) -> None:
 
 
 def _git_settings(login: Login) -> str:
-    """Returns a login's git settings. An empty helper disables other helpers, which could offer or retain outdated tokens."""
+    """The empty helper disables the user's other helpers, which could offer an old token or keep this token after a logout."""
     helper = f'!f() {{ test "$1" != get || cat {shlex.quote(str(login.credential_file))}; }}; f'
     sections = [f"[credential {_quoted(url)}]\n\thelper =\n\thelper = {_quoted(helper)}\n" for url in login.urls]
     if login.ca_file.exists():

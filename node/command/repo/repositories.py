@@ -161,7 +161,7 @@ def show_list(
 
 
 def each_listed(url: str, path: str = "/repos", owner: str = "", cursor: str = "") -> Iterator[dict[str, Any]]:
-    """Yields live or trashed repositories. ``owner`` must be lower case. Raises the same errors as ``list_repos``."""
+    """Yields live or trashed repositories, with one page in memory. ``owner`` is lower case. Raises like ``list_repos``."""
     query: dict[str, object] = {"limit": LONG_PAGE, "owner": owner} if owner else {"limit": LONG_PAGE}
     while True:
         answer = get(url, f"{path}?{urlencode(query | ({'cursor': cursor} if cursor else {}))}")

@@ -115,7 +115,7 @@ class _Caller:
     key: Ed25519PrivateKey
 
     def holder(self, member: tuple[str, Address]) -> Holder | str:
-        """Queries a member for its keys. Returns a ``Holder``, or an error message if the query is refused."""
+        """Queries a member for its keys. Returns a ``Holder``, or an error message if the query fails."""
         try:
             answer = self.send(*member)
         except KeyRefused as refused:

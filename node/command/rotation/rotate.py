@@ -125,7 +125,7 @@ class Rotation:
         if progress.lacking:
             raise CommandError(f"the new {self._title} is missing on {', '.join(progress.lacking)}; run: {self._command}")
         nodes = [node for node in progress.holdings if node not in progress.finished]
-        if self._kind == "ca":  # local commands trust only ca.pem, so it must list the old CA until all nodes have switched
+        if self._kind == "ca":  # local commands rely on ca.pem, so it must list the old CA until all nodes have switched
             self._require_done(self._write(progress.keys, nodes, switch=True), again)
             time.sleep(POLL_S)
         self._apply(progress.keys[1:], nodes, f"the old {self._title} is dropped", again)

@@ -46,7 +46,7 @@ from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX, recovered_ref
 
 QUICK_S, QUICK_BYTES = 5.0, 16 * 1024**2
-"""A quick import has no large files and stays within these time and size limits. It uses one push, without a marker ref."""
+"""An import uses one push and no marker ref if it has no large files and its download stays within this time and size."""
 UNKNOWN_TIPS_MAX = 200
 """At most this many refs are fetched from the cluster into the local copy. Their history then need not be sent again."""
 
@@ -218,7 +218,7 @@ class _Import:
             timer.join()
 
     def _mark(self) -> None:
-        """Marks the repository as incomplete. If that write is refused (e.g. by a hook), clients see an empty repository."""
+        """Marks the repository as incomplete. If the marker is refused, the repository stays empty until refs arrive."""
         empty = LocalRepository(self._folder.path / "mark.git")
         with suppress(CommandError, NodeSilent):
             empty.create(self._format)
@@ -229,7 +229,7 @@ class _Import:
 
     def _download(self, selection: Selection, here: Mapping[str, str]) -> dict[str, str]:
         """Downloads the source, and returns its refs under the names that the cluster will use. If the cluster already has some
-        history, that part is fetched from the cluster, which is usually closer. If that fails, the source supplies it."""
+        history, that part is fetched from the cluster, which is usually closer. A failure there only causes more traffic."""
         headers = [(f"http.{self._url}.extraHeader", f"{name}: {value}") for name, value in authorization(self._url).items()]
         cluster = Remote(clone_url(self._url, self._name), [*headers, *trust.git_settings(self._url)], quiet=True)
         if here and not self._folder.copy.exists():

@@ -85,7 +85,7 @@ def _source_of(url: str, repository: RepositoryName) -> str | None:
 
 
 def _changes(url: str, repository: RepositoryName) -> list[dict[str, Any]]:
-    """Returns the changes since the repository was last created. Older entries are handovers, or predate an erasure."""
+    """Returns the changes from the latest creation on. Earlier changes are handovers, or belong to an erased repository."""
     path = f"{path_of(repository)}/history?limit={HISTORY_PAGE}"
     changes = all_pages(url, path, "changes", "since", "the repository exists already, and cannot be read")
     start = max((at for at, change in enumerate(changes) if change["kind"] == "create"), default=0)
