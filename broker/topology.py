@@ -290,7 +290,7 @@ def _kind(queue_type: QueueType, deliveries_max: int, *, dead_letters: bool = Fa
     if queue_type == "classic":
         return {"x-queue-type": "classic", **dead_lettering}
     if dead_letters:
-        # These messages may be lost, so at-least-once is unnecessary. It would also require a different x-overflow.
+        # Losing a dead letter is acceptable. At-least-once delivery would also require a different x-overflow.
         dead_lettering["x-dead-letter-strategy"] = "at-most-once"
     return {
         "x-queue-type": "quorum",

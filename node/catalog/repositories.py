@@ -304,7 +304,7 @@ def entry_tag(key: str) -> RefName:
 
 
 def key_of(tag: str) -> RepoId | None:
-    """Returns the id or name in an entry's tag, or ``None`` for any other tag."""
+    """Extracts the repository's id or name from a tag. Returns ``None`` if the tag does not start with ``ENTRY_PREFIX``."""
     return RepoId(tag.removeprefix(ENTRY_PREFIX).replace("%2E", ".")) if tag.startswith(ENTRY_PREFIX) else None
 
 

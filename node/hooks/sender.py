@@ -41,7 +41,7 @@ SUMMARY_PAGE = 256
 EXAMINED_MAX = 1000
 """The maximum number of waiting repositories examined per round, across all hooks. Avoids blocking the event loop."""
 COUNTED_MAX, COUNTED_TOTAL_MAX = 100, 10_000
-"""Limits on how many waiting repositories a hook listing counts: per hook, and in total."""
+"""When hooks are listed, at most this many repositories with pending events are counted: per hook, and in total."""
 
 log = structlog.get_logger()
 

@@ -180,7 +180,7 @@ class Peers:
 
     @property
     def silent(self) -> frozenset[NodeId]:
-        """The peers that are not worth querying. A peer that lost its broker still answers queries."""
+        """The peers that are not worth querying. Losing its broker does not make a peer silent, since queries use HTTP."""
         return self.heartbeats.unanswering | self._breakers.open
 
     @property

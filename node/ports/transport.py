@@ -102,7 +102,7 @@ Answers = Mapping[Query, DirectReply]
 
 
 class Direct(Protocol):
-    """Sends queries, staging requests and downloads over direct HTTP, whatever the transport is."""
+    """Direct HTTP requests to peers. Queries, requests to stage packs, and downloads never use the broker."""
 
     async def request(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
         """Raises ``PeerUnreachable`` or ``NoAnswer``."""

@@ -153,8 +153,8 @@ class ReadRepair:
                 await self._ensure_intact(register, fresh_to)
 
     async def failed(self, register: Register, said: str, repairs: int | None = None) -> bool:
-        """Call this when git or this node failed to read the repository or to find an object. ``said`` is the error text.
-        ``repairs`` is the ``repair_number`` from before the read. It reveals whether another request has repaired the damage.
+        """Call this when a read of the repository failed or an object was missing. ``said`` is the error text. ``repairs`` is
+        the ``repair_number`` from before the read. If that number has changed, another request has repaired the damage.
 
         Returns true if the caller should retry: either a repair has run, or a disk error has disappeared (a push may have
         written the file meanwhile). Raises the same errors as ``ensure_intact``."""

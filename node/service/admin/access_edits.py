@@ -179,7 +179,7 @@ class AccessEdits:
         parent: str = "",
         object_format: ObjectFormat | None = None,
     ) -> Outcome:
-        """Create a repository in a cluster without lists. It inherits no settings from a deleted repository of that name."""
+        """Create a repository before the repository list is enabled. A deleted namesake's settings are not inherited."""
         await self._access.require(by, Right.ADMIN, name.owner_id)
         create = partial(self._writes.create, name, by=by, head=head, key=key, parent=parent, object_format=object_format)
         if self._access.open:

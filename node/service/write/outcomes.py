@@ -56,7 +56,7 @@ class Outcomes:
         return record
 
     async def _shown(self, by: Credential, record: TransactionRecord, *, earlier: bool = False) -> bool:
-        """Whether the client may see the record. The sender and the repository's readers may. This check is local."""
+        """Whether the client may see the record, as its sender or as a reader of the repository. This check is local."""
         if not self._access.open:
             decision = self._access.judge(by, Right.READ, record.repository)
             if decision.answer is not Ruling.ALLOWED and decision.who.name != record.actor:
