@@ -29,6 +29,7 @@ from typing import Any
 
 from tests.longruns.crash import seccomp
 from tests.longruns.crash.seccomp import Call
+from tests.support.waiting import wait
 
 PATIENCE_S = 60.0
 """How long the child may be inactive before it is killed. This is longer than any single wait in ``Subject``."""
@@ -242,16 +243,14 @@ class _Watch:
                     self._kill()
                     break
                 for descriptor, events in ready:
-                    if descriptor == listener:
-                        alive = bool(events & select.POLLIN) and self._on_call(listener)
-                        gone = not events & select.POLLIN
-                        if gone:
-                            poll.unregister(listener)
-                            open_.discard(listener)
-                        del alive
-                    elif not self._hear():
+                    if descriptor == listener and events & select.POLLIN:
+                        self._on_call(listener)
+                    elif descriptor == listener or not self._hear():
                         poll.unregister(descriptor)
                         open_.discard(descriptor)
+        except BaseException:
+            self._kill()  # otherwise the child may wait for this supervisor forever
+            raise
         finally:
             os.close(listener)
             _, status = os.waitpid(self._pid, 0)
@@ -273,14 +272,14 @@ class _Watch:
                 self._seen.told.append(message)
         return bool(data)
 
-    def _on_call(self, listener: int) -> bool:
+    def _on_call(self, listener: int) -> None:
         call = seccomp.receive(listener)
         if call is None:
-            return False
+            return
         path = self._path(call)
         if path is None or not (path + "/").startswith(self._folder):
             seccomp.allow(listener, call)
-            return True
+            return
         points = self._seen.points
         if self._striking or self._fault is None:
             points[call.name] += 1
@@ -297,7 +296,6 @@ class _Watch:
             if self._seen.lost is not None and call.name in (*SYNCS, "write", "pwrite64"):
                 self._seen.lost.see(call)
             seccomp.allow(listener, call)
-        return True
 
     def _strike(self, listener: int, call: Call, fault: Fault) -> None:
         match fault.kind:
@@ -320,9 +318,9 @@ class _Watch:
                     seccomp.fail(listener, call, errno.ENOSPC)
 
     def _vanish(self, number: int) -> None:
-        """Injects the fault "gone". The folder cannot change meanwhile, because every write waits for this supervisor."""
+        """Injects the fault "gone". New writes wait for this supervisor, but calls that it has allowed may still be running."""
         folder = Path(self._folder)
-        shutil.copytree(folder, folder.with_name(KEPT), symlinks=True)
+        wait(lambda: _copy(folder, folder.with_name(KEPT)), PATIENCE_S, "the folder is copied")
         if number % 3 == 0:
             shutil.rmtree(folder / ".journal")
             return
@@ -403,6 +401,15 @@ def _children(pid: int) -> list[int]:
 
 def _content(descriptor: int) -> bytes:
     return os.pread(descriptor, os.fstat(descriptor).st_size, 0)
+
+
+def _copy(source: Path, target: Path) -> bool:
+    """Replaces ``target`` with a copy of ``source``. Returns false if a file was renamed or deleted during the copy."""
+    shutil.rmtree(target, ignore_errors=True)
+    with suppress(shutil.Error):
+        shutil.copytree(source, target, symlinks=True)
+        return True
+    return False
 
 
 def _contents(folder: Path) -> dict[tuple[int, int], bytes]:
