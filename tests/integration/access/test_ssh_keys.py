@@ -57,7 +57,7 @@ def test_an_unusable_key_is_refused_with_advice_and_never_echoed() -> None:
         (KEY[:-4], "truncated"),
         (f"{kind} {b64encode(b64decode(blob) + b'x').decode()}", "damaged"),
         (f"{kind} ü", "damaged"),
-        (public_line(rsa.generate_private_key(65537, 1024)), "has 1024"),
+        (public_line(rsa.generate_private_key(65537, 1024)), "key size 1024"),
     ):
         with pytest.raises(ValueError, match=said) as refused:
             public_key(text)

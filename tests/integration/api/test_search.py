@@ -47,7 +47,7 @@ async def test_search_finds_lines_at_any_revision(tmp_path, capsys):
             ({"q": "a\n"}, 422, "query q"),
             ({"q": ""}, 422, "query q"),
             ({"q": "a", "rev": "nope"}, 404, "no branch, tag or commit nope"),
-            ({"q": "a", "path": "../x"}, 404, "no ../x in main"),
+            ({"q": "a", "path": "../x"}, 404, "../x does not exist in main"),
         ):
             answer = await search(**query)
             assert (answer.status, said in answer.body["detail"]) == (status, True), answer

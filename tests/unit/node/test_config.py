@@ -194,5 +194,5 @@ def test_broker_urls_and_the_queue_type_are_configurable(tmp_path: Path, monkeyp
 def test_otlp_url_must_be_a_complete_url_or_empty(tmp_path: Path) -> None:
     assert Config.from_file(write(tmp_path, 'otlp_url = ""')).otlp_url is None
     (tmp_path / "key.pem").unlink()
-    with pytest.raises(ValidationError, match=r"with its path: http://localhost:4318/v1/traces"):
+    with pytest.raises(ValidationError, match=r"its path, for example http://localhost:4318/v1/traces"):
         Config.from_file(write(tmp_path, 'otlp_url = "http://localhost:4318/"'))

@@ -54,7 +54,7 @@ async def test_invalid_input_is_refused_with_an_explanation(tmp_path):
             ("PUT", "contents/x", file(branch="a..b"), 422, "ref name"),
             ("PUT", "contents/d/a", file(), 422, "wasn't supplied"),
             ("PUT", "contents/d/a", file(sha=ABSENT), 409, "does not match"),
-            ("DELETE", "contents/x", file(sha=ABSENT), 404, "no x"),
+            ("DELETE", "contents/x", file(sha=ABSENT), 404, "x does not exist"),
             ("POST", "git/blobs", {"content": "ä", "encoding": "base64"}, 422, "Base64"),
             ("POST", "git/trees", {"tree": [{"path": "x", "sha": first}]}, 422, "not a blob"),
             ("POST", "git/trees", {"tree": [{"path": "x"}]}, 422, "either a sha"),
