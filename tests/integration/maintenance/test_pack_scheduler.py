@@ -188,7 +188,7 @@ async def test_no_pack_is_removed_before_its_replacement_is_synced(tmp_path: Pat
         store.sync = stalled
         await pushes(cluster, (A,) * 4)
         replica = await cluster[A].replica()
-        await until(lambda: len(replica.register.packs) == 1)
+        await until(lambda: len(replica.register.packs) == 1 and files_of(replica.register) <= files(cluster, A))
         await asyncio.sleep(0.5)
         shown = [file for file in files(cluster, A) if file.endswith(".idx")]
         go_on.set()

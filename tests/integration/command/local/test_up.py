@@ -160,7 +160,7 @@ def test_down_ends_every_process_and_keeps_the_data(home: Home, options: UpOptio
 
 
 def test_down_kills_a_node_that_ignores_sigterm(home: Home, options: UpOptions, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.command.local.down.STOP_TIMEOUT_S", 0.5)
+    monkeypatch.setattr("node.command.local.down.STOP_TIMEOUT_S", 3.0)  # the other two nodes must exit within this time
     up(home, options, Recorder())
     node = home.load().node("node-2")
     processes.kill(node)
