@@ -108,7 +108,6 @@ async def test_git_distinguishes_a_rewind_from_a_fast_forward(objects: DiskObjec
 async def test_a_pre_receive_hook_has_a_time_limit(
     objects: DiskObjects, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(hook, "HOOK_S", 0.3)
     program, said, updates = tmp_path / "hook", list[str](), [RefUpdate(MAIN, ZERO_OID, Oid("1" * 40))] * 10_000
     await created(objects)
     async with await receive(objects, pack_of()) as received:
@@ -117,6 +116,7 @@ async def test_a_pre_receive_hook_has_a_time_limit(
             program.chmod(0o755)
             reason = await received.run_pre_receive(program, updates, {}, said.append)
             assert reason.removeprefix("pre-receive hook ") == answer
+        monkeypatch.setattr(hook, "HOOK_S", 0.3)
         program.write_text("#!/bin/sh\nsleep 9\n")
         with pytest.raises(PreReceiveFailed, match=r"took more than 0\.3 s"):
             await received.run_pre_receive(program, updates, {}, said.append)

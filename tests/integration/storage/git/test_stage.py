@@ -247,7 +247,8 @@ async def test_concurrent_requests_for_the_same_pack_share_one_download(objects:
     pack, holder = await large(source)
     holder.gate.clear()
     first, second, third = (asyncio.create_task(objects.stage_downloaded(pack, holder.read)) for _ in range(3))
-    await asyncio.sleep(0.05)
+    downloads = objects._stage._downloads
+    await until(lambda: [len(waiters) for _, waiters in downloads.values()] == [3])
     first.cancel()
     await asyncio.sleep(0)
     holder.gate.set()

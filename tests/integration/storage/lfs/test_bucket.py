@@ -38,6 +38,8 @@ async def cluster(server: Bucket, tmp_path: Path) -> AsyncIterator[InProcessClus
     async with InProcessCluster(disks=tmp_path, **server.settings) as made:
         await made.create()
         await until(lambda: not any(box.service.status.state().problem for box in made.boxes.values()))
+        # The first check of the bucket runs in the background, and must not meet the faults that a test injects.
+        await until(lambda: not any(box.service.status.state().lfs_store_problem for box in made.boxes.values()))
         yield made
 
 
@@ -51,11 +53,14 @@ async def test_every_node_can_serve_a_file_from_the_bucket(cluster: InProcessClu
 async def test_an_upload_is_refused_if_the_bucket_did_not_store_it(
     cluster: InProcessCluster, server: Bucket, monkeypatch: pytest.MonkeyPatch, fault: str
 ) -> None:
-    monkeypatch.setattr(s3, "SILENCE_S", 0.5)
+    if fault == "slow":
+        monkeypatch.setattr(s3, "SILENCE_S", 0.5)
+        server.slow_s = 60.0
     await (bucket := cluster[A].runtime._bucket).close()
     bucket._session, server.fault = None, fault
     with pytest.raises(BucketFailed):
         await upload(cluster, A, LOGO)
+    await until(lambda: server.fired[fault])
     assert (server.fired[fault], len((await cluster.read(A)).files)) == (1, 0)
 
 
@@ -146,6 +151,8 @@ async def test_only_old_unreferenced_files_are_pruned(cluster: InProcessCluster,
     prefix, files = file_of(b"logo").sha256[:2], cluster[B].service.files
     for _ in range(3):  # each upload gets its own key
         await upload(cluster, A, b"logo")
+    for node in cluster.nodes:  # A lagging node would still list an earlier upload.
+        await cluster.read(node)
     await cluster[A].service.forks.fork(NAME, fork := RepositoryName("ada", "fork"), by=Credential(), key=None)
     await cluster.delete()
     await asyncio.sleep(0.5)
