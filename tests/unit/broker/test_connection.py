@@ -90,6 +90,7 @@ async def test_a_connection_error_is_attributed_to_the_right_broker() -> None:
         writer.close()
         await writer.wait_closed()
 
+    ignore_stalls()
     server = await asyncio.start_server(hang_up, "127.0.0.1", 0)
     port = server.sockets[0].getsockname()[1]
     link = Link(f"amqp://a:geheim@127.0.0.1:1/v,amqp://a:geheim@127.0.0.1:{port}/v", "a link", never, asyncio.Event())

@@ -279,6 +279,7 @@ async def test_sending_stops_if_the_server_refuses_a_large_request_early() -> No
 async def test_a_trusted_peer_certificate_is_accepted_even_if_it_has_expired(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, days: int
 ) -> None:
+    ignore_stalls()
     certificate, key = certify(tmp_path, timedelta(days=days))
     answering = Server(OK)
     server = await asyncio.start_server(answering, "127.0.0.1", 0, ssl=ServerCertificate(certificate, key).context)

@@ -50,9 +50,11 @@ def test_the_old_certificate_stays_in_use_if_a_new_key_does_not_match(tmp_path: 
     monkeypatch.setattr(tls, "POLL_S", 0.0)
     served = ServerCertificate(*certify(tmp_path))
     before: ssl.SSLContext = served.context
+    time.sleep(0.02)  # File timestamps are coarse, and the new files may have the same sizes.
     other_key(tmp_path)
     assert served.context is before
     assert "the old certificate is still in use" in served.problem
+    time.sleep(0.02)
     certify(tmp_path)
     assert served.context is not before
     assert served.problem == ""
@@ -61,6 +63,7 @@ def test_the_old_certificate_stays_in_use_if_a_new_key_does_not_match(tmp_path: 
 def test_an_unreadable_key_is_loaded_after_chmod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tls, "POLL_S", 0.0)
     served = ServerCertificate(*certify(tmp_path))
+    time.sleep(0.02)  # File timestamps are coarse, and the new files may have the same sizes.
     _, key = certify(tmp_path)
     with patch.object(ssl.SSLContext, "load_cert_chain", side_effect=PermissionError(13, "Permission denied")):
         assert "cannot be read" in served.problem

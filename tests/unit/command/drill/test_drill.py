@@ -27,6 +27,7 @@ from node.command.drill.targets import Fault, Target, why_not
 from node.command.local.home import Home
 from node.command.output import CommandError, Exit
 from tests.support.fakes.command_cluster import Recorder
+from tests.support.waiting import wait
 
 
 def pushed(node: str = "n", fate: Fate = Fate.ACKNOWLEDGED, txn: str = "", new: str = "a" * 40, at: float = 1.0) -> Pushed:
@@ -124,6 +125,10 @@ class Scene:
     fates: dict[str, Fate] = field(default_factory=dict)
     versions: dict[str, int | None] = field(default_factory=dict)
     equal: bool = True
+    pushes: list[Pushed] = field(default_factory=list)
+
+    def pushes_since(self, moment: float, *nodes: str) -> list[Pushed]:
+        return [each for each in list(self.pushes) if each.node in nodes and each.began_at >= moment]
 
 
 class Told:
@@ -134,14 +139,19 @@ class Told:
         self.target = Target("node-1", "http://1")
         self._scene = scene
         self._fails = fails
+        self.began_at = 0.0
 
     def begin(self) -> None:
+        self.began_at = time.monotonic()
         self._scene.log.append("begin")
         self._scene.fates["node-1"] = Fate.UNREACHABLE
         if self._fails:
             raise CommandError("it does not work")
 
     def end(self) -> None:
+        """Waits until both lanes have pushed during the fault, because a stall can use up the whole hold time."""
+        now, since = time.monotonic(), self._scene.pushes_since
+        wait(lambda: since(now, "node-1") and len(since(now, "node-2", "node-3")) > 5, what="both lanes push", pause_s=0.005)
         self._scene.log.append("end")
         self._scene.fates.pop("node-1", None)
 
@@ -152,16 +162,18 @@ def scene(monkeypatch: pytest.MonkeyPatch) -> Scene:
 
     class FakeClient(Scripted):
         def push(self, ref: str, old: str, new: str, pack: bytes) -> Pushed:
+            began_at = time.monotonic()
             time.sleep(0.002)
             fate = scene.fates.get(self.node, Fate.ACKNOWLEDGED)
-            return Pushed(self.node, ref, old, new, time.monotonic() - 0.002, time.monotonic(), fate, reason="as told")
+            done = Pushed(self.node, ref, old, new, began_at, time.monotonic(), fate, reason="as told")
+            scene.pushes.append(done)
+            return done
 
     monkeypatch.setattr(drill_round, "_client", lambda target, repository: FakeClient(target.id, []))
     monkeypatch.setattr(drill_round, "version_of", lambda target, repository: scene.versions.get(target.id, 7))
     monkeypatch.setattr(drill_round, "all_equal", lambda targets, repository, timeout_s=0.0: scene.equal)
     monkeypatch.setattr(drill_round, "BEFORE_S", 0.02)
     monkeypatch.setattr(drill_round, "AFTER_S", 0.02)
-    monkeypatch.setattr(drill_round, "FIRST_PUSH_TIMEOUT_S", 0.5)
     monkeypatch.setattr(drill_round, "CURRENT_TIMEOUT_S", 0.2)
     monkeypatch.setattr(drill_doubts.NodeHistory, "read", lambda self: False)
     return scene
@@ -176,14 +188,17 @@ def go(scene: Scene, fault: Fault | None = None, **changes: Any) -> Round:
 
 
 def test_a_drill_round_passes_if_nothing_goes_wrong(scene: Scene) -> None:
-    seen = go(scene)
+    fault = Told(scene)
+    seen = go(scene, fault)
     assert scene.log == ["begin", "end"]
     assert seen.ok, seen.problems
     assert seen.attempts == seen.acknowledged > 5
     assert seen.availability == 1.0
     assert seen.through_it["unreachable"] >= 1
     assert seen.first_push_s is not None
-    assert seen.first_push_s < 0.1
+    first = scene.pushes_since(fault.began_at, "node-2", "node-3")[0]
+    earliest_fault_at = scene.pushes[0].ended_at + drill_round.BEFORE_S
+    assert 0 < seen.first_push_s <= first.ended_at - earliest_fault_at
     shown = seen.as_dict()
     assert shown["ok"]
     assert shown["in_doubt"] == []
@@ -243,7 +258,8 @@ def test_a_fault_is_undone_after_any_exception(scene: Scene, monkeypatch: pytest
     assert scene.log == ["begin", "end"]
 
 
-def test_no_fault_is_injected_if_pushes_already_fail(scene: Scene) -> None:
+def test_no_fault_is_injected_if_pushes_already_fail(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(drill_round, "FIRST_PUSH_TIMEOUT_S", 0.5)
     scene.fates = {"node-2": Fate.REFUSED, "node-3": Fate.REFUSED}
     with pytest.raises(CommandError, match="before the fault"):
         go(scene)
@@ -400,7 +416,7 @@ def test_interrupts_are_deferred_during_cleanup() -> None:
                 steps.append("undone")
             steps.append("not reached")
 
-    def wait(number: int) -> None:
+    def receive(number: int) -> None:
         with Interrupts():
             os.kill(os.getpid(), number)
             time.sleep(1)
@@ -411,7 +427,7 @@ def test_interrupts_are_deferred_during_cleanup() -> None:
     before = signal.getsignal(signal.SIGHUP)
     for number in (signal.SIGTERM, signal.SIGHUP):
         with pytest.raises(KeyboardInterrupt):
-            wait(number)
+            receive(number)
     assert signal.getsignal(signal.SIGHUP) is before
 
 

@@ -39,6 +39,7 @@ from tests.support.values.journal import (
     promise,
     update,
 )
+from tests.support.waiting import until
 
 FILE = Path(journal_schema.FOLDER_NAME) / journal_schema.FILE_NAME
 LONG_S = 30.0
@@ -141,6 +142,7 @@ async def test_deferred_sync_marks_are_flushed_soon_even_without_other_writes(tm
         async with asyncio.timeout(10):
             while await journal.unsynced():  # noqa: ASYNC110 - another thread writes, no event tells of it
                 await asyncio.sleep(0.01)
+        await until(lambda: journal.commits >= 2)  # Readers see a commit before the writer thread counts it.
         assert journal.commits == 2
     finally:
         await journal.close()

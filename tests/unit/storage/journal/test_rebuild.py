@@ -160,8 +160,14 @@ async def test_closing_the_journal_interrupts_an_exclusive_job(
 ) -> None:
     monkeypatch.setattr(group_commit, "PROGRESS_OPS", 100)
     endless = "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n"
-    running = asyncio.ensure_future(writer(journal).alone(lambda db: db.execute(endless).fetchone()))
-    await asyncio.sleep(0.1)
+    began = Event()
+
+    def count(db: sqlite3.Connection) -> None:
+        began.set()
+        db.execute(endless).fetchone()
+
+    running = writer(journal).alone(count)
+    assert await asyncio.to_thread(began.wait, 30)
     async with asyncio.timeout(10):
         await journal.close()
     with pytest.raises(StorageError, match="interrupt"):
