@@ -90,10 +90,16 @@ def test_messages_of_a_running_cluster_match_the_document(own_rabbitmq: Cluster,
         work.commit()
         work.git("push", own_rabbitmq.url(node, name), "HEAD:main")
     work.commit()
-    work.hook("pre-push", own_rabbitmq.will_be_paused(2, 3))  # an earlier pause would make node 1 suspect and skip both peers
-    work.git("push", own_rabbitmq.url(1, name), "HEAD:main", ok=False)
-    own_rabbitmq.resume(2)
-    own_rabbitmq.resume(3)
+    for _ in range(4):
+        # An earlier pause would make node 1 suspect and skip both peers.
+        work.hook("pre-push", own_rabbitmq.will_be_paused(2, 3))
+        refused = work.git("push", own_rabbitmq.url(1, name), "HEAD:main", ok=False)
+        own_rabbitmq.resume(2)
+        own_rabbitmq.resume(3)
+        if "nothing was sent" not in refused.err:
+            break
+        # Git was slow, so node 1 noticed that its peers were paused and had nothing to abort. Try again.
+        own_rabbitmq.wait_ready()
     own_rabbitmq.agree(name, timeout_s=60)
     messages = Management(own_rabbitmq).messages()
     about = [each for each in messages if each["properties"]["headers"].get("repository") == name]
