@@ -41,6 +41,7 @@ async def test_conflicting_pushes_made_during_a_partition_can_be_merged(tmp_path
         local = Terminal(w.site.url(w.leader()), w.tokens["ada"], tmp_path, capsys)
         await w.wait_for(lambda: w.cluster[w.leader()].service.outposts.of(WEB)[0].report.unsent == 2)
         assert "2 refs not home, the oldest for" in (await local.run(f"repo outposts {WEB}")).out
+        await w.wait_for(lambda: w.cluster[A].service.outposts.of(WEB)[0].report is None)
         assert "not reachable from this node" in (await shell.run(f"repo outposts {WEB}")).out
 
         readings = gauges(w)
@@ -51,7 +52,7 @@ async def test_conflicting_pushes_made_during_a_partition_can_be_merged(tmp_path
         assert await w.equal() == {MAIN: ours, "refs/heads/topic": theirs, kept: theirs}
         await w.wait_for(lambda: not any(w.cluster[node].service.outposts.of(WEB)[0].in_use for node in w.nodes("eu")))
         await w.wait_for(lambda: gauges(w) == {"outpost_unsent_seconds": 0, "outpost_unsent_refs": 0, "outpost_conflicts": 1})
-        await w.wait_for(lambda: w.cluster[A].service.outposts.of(WEB)[0].report.conflicts)
+        await w.wait_for(lambda: (report := w.cluster[A].service.outposts.of(WEB)[0].report) and report.conflicts)
         visitor = await w.site.account("root", admin=True)
         for page in ("/-/cluster", f"/{WEB}/settings", f"/{WEB}"):
             assert "1 conflict" in await visitor.reads(page)

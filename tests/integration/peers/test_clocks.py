@@ -66,7 +66,7 @@ async def test_a_sweep_computes_ages_from_the_clocks_of_a_majority(tmp_path, mon
         replica = await cluster[A].replica()
         await until(lambda: not replica.register.marked_packs, 120, every_s=0.02)
         await cluster.read(A)
-        await replica.write_out()
+        assert await replica.write_out(timeout_s=60, patient=True)
         (pack,) = replica.register.packs
         index = cluster[A].store.path(str(NAME)) / "objects" / "pack" / f"{pack}.idx"
         assert (commit in git("show-index", stdin=index.read_bytes())) is kept

@@ -17,6 +17,7 @@ from tests.support.in_process.repacked import push
 from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, simulated, stream
 from tests.support.values.git import git, history, pack_of
 from tests.support.values.lfs import download, upload
+from tests.support.waiting import until
 
 FORK = RepositoryName("ada", "experiment")
 
@@ -41,7 +42,7 @@ async def test_forks_created_during_pushes_and_repacks_are_self_contained(tmp_pa
             assert (await fork(cluster, name=name)).outcome.kind is OutcomeKind.COMMITTED
             await asyncio.sleep(0.3)
         await pushing
-        assert cluster[A].runtime.activity.report.joins
+        await until(lambda: cluster[A].runtime.activity.report.joins, 60, 0.02)
         await cluster.delete()
         copies = []
         for box in cluster.boxes.values():

@@ -87,5 +87,5 @@ async def test_a_completed_thin_pack_is_sent_inline_only_from_level_3(tmp_path: 
         assert await route_of(blob(os.urandom(LARGE_BYTES))) == ["stage"]
         for node in cluster.nodes:
             await cluster.read(node)
-            assert await (await cluster[node].replica()).write_out(patient=True)
+            assert await (await cluster[node].replica()).write_out(timeout_s=60, patient=True)
             assert git("-C", cluster[node].store.path(str(NAME)), "fsck", "--no-progress") == ""

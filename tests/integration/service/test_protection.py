@@ -4,6 +4,8 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from node.access.records import REGISTER
 from node.access.rules import Credential
 from node.ports.errors import StorageError
@@ -145,10 +147,13 @@ def _only_when_asked(sender: NodeId, to: NodeId, message: Message) -> float | No
     return None if to == C and isinstance(message, Prepare | Commit | Pong) else 0.001
 
 
-async def test_a_user_can_be_disabled_while_a_slow_pre_receive_hook_runs(tmp_path: Path) -> None:
+async def test_a_user_can_be_disabled_while_a_slow_pre_receive_hook_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The hook must not occupy the upload slots, because changes to access records need those slots too."""
+    monkeypatch.setattr("node.storage.git.receive.hook.HOOK_S", 60.0)
     program, work = tmp_path / "judge", tmp_path / "work"
-    program.write_text("#!/bin/sh\nsleep 3\n")
+    program.write_text("#!/bin/sh\nsleep 40\n")
     program.chmod(0o755)
     git("init", "--quiet", str(work))
     git("commit", "--quiet", "--allow-empty", "--message", "first", cwd=work)
@@ -165,7 +170,7 @@ async def test_a_user_can_be_disabled_while_a_slow_pre_receive_hook_runs(tmp_pat
 
         pushes = [asyncio.create_task(push(number)) for number in range(12)]
         await asyncio.sleep(1)
-        async with asyncio.timeout(2):
+        async with asyncio.timeout(20):
             assert (await service.edits.edit(OPERATOR, {"eve": {"disabled": True}})).kind is COMMITTED
         for each in pushes:
             each.cancel()

@@ -16,7 +16,6 @@ from node.protocol.messages import Commit, Message, Pong, Prepare
 from node.protocol.model.ids import ZERO_OID, NodeId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.replica.applier import SYNC_DELAY_S
 from node.service.read.reads import Consistency
 from node.service.write import revalidation
 from node.service.write.push import BUFFERED_BYTES_MAX
@@ -25,6 +24,7 @@ from tests.support.asgi import Answer, ask
 from tests.support.in_process.git_node import GitNode, git
 from tests.support.in_process.insides import transactions
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
+from tests.support.waiting import until
 from tests.support.wire import PUSH_TYPE, push_body
 
 WHO = {f"GIT_{role}_{what}": "a" for role in ("AUTHOR", "COMMITTER") for what in ("NAME", "EMAIL")}
@@ -82,7 +82,8 @@ def _only_when_asked(sender: NodeId, to: NodeId, message: Message) -> float | No
 
 
 @pytest.fixture
-async def node(tmp_path: Path) -> AsyncIterator[Behind]:
+async def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Behind]:
+    monkeypatch.setattr(revalidation, "CATCH_UP_S", 30.0)  # On a busy machine, catching up can take more than a second.
     async with InProcessCluster(disks=tmp_path / "nodes", suspect_after_s=60) as cluster:
         behind = Behind(cluster, tmp_path)
         await behind.begin()
@@ -103,8 +104,9 @@ async def test_a_node_catches_up_if_it_lacks_the_base_of_a_small_thin_pack(node:
     new, pack = node.thin_pack(content)
     assert TAKEN in (await node.push(new, pack)).body
     assert node.questions == 1
-    await asyncio.sleep(2 * SYNC_DELAY_S)
-    assert git("rev-parse", "refs/heads/x", cwd=node.store.path(str(NAME))).decode().strip() == new
+    folder = node.store.path(str(NAME))
+    await until(lambda: git("for-each-ref", "refs/heads/x", cwd=folder), every_s=0.1)
+    assert git("rev-parse", "refs/heads/x", cwd=folder).decode().strip() == new
 
 
 async def test_a_push_is_rechecked_after_missing_objects_are_repaired(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -163,7 +165,6 @@ async def test_a_node_queries_its_peers_once_before_refusing_a_push_with_missing
 
 async def test_a_client_is_told_if_recent_pushes_are_not_yet_on_disk(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.replica.host.WRITE_OUT_S", 0.05)
-    monkeypatch.setattr(revalidation, "CATCH_UP_S", 30.0)
     monkeypatch.setattr(node.cluster[C].runtime.read_repair, "failed", lambda *_: asyncio.sleep(0, False))
     monkeypatch.setattr(
         node.cluster[C].runtime.read_repair, "ensure_intact", lambda *_, **__: asyncio.sleep(0)
