@@ -69,7 +69,12 @@ class BundledCluster:
         work.git("tag", "--annotate", "--message", "first", "v1")
         work.commit()
         work.git("push", "--tags", self.remote(name), "main")
+        if public:  # a node refuses anonymous clients from its own access records, which may lag
+            wait(lambda: all(self.is_public(name, node.url) for node in self.cluster.nodes), 60, "it is public on every node")
         return work
+
+    def is_public(self, name, url):
+        return urllib3.request("GET", f"{url}/ada/{name}.git/info/refs?service=git-upload-pack", timeout=60).status == 200
 
     def get(self, name, path, who="", url="", method="GET", **headers):
         headers = {name.replace("_", "-"): value for name, value in headers.items()}

@@ -93,7 +93,8 @@ def test_a_webhook_can_be_added_used_and_removed(people: People, tmp_path: Path)
     wait(lambda: min(people.metric("hook_oldest_seconds")) > 1, 60, "every node knows that an event waits")
     wait(lambda: sum(people.metric('hook_events_total{told="failed"}')), 60, "a failure is counted")
     wait(lambda: "connection to the receiver failed" in people.sees("bob", "/hooks"), 60, "the reason is known")
-    assert re.search(r"ci +http\S+ +bob/\* +bob +1 waiting for \d+ s: the connection to", people.types("bob", "hook list").out)
+    row = r"ci +http\S+ +bob/\* +bob +1 waiting for \d+ s: the connection to"
+    wait(lambda: re.search(row, people.types("bob", "hook list").out), 60, "node-2 lists the reason too")
     tested = people.types("bob", "hook test ci --json", ok=False)
     assert (tested.code, tested.json()["status"]) == (Exit.FAILED, None)
 
