@@ -13,6 +13,7 @@ from node.protocol.messages import Claim, Refused, TransportReply, TransportRequ
 from node.protocol.model.ids import NodeId
 from tests.support.cluster.brokers import GHOST, ONE, THREE, TWO, Broker
 from tests.support.cluster.transports import PATIENCE_S, RINGS, amqp_cluster, codec, direct_cluster
+from tests.support.in_process.stalls import ignore_stalls
 from tests.support.values.broker import claim, keyrings, prepare, refused
 from tests.support.waiting import until
 
@@ -147,6 +148,7 @@ async def test_an_unanswered_request_does_not_block_others(cluster: Any) -> None
 async def test_messages_posted_before_stop_are_still_sent(cluster: Any) -> None:
     """A node's last votes must not be lost when it shuts down."""
     one, two = await cluster.start(ONE), await cluster.start(TWO, silent)
+    ignore_stalls()  # A stall must not use up the half second for which a stopping transport still sends.
     one.post(TWO, claim())
     await one.transport.stop()
     await until(lambda: two.requests, PATIENCE_S, 0.02)

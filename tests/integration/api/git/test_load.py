@@ -13,6 +13,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from node.service.write.push import BUFFERED_BYTES_MAX
 from tests import ROOT
 from tests.support.in_process.git_server import Server, serve
 from tests.support.wire import ZERO, push_body, push_request
@@ -117,7 +118,9 @@ def wait_until(condition: object, timeout_s: float = 60) -> None:
 
 
 def test_a_client_that_vanishes_while_sending_leaves_no_files_behind(server: Server) -> None:
-    pack = b"PACK" + bytes([0, 0, 0, 2, 0, 0, 0, 9]) + bytes(100_000)
+    """Only the last byte makes the node start git. A later chunk could reveal that git has refused the pack, and the node would
+    then remove the quarantine before the test sees it."""
+    pack = (b"PACK" + bytes([0, 0, 0, 2, 0, 0, 0, 9])).ljust(BUFFERED_BYTES_MAX + 1, b"\0")
     connection = connect(server, push_body([(ZERO, "1" * 40, "refs/heads/x")], pack), 200_000)
     wait_until(server.service.quarantines)
     connection.close()
