@@ -84,7 +84,9 @@ class WebSite:
         """Edits access records as an operator."""
         outcome = await self.service.edits.edit(OPERATOR, patch)
         assert outcome is None or outcome.kind is OutcomeKind.COMMITTED, outcome
-        await self.service.access.try_refresh()
+        for _ in range(4):  # Each attempt gives up after a second, which a busy machine can exceed.
+            if await self.service.access.try_refresh():
+                break
 
     async def account(self, name: str, *, admin: bool = False, may: str = "all", token: str = "browser") -> Visitor:
         """Creates an account, and returns a visitor signed in to that account."""
