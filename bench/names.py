@@ -1,5 +1,5 @@
 """Measures creation, renaming and startup with a long list of repositories. Fails if a figure exceeds 1.5 times that
-of the shortest list.
+of the shortest list. Each size has its own cluster, and the clusters are measured in interleaved rounds.
 
 Entries are written straight into the journals and indexes of the stopped nodes. They have no journal rows or folders of their
 own, so this measures the list alone; ``bench.growth`` measures rows and folders. Startup ends when the node has served a
@@ -13,7 +13,8 @@ import shutil
 import statistics
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 
 from bench.growth.idle import process_of
 from node.command.client import request
@@ -25,29 +26,45 @@ from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, peak_mib,
 from tests.support.waiting import wait
 
 TIMEOUT_S, BUILD_TIMEOUT_S = 300.0, 3600.0
-STARTS = 3
+STARTS = 5
 RATIO_MAX, COMPARED = 1.5, ("start_s", "memory_mb", "create_ms", "rename_ms")
 
 
-def measure(cluster: Lab, size: int, rounds: int) -> dict[str, float]:
-    def rename(n: int) -> None:
-        answer = request(cluster.node(1).url, "POST", f"/repos/s{size}/r{n}/rename", body={"to": f"s{size}/renamed-{n}"})
-        assert answer.status == 200, answer
-
-    def start() -> tuple[float, float]:
+def measure(clusters: Sequence[Lab], rounds: int) -> list[dict[str, float]]:
+    """Returns the figures of each cluster. The clusters take turns, because the machine's speed drifts."""
+    results = []
+    for starts in zip(*([_restart(cluster) for cluster in clusters] for _ in range(STARTS)), strict=True):
+        start_s, start_cpu_s = map(statistics.median, zip(*starts, strict=True))
+        results.append({"start_s": start_s, "start_cpu_s": start_cpu_s})
+    for cluster in clusters:
         _settle(cluster)
-        processes.stop(cluster.nodes[:1], TIMEOUT_S)
-        started_at = cluster.start(1)
-        wait(lambda: cluster.local(1, f"/repos/{SEED}"), TIMEOUT_S, "node-1 serves")
-        return time.monotonic() - started_at, _cpu_s(cluster)
+    for what, work in (("create", _create), ("rename", _rename)) if rounds else ():
+        before_s = [_cpu_s(cluster) for cluster in clusters]
+        times = [[_timed(work, cluster, number) for cluster in clusters] for number in range(rounds)]
+        for figures, cluster, cpu_s, seconds in zip(results, clusters, before_s, zip(*times, strict=True), strict=True):
+            figures[f"{what}_ms"] = 1000 * statistics.median(seconds)
+            figures[f"{what}_cpu_ms"] = 1000 * (_cpu_s(cluster) - cpu_s) / rounds
+    for figures, cluster in zip(results, clusters, strict=True):
+        figures["memory_mb"] = process_of(cluster, 1).memory_info().rss / 1e6
+    return [{name: round(value, 2) for name, value in figures.items()} for figures in results]
 
-    figures = dict(zip(("start_s", "start_cpu_s"), sorted(start() for _ in range(STARTS))[STARTS // 2], strict=True))
+
+def _restart(cluster: Lab) -> tuple[float, float]:
+    """Restarts node-1. Returns the elapsed time and the CPU time of its startup."""
     _settle(cluster)
-    if rounds:
-        figures |= _timed(cluster, "create", lambda n: cluster.create(f"s{size}/r{n}"), rounds)
-        figures |= _timed(cluster, "rename", rename, rounds)
-    figures["memory_mb"] = process_of(cluster, 1).memory_info().rss / 1e6
-    return {name: round(value, 2) for name, value in figures.items()}
+    processes.stop(cluster.nodes[:1], TIMEOUT_S)
+    started_at = cluster.start(1)
+    wait(lambda: cluster.local(1, f"/repos/{SEED}"), TIMEOUT_S, "node-1 serves")
+    return time.monotonic() - started_at, _cpu_s(cluster)
+
+
+def _create(cluster: Lab, number: int) -> None:
+    cluster.create(f"timed/r{number}")
+
+
+def _rename(cluster: Lab, number: int) -> None:
+    answer = request(cluster.node(1).url, "POST", f"/repos/timed/r{number}/rename", body={"to": f"timed/renamed-{number}"})
+    assert answer.status == 200, answer
 
 
 def _add_names(cluster: Lab, numbers: range, *, build: bool) -> dict[str, float]:
@@ -71,14 +88,10 @@ def _add_names(cluster: Lab, numbers: range, *, build: bool) -> dict[str, float]
     return {name: round(value, 1) for name, value in figures.items()}
 
 
-def _timed(cluster: Lab, what: str, work: Callable[[int], object], rounds: int) -> dict[str, float]:
-    """The median time, and the mean CPU time of the node that receives the requests."""
-    times, before_s = [], _cpu_s(cluster)
-    for n in range(rounds):
-        began_at = time.monotonic()
-        work(n)
-        times.append(time.monotonic() - began_at)
-    return {f"{what}_ms": 1000 * statistics.median(times), f"{what}_cpu_ms": 1000 * (_cpu_s(cluster) - before_s) / rounds}
+def _timed(work: Callable[[Lab, int], None], cluster: Lab, number: int) -> float:
+    began_at = time.monotonic()
+    work(cluster, number)
+    return time.monotonic() - began_at
 
 
 def _cpu_s(cluster: Lab) -> float:
@@ -101,14 +114,18 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, choices=(1, 3), default=3)
     parser.add_argument("--build", action="store_true", help="also measure how long a node takes to build the list's index")
     parser.add_argument("--json", action="store_true")
-    options, made, results = parser.parse_args(), 0, list[dict[str, float]]()
-    with lab(nodes=options.nodes) as cluster, keeping_logs(cluster):
-        seed(cluster)
-        for size in sorted(options.sizes):
-            sys.stderr.write(f"adding {size - made:,} entries\n")
-            added = _add_names(cluster, range(made, size), build=options.build) if size > made else {}
-            results.append(measure(cluster, size, options.rounds))
-            made, figures = size, {"repositories": size, **results[-1], **added, **machine()}
+    options = parser.parse_args()
+    with ExitStack() as stack:
+        sizes, clusters, added = sorted(options.sizes), [], []
+        for size in sizes:
+            clusters.append(cluster := stack.enter_context(lab(nodes=options.nodes)))
+            stack.enter_context(keeping_logs(cluster))
+            seed(cluster)
+            sys.stderr.write(f"adding {size:,} entries\n")
+            added.append(_add_names(cluster, range(size), build=options.build) if size else {})
+        results = measure(clusters, options.rounds)
+        for size, measured, seeded in zip(sizes, results, added, strict=True):
+            figures = {"repositories": size, **measured, **seeded, **machine()}
             tell(figures, options.json, ", ".join(f"{name} {value}" for name, value in figures.items()))
         if missed := {name for each in results for name in COMPARED if each.get(name, 0) > RATIO_MAX * results[0].get(name, 0)}:
             sys.exit(f"more than {RATIO_MAX} times the figure of the shortest list: {', '.join(sorted(missed))}")
