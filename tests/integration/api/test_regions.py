@@ -61,6 +61,7 @@ async def test_reads_are_served_locally_and_writes_go_to_the_home_region(tmp_pat
         site.auth = {"Authorization": f"Bearer {(await site.account('ada', admin=True)).token}"}
         await site.create(WEB, {"README.md": "hello\n"})
         replica, neighbor = await copied(site, WEB)
+        site.forwarded.clear()  # The set-up may have forwarded a request before the replica was ready.
 
         async def call(method, path, body=b"", node=neighbor, **headers):
             sent = site.auth | {name.replace("_", "-"): value for name, value in headers.items()}
