@@ -19,7 +19,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, replace
 
 LOWEST = 1
-HIGHEST = 3
+HIGHEST = 4
 """The highest cluster level. Each level needs its own journal format (``storage/journal/levels.py``) and envelope version."""
 
 

@@ -6,7 +6,7 @@ from pydantic import BaseModel, Field
 
 from api.rest.schemas.common import example
 
-_MEMBER = {"node_id": "node-1", "version": "0.4.0", "level": 2, "prepared_level": 2, "supported_level": 3, "obstacle": ""}
+_MEMBER = {"node_id": "node-1", "version": "0.5.0", "level": 3, "prepared_level": 3, "supported_level": 4, "obstacle": ""}
 
 
 class UpgradeMember(BaseModel):
@@ -24,7 +24,7 @@ class UpgradeMember(BaseModel):
 class UpgradeStatus(BaseModel):
     """The cluster level, and whether it can be raised."""
 
-    model_config = example({"state": "ready", "level": 2, "supported_level": 3, "members": [_MEMBER]})
+    model_config = example({"state": "ready", "level": 3, "supported_level": 4, "members": [_MEMBER]})
     state: Literal["blocked", "ready", "finalizing", "finalized"] = Field(
         description="blocked: a member has an obstacle. ready: the level can be raised. finalizing: the nodes are raising it, "
         "and finish by themselves once all of them are running. finalized: the cluster is at the supported level."

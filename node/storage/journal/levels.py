@@ -39,6 +39,7 @@ FORMATS = {
             " checksum INTEGER NOT NULL, total TEXT NOT NULL, sum INTEGER NOT NULL) STRICT",
         ),
     ),
+    15: Step(4),
 }
 
 
