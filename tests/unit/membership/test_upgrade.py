@@ -10,7 +10,7 @@ from node import __version__
 from node.command.cluster.upgrade import summarize
 from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import DiskFull
-from node.protocol.levels import FINAL, INITIAL, UNAWARE
+from node.protocol.levels import FINAL, HIGHEST, INITIAL, UNAWARE
 from tests.support.asgi import ask
 from tests.support.in_process.levels import at_level_1
 from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
@@ -45,14 +45,14 @@ async def test_wiping_a_node_does_not_raise_the_cluster_level(upgraded):
 async def test_a_refused_finalize_reports_every_obstacle_and_changes_nothing():
     async with at_level_1(upgraded=False) as cluster:
         await cluster[B].crash()
-        with pytest.raises(UpgradeRefused, match=r"node-2: no answer.*node-3: version .* does not support level 3"):
-            await cluster[A].service.upgrade.finalize(3)
+        with pytest.raises(UpgradeRefused, match=rf"node-2: no answer.*node-3: version .* does not support level {HIGHEST}"):
+            await cluster[A].service.upgrade.finalize(HIGHEST)
         await cluster[C].crash()
         cluster[B].wipe()
         await cluster[B].start()
         await cluster.settle(2)
         with pytest.raises(UpgradeRefused, match="node-2: it is rejoining"):
-            await cluster[A].service.upgrade.finalize(3)
+            await cluster[A].service.upgrade.finalize(HIGHEST)
         assert levels(cluster) == {INITIAL, UNAWARE}
 
 
@@ -72,12 +72,12 @@ async def test_finalizing_survives_a_kill_at_any_step(victim, stage, stored, eve
         async def stop_there(wanted):
             if getattr(wanted, stage) == 1 or stored:
                 await raise_to(wanted)
-            if getattr(wanted, stage) == 3:
+            if getattr(wanted, stage) == HIGHEST:
                 reached.set()
                 await asyncio.Future()
 
         store.raise_to = stop_there
-        request = asyncio.create_task(cluster[A].service.upgrade.finalize(3))
+        request = asyncio.create_task(cluster[A].service.upgrade.finalize(HIGHEST))
         await asyncio.wait_for(reached.wait(), 10)
         request.cancel()
         killed = [cluster[node] for node in (cluster.nodes if everyone else [victim])]
@@ -87,7 +87,7 @@ async def test_finalizing_survives_a_kill_at_any_step(victim, stage, stored, eve
             await box.start()
         await cluster.settle(3)
         assert levels(cluster) == {INITIAL if (victim, stage, stored) == (A, "prepared", False) else FINAL}
-        assert not (await cluster[C].service.upgrade.finalize(3)).in_progress
+        assert not (await cluster[C].service.upgrade.finalize(HIGHEST)).in_progress
         await cluster.push(B, 2, 1)
         assert (levels(cluster), await cluster.main(A)) == ({FINAL}, 2)
 
@@ -96,7 +96,7 @@ async def test_finalizing_survives_a_kill_at_any_step(victim, stage, stored, eve
 async def test_a_full_disk_delays_the_upgrade_until_there_is_space():
     async with at_level_1() as cluster:
         cluster[C].journal.failure = DiskFull("no space")
-        assert (await cluster[A].service.upgrade.finalize(3)).in_progress
+        assert (await cluster[A].service.upgrade.finalize(HIGHEST)).in_progress
         assert {each.sending for each in levels(cluster)} == {1}
         cluster[C].journal.failure = None
         await cluster.settle()
@@ -109,7 +109,7 @@ async def test_a_node_with_a_lost_or_rolled_back_disk_learns_the_level_again(los
     async with at_level_1() as cluster:
         await cluster.create()
         before = cluster[B].copy_disk()
-        await cluster[A].service.upgrade.finalize(3)
+        await cluster[A].service.upgrade.finalize(HIGHEST)
         await cluster.push(A, 1)
         await cluster[B].crash()
         cluster[B].journal, cluster[B].store = before
@@ -132,13 +132,13 @@ async def test_the_api_and_the_level_metric_reflect_an_upgrade():
             health = (await call("GET", "/health")).json
             return (await call("GET", "/-/upgrade")).json["state"], health["level"], metric["active"], summarize([health]).fix
 
-        for body, status in ((None, 415), ({"level": 0}, 422), ({"level": 4}, 409), ({"level": 1}, 200)):
+        for body, status in ((None, 415), ({"level": 0}, 422), ({"level": HIGHEST + 1}, 409), ({"level": 1}, 200)):
             assert (await call("POST", "/-/upgrade/finalize", body)).status == status
         assert await shown() == ("ready", 1, 1, "gitquorum upgrade finalize")
         for _ in range(2):
-            done = await call("POST", "/-/upgrade/finalize", {"level": 3})
-            assert [(each["version"], each["level"]) for each in done.json["members"]] == [(__version__, 3)] * 3
-        assert await shown() == ("finalized", 3, 3, "")
+            done = await call("POST", "/-/upgrade/finalize", {"level": HIGHEST})
+            assert [(each["version"], each["level"]) for each in done.json["members"]] == [(__version__, HIGHEST)] * 3
+        assert await shown() == ("finalized", HIGHEST, HIGHEST, "")
 
 
 def test_an_old_release_becomes_a_problem_only_after_the_upgrade_is_finalized():

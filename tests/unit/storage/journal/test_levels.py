@@ -6,7 +6,7 @@ import subprocess
 import sys
 from contextlib import closing
 
-from node.protocol.levels import FINAL, INITIAL, Levels
+from node.protocol.levels import FINAL, HIGHEST, INITIAL, Levels
 from node.protocol.recovery.epochs import MemberState
 from node.storage.journal import levels
 from node.storage.journal.journal import SqliteJournal
@@ -42,9 +42,9 @@ def sql(folder, statement):
 async def test_preparing_for_a_higher_level_upgrades_the_journal_format(tmp_path):
     assert await reopened(tmp_path, INITIAL) == INITIAL
     assert sql(tmp_path, "SELECT schema FROM identity") == [(10,)]
-    assert await reopened(tmp_path, Levels(3, 2)) == Levels(3, 2, 1, 1)
+    assert await reopened(tmp_path, Levels(HIGHEST, 2)) == Levels(HIGHEST, 2, 1, 1)
     assert sql(tmp_path, "SELECT schema FROM identity") == [(12,)]
-    assert await reopened(tmp_path) == Levels(3, 2, 2, 1)
+    assert await reopened(tmp_path) == Levels(HIGHEST, 2, 2, 1)
     assert await reopened(tmp_path, FINAL, Levels(2, 2)) == FINAL
     assert await reopened(tmp_path) == FINAL
 
@@ -70,7 +70,7 @@ async def test_a_migration_runs_only_if_the_journal_is_prepared_for_the_required
     prepared.mkdir(), unprepared.mkdir()
     await reopened(prepared, FINAL)
     await reopened(unprepared)
-    monkeypatch.setitem(levels.FORMATS, 99, levels.Step(3, ("CREATE TABLE more (one INTEGER) STRICT",)))
+    monkeypatch.setitem(levels.FORMATS, 99, levels.Step(HIGHEST, ("CREATE TABLE more (one INTEGER) STRICT",)))
     assert [await reopened(folder) for folder in (prepared, prepared, unprepared)] == [FINAL, FINAL, INITIAL]
     assert sql(prepared, "SELECT schema, (SELECT count(*) FROM more) FROM identity") == [(99, 0)]
     assert sql(unprepared, "SELECT schema FROM identity") == [(10,)]
