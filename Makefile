@@ -9,7 +9,7 @@ UP_OPTIONS = $(if $(NODES),--nodes $(NODES)) $(if $(PORT),--base-port $(PORT)) $
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help up down status test test-slow test-all test-simulation test-planted test-exhaustive test-accidents test-nemesis test-crash lint format bench lock setup test-tools system watchers browser backend clients all-clients gitea clean
+.PHONY: help up down status test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-nemesis test-crash lint format bench lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -32,10 +32,13 @@ test: setup ## set up as make up does, run all but the slow tests
 	$(PYTEST) -m "$(SELECT)" $(TESTS)
 
 SLOW = slow
-test-slow: test-tools gitea ## install more programs, run the tests that make test leaves out
+test-slow: test-tools ## install more programs, run the tests that make test leaves out
 	$(PYTEST) -m "$(SLOW)" $(TESTS)
 
-test-all: test-tools gitea ## install more programs, run every test
+test-long: test-tools ## the slow tests of which CI runs only a share; records how long each takes
+	$(PYTEST) -m long --rewrite-seconds $(TESTS)
+
+test-all: test-tools ## install more programs, run every test
 	$(PYTEST) $(TESTS)
 
 SCHEDULES = 100000
@@ -75,7 +78,7 @@ bench: setup backend clients ## stock git on a real history, against git http-ba
 
 setup: system .venv/.installed ## git, rabbitmq-server if permitted, .venv with locked dependencies
 
-test-tools: setup watchers browser backend all-clients
+test-tools: setup watchers browser backend all-clients gitea terraform oidc semantic-release
 
 system:
 	@tools/system
@@ -92,8 +95,11 @@ clients: system
 all-clients: system .venv/.installed
 	@tools/clients all
 
-gitea: .venv/.installed
-	@tools/gitea
+gitea terraform semantic-release: .venv/.installed
+	@tools/$@
+
+oidc: system .venv/.installed
+	@tools/browser oidc
 
 browser: system
 	@tools/browser

@@ -16,6 +16,7 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, settings
 
+from tests.support import long_shares
 from tests.support.route_fields import sharing_route_fields
 
 # Hypothesis fails an example that takes over 0.2 s, but on a busy machine even correct code can be that slow.
@@ -33,6 +34,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help="write what happens now into tests/simulation/scenarios/*.txt; read the diff",
     )
     parser.addoption("--seed", default="0", help="the seed of the random sweeps")
+    parser.addoption("--long-share", metavar="COMMIT", help="of the long tests, run only the share that this commit ID chooses")
+    parser.addoption("--rewrite-seconds", action="store_true", help="record the durations of the long tests, for their shares")
 
 
 def pytest_configure() -> None:
@@ -91,8 +94,10 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 
 @pytest.hookimpl(trylast=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Starts slow tests early, so that the run does not end by waiting for a slow test. Other tests stay in random order."""
+    if commit := config.getoption("long_share"):
+        _notes.update(dict.fromkeys(long_shares.keep_share(items, commit)))
     items.sort(key=_turn)
     if twins := [nodeid for nodeid, count in Counter(item.nodeid for item in items).items() if count > 1]:
         raise pytest.UsageError(f"several tests have the id {twins[0]}, and xdist would run only one of them")
@@ -173,6 +178,10 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         terminalreporter.write_line(f"tests of kind {name}: {told}")
     for line in _notes:
         terminalreporter.write_line(line)
+    if terminalreporter.config.getoption("rewrite_seconds") and not hasattr(terminalreporter.config, "workeroutput"):
+        passed = {report.nodeid for report in terminalreporter.getreports("passed")}
+        phases = terminalreporter.getreports("passed") + terminalreporter.getreports("")  # set-up and teardown have no outcome
+        long_shares.write_seconds(report for report in phases if report.nodeid in passed)
 
 
 def kind(nodeid: str) -> str:

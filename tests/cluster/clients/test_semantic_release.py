@@ -3,6 +3,7 @@
 import os
 import shutil
 import subprocess
+import sys
 
 import pytest
 import urllib3
@@ -11,9 +12,9 @@ from node.command.client import request
 from tests.support.cluster.harness import git
 from tests.support.cluster.lab import lab
 
-PROGRAM = shutil.which("semantic-release")
+PROGRAM = shutil.which("semantic-release", path=f"{sys.prefix}/semantic-release/bin") or shutil.which("semantic-release")
 
-pytestmark = [pytest.mark.long, pytest.mark.skipif(not PROGRAM, reason="needs: pip install python-semantic-release")]
+pytestmark = [pytest.mark.long, pytest.mark.skipif(not PROGRAM, reason="it is not installed; run: make semantic-release")]
 
 SETTINGS = """[tool.semantic_release]
 build_command = "mkdir -p dist && echo built > dist/app-$NEW_VERSION.tar.gz"
