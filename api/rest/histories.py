@@ -9,7 +9,7 @@ from node.common.text.import_source import source_in
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.certificate import Certificate, SignedVote
 from node.protocol.model.change import Request
-from node.protocol.model.metadata_refs import metadata_written, shown_updates
+from node.protocol.model.metadata_refs import shown_count, shown_updates
 from node.protocol.model.register import Register
 
 UPDATES_PER_REQUEST_SHOWN = 1_000
@@ -62,7 +62,7 @@ def _submission(request: Request) -> Submission:
             Update(ref=update.ref, old=update.spelled[0], new=update.spelled[1], peeled=update.peeled)
             for update in shown_updates(request.updates[:UPDATES_PER_REQUEST_SHOWN])
         ],
-        update_count=0 if metadata_written(request) else len(request.updates),
+        update_count=shown_count(request),
         import_source=source_in(request.key),
     )
 

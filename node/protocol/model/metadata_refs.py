@@ -2,27 +2,34 @@
 
     refs/home/metadata/statuses/9f      the statuses of the commits whose IDs begin with 9f
     refs/home/metadata/releases         all releases
+    refs/home/metadata/level-4          an empty commit, which exists if the releases are in the format of cluster level 4
 
 No version of gitquorum has ever let clients write below ``refs/home/``, and these refs are never advertised. They require
 cluster level 3, because a node at level 2 would lose them in a restore or a recovery.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from node.protocol.model.change import RefUpdate, Request
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import HIDDEN_PREFIX
 from node.protocol.model.refs import RefTable
 
-METADATA_LEVEL = 3
+METADATA_LEVEL, TREE_LEVEL = 3, 4
 METADATA_PREFIX = f"{HIDDEN_PREFIX}metadata/"
 STATUSES_PREFIX, RELEASES_REF = f"{METADATA_PREFIX}statuses/", RefName(f"{METADATA_PREFIX}releases")
+TREE_LEVEL_REF = RefName(f"{METADATA_PREFIX}level-{TREE_LEVEL}")
 RESTORE_OPTION = b"restore-metadata"
 """The push option that lets ``gitquorum restore`` create metadata refs. Only a cluster admin may use the option."""
 
 
 def is_metadata(ref: str) -> bool:
     return ref.startswith(METADATA_PREFIX)
+
+
+def level_for(refs: Collection[str]) -> int:
+    """Returns the lowest cluster level at which all nodes can read the metadata in these refs, or 0 if there is none."""
+    return TREE_LEVEL if TREE_LEVEL_REF in refs else METADATA_LEVEL if any(map(is_metadata, refs)) else 0
 
 
 def count_without_metadata(refs: RefTable) -> int:
@@ -34,8 +41,13 @@ def shown_updates(updates: Iterable[RefUpdate]) -> tuple[RefUpdate, ...]:
     return tuple(update for update in updates if not is_metadata(update.ref))
 
 
+def shown_count(request: Request) -> int:
+    """Counts the updates that are not metadata. Those come last in a request, and only a release's tag can precede them."""
+    return len(shown_updates(request.updates) if request.updates and is_metadata(request.updates[-1].ref) else request.updates)
+
+
 def metadata_written(request: Request) -> str:
-    """Returns a short description of the request's metadata update, or "" if the request writes no metadata."""
+    """Returns a short description of a request that writes only metadata, or "" for any other request."""
     if not (request.updates and is_metadata(ref := request.updates[0].ref)):
         return ""
     return "releases changed" if ref == RELEASES_REF else "commit statuses added"

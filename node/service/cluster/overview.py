@@ -20,7 +20,7 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import LFS, MAINTENANCE, Change, ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import Digest, NodeId, RefName, RepoId, TxnId
-from node.protocol.model.metadata_refs import metadata_written, shown_updates
+from node.protocol.model.metadata_refs import metadata_written, shown_count, shown_updates
 from node.protocol.model.quorum import VoterSet
 from node.replica.parts import ClusterView, Environment, NodeActivity
 from node.replica.registry import Registry
@@ -74,7 +74,7 @@ class Push:
             request.at_ms,
             version=change.base.version + 1,
             updates=shown_updates(request.updates[:updates_max]),
-            update_count=0 if metadata_written(request) else request.update_count,
+            update_count=shown_count(request),
             head=request.head,
             label=str(Event.of(request.label.text)) if request.label else metadata_written(request),
         )
