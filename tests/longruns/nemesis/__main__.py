@@ -12,6 +12,7 @@ import sys
 import time
 from pathlib import Path
 
+from tests.longruns.nemesis.balancer import Drop
 from tests.longruns.nemesis.checks.linearizability import Verdict, check
 from tests.longruns.nemesis.checks.repository_model import RepositoryModel, calls_of
 from tests.longruns.nemesis.faults import KINDS
@@ -24,7 +25,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.longruns.nemesis", description=__doc__)
     parser.add_argument("--minutes", type=float, default=10.0, help="of faults; starting and judging come on top (10)")
     parser.add_argument("--seed", type=int, default=None, help="which faults strike, and what clients want (from the clock)")
-    parser.add_argument("--faults", default="all", help=f"all, or some of: {', '.join(kind.name for kind in KINDS)}")
+    faults = [*(kind.name for kind in KINDS), *(drop.value for drop in Drop)]
+    parser.add_argument("--faults", default="all", help=f"all, or some of: {', '.join(faults)}")
     parser.add_argument("--placement", action="store_true", help="five nodes, three copies, renames, and changing members")
     parser.add_argument(
         "--long-list",
@@ -35,7 +37,7 @@ def main() -> int:
     parser.add_argument("--outposts", action="store_true", help="--regions, and two repositories with an outpost there")
     parser.add_argument("--pace", type=float, default=1.0, help="multiplies the clients' pauses, to need less processor (1)")
     parser.add_argument("--persons", type=int, default=6, help="clients that speak HTTP by themselves (6)")
-    parser.add_argument("--git-users", type=int, default=1, help="clients that are stock git (1)")
+    parser.add_argument("--git-users", type=int, default=1, help="clients that are stock git, behind a load balancer (1)")
     parser.add_argument("--ssh-users", type=int, default=0, help="the same over SSH; the cluster is then a closed one (0)")
     parser.add_argument(
         "--json", action="store_true", help="the summary as JSON on standard output; progress is on standard error"
@@ -81,7 +83,9 @@ def main() -> int:
     if summary.good and not options.keep:
         shutil.rmtree(folder)
     else:
-        sys.stderr.write(f"data: {folder} (history.jsonl, summary.json, cluster/node-*/log; disks are images to mount)\n")
+        sys.stderr.write(
+            f"data: {folder} (history.jsonl, changes.jsonl, summary.json, cluster/node-*/log; disks are images to mount)\n"
+        )
     return 0 if summary.good else 1
 
 

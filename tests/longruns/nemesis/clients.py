@@ -1,7 +1,7 @@
 """An HTTP client that pushes in-memory packs, creates, deletes and reads. It records each request as an ``Operation``.
 
-Every request uses its own connection and is sent once, because an automatic retry would turn one operation into two. A response
-that is not understood is ``UNKNOWN``. An explicit refusal is trusted, and the checkers detect a refused write that took effect.
+Every operation has its own connection and is sent once, because an automatic retry would turn it into two. A response that is
+not understood is ``UNKNOWN``. An explicit refusal is trusted, and the checkers detect a refused write that took effect.
 """
 
 import json
@@ -9,13 +9,14 @@ import re
 import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from io import BytesIO
 from itertools import count
 from typing import Any, Self
 
 import aiohttp
 
-from tests.longruns.nemesis.history import History, Kind, Operation, Outcome, Update, Value, refs
+from tests.longruns.nemesis.history import History, Kind, Operation, Outcome, Post, Update, Value, refs
 from tests.support.regions.commits import format_of
 from tests.support.regions.git_session import PUSH_CAPABILITIES, TIMEOUT_S, ls_refs
 from tests.support.wire import PUSH_TYPE, bands_of, packets, push_body, report_of
@@ -65,6 +66,7 @@ class Recorder:
         updates: Iterable[Update] = (),
         to: str = "",
         sent_bytes: int = 0,
+        posts: Iterable[Post] = (),
     ) -> Operation:
         operation = Operation(
             number=next(self._numbers),
@@ -84,6 +86,7 @@ class Recorder:
             to=to,
             renamed=told.renamed,
             sent_bytes=sent_bytes,
+            posts=tuple(posts),
         )
         self.history.add(operation)
         return operation
@@ -96,6 +99,7 @@ class Client:
         self.name = name
         self._urls = urls
         self._recorder = recorder
+        self._pushes = 0
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(force_close=True, limit=0),
             timeout=aiohttp.ClientTimeout(total=TIMEOUT_S),
@@ -126,13 +130,41 @@ class Client:
         return await self._do(Kind.RENAME, repository, node, "POST", path, _of_rename, to=to, json={"to": to})
 
     async def push(self, node: int, repository: str, updates: tuple[Update, ...], pack: bytes) -> Operation:
-        """Pushes ``updates`` atomically. If no pack is given, all updates must be deletions."""
+        """Pushes ``updates`` atomically. If no pack is given, all updates must be deletions.
+
+        A node can tell a push from a repeat only if its connection has listed the refs. Every second push does that first, as
+        git does. So does every deletion, because another client may have sent the same one.
+        """
         body = push_body([(each.old, each.new, each.ref) for each in updates], pack, PUSH_CAPABILITIES)
         headers = {"Content-Type": PUSH_TYPE}
         path = f"/{repository}.git/git-receive-pack"
-        return await self._do(
-            Kind.PUSH, repository, node, "POST", path, _of_push, via="raw", updates=updates, data=body, headers=headers
+        send = partial(
+            self._do,
+            Kind.PUSH,
+            repository,
+            node,
+            "POST",
+            path,
+            _of_push,
+            via="raw",
+            updates=updates,
+            data=body,
+            headers=headers,
         )
+        self._pushes += 1
+        if pack and self._pushes % 2:
+            return await send()
+        start, listing = self._recorder.now(), f"{self._urls[node]}/{repository}.git/info/refs?service=git-receive-pack"
+        async with _one_connection(self._recorder.authorization) as session:
+            try:
+                async with session.get(listing, raise_for_status=True) as answer:
+                    await answer.read()
+            except (aiohttp.ClientError, TimeoutError, OSError, _ConnectionClosed) as error:
+                if isinstance(error, aiohttp.ClientResponseError) and error.status == 500:
+                    self._recorder.odd.append(f"node-{node} GET {listing}: {error}")
+                told = ParsedResponse(Outcome.UNSENT, f"the refs were not listed: {type(error).__name__}: {error}")
+                return self._recorder.add(self.name, Kind.PUSH, repository, node, start, told, "raw", updates)
+            return await send(session=session)
 
     async def read(self, node: int, repository: str, *, raw: bool = False, local: bool = False) -> Operation:
         """Reads all refs through REST, or with ``raw`` through git's protocol."""
@@ -165,18 +197,19 @@ class Client:
         updates: tuple[Update, ...] = (),
         to: str = "",
         data: bytes = b"",
+        session: aiohttp.ClientSession | None = None,
         **request: Any,
     ) -> Operation:
         start = self._recorder.now()
         if data:
             request["data"] = BytesIO(data)  # aiohttp warns about a large body that is passed as bytes
         try:
-            async with self._session.request(method, self._urls[node] + path, **request) as answer:
+            async with (session or self._session).request(method, self._urls[node] + path, **request) as answer:
                 body = await answer.read()
                 told = understand(answer.status, answer.headers, body)
                 if answer.status == 500:
                     self._recorder.odd.append(f"node-{node} {method} {path}: {body[:300]!r}")
-        except aiohttp.ClientConnectorError as error:
+        except (aiohttp.ClientConnectorError, _ConnectionClosed) as error:
             told = ParsedResponse(Outcome.UNSENT, str(error))
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             told = ParsedResponse(Outcome.UNKNOWN, f"{type(error).__name__}: {error}")
@@ -184,6 +217,23 @@ class Client:
             told = ParsedResponse(Outcome.UNKNOWN, f"not understood: {error!r}")
             self._recorder.odd.append(f"node-{node} {method} {path}: {error!r}")
         return self._recorder.add(self.name, kind, repository, node, start, told, via, updates, to, len(data))
+
+
+class _ConnectionClosed(Exception):
+    """The only connection of a session has closed, so the next request was not sent."""
+
+
+def _one_connection(headers: Mapping[str, str]) -> aiohttp.ClientSession:
+    """Returns a session that sends all requests on one connection."""
+    connections = count()
+
+    async def connecting(*_: object) -> None:
+        if next(connections):
+            raise _ConnectionClosed("the connection has closed")
+
+    trace = aiohttp.TraceConfig()
+    trace.on_connection_create_start.append(connecting)
+    return aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=TIMEOUT_S), headers=headers, trace_configs=[trace])
 
 
 def _refused(status: int, data: bytes) -> ParsedResponse:
@@ -219,9 +269,11 @@ def _of_rename(status: int, headers: Mapping[str, str], data: bytes) -> ParsedRe
 def _of_push(status: int, headers: Mapping[str, str], data: bytes) -> ParsedResponse:
     if status != 200:
         return _refused(status, data)
-    if b"outcome unknown" in (fatal := bands_of(data)[3]):  # a forwarding node lost its connection to the voter
-        return told_refused(fatal.decode())
+    bands = bands_of(data)
+    if b"outcome unknown" in (remarks := bands[2] + bands[3]):
+        return told_refused(remarks.decode())
     report = report_of(data)
+    assert report.refs, "the report names no ref"
     reasons = sorted({reason for reason in report.refs.values() if reason != "ok"})
     if not reasons:
         return told_committed(report.remote)
@@ -238,7 +290,7 @@ def told_committed(remote: str) -> ParsedResponse:
 
 
 def told_refused(reason: str) -> ParsedResponse:
-    """Derives the outcome of a refused push from the reason in git's ``ng`` status line."""
+    """Derives the outcome of a refused push from the reason that the node gave."""
     if "outcome unknown" in reason:
         found = _TRANSACTION.search(reason)
         return ParsedResponse(Outcome.UNKNOWN, reason, transaction=found[1] if found else None)

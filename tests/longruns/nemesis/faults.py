@@ -19,28 +19,26 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from random import Random
-from urllib.error import HTTPError, URLError
 from urllib.parse import quote
 
 import pika
 import psutil
+from pika.adapters.utils.connection_workflow import AMQPConnectorException
+from pika.exceptions import AMQPError
 
 from broker.topology import VHOST
 from node.common.fault_points import FaultPoint
-from tests.longruns.nemesis.faulty_cluster import FREE_BYTES_MIN, FaultyCluster
+from tests.longruns.nemesis.faulty_cluster import FREE_BYTES_MIN, PATIENCE_S, FaultyCluster
 from tests.longruns.nemesis.proxy import BROKER, Link, Way
 from tests.support.cluster.brokers import ADMIN
 
 HOLD_S = (1.0, 5.0)
 SHORT_HOLD_S = (0.3, 4.0)
 DEATH_WAIT_S = 25.0
-"""How long to wait for a node to reach its enabled fault point."""
+"""How long to wait, once a node has started, for it to reach its enabled fault point."""
 ALARM_WAIT_S = 10.0
-REPAIR_TIMEOUT_S = 120.0
 READERS = 3
 CLONE_TIMEOUT_S = 20.0
-REJOIN_TIMEOUT_S = 180.0
-"""Long enough for a rejoining node to copy its data, even if network faults cut it off from a majority for a while."""
 HISTORY_WAIT_S = 15.0
 """How long a disk-destroying fault waits until the other nodes have complete history. On a timeout, the fault is skipped."""
 
@@ -134,7 +132,8 @@ def dies_at(point: FaultPoint) -> Act:
         await cluster.start(number, wait=False, env={"GITQUORUM_FAULT_POINTS": json.dumps([point.value])})
         process = node.process
         assert process is not None
-        with suppress(subprocess.TimeoutExpired):
+        with suppress(RuntimeError, subprocess.TimeoutExpired):  # the node may die before it reports that it is ready
+            await cluster.ready(number)
             await asyncio.to_thread(process.wait, DEATH_WAIT_S)
         struck = node.log().count(said) - before
         await cluster.kill(number)  # if the node is still alive, its fault point must not fire later
@@ -263,13 +262,13 @@ async def _rejoined(scene: Scene, number: int, before: int) -> int:
 
 async def _back(scene: Scene, number: int, before: int) -> int:
     """Waits until the node has rejoined with a new incarnation, and returns 1. Waiting prevents a second loss of data."""
-    give_up_at = time.monotonic() + REJOIN_TIMEOUT_S
+    give_up_at = time.monotonic() + PATIENCE_S
     while time.monotonic() < give_up_at:
         if (await scene.cluster.get(number, "/readyz"))[0] == 200 and await scene.cluster.incarnation(number) > before:
             return 1
         await asyncio.sleep(0.3)
     raise RuntimeError(
-        f"node-{number} has not rejoined within {REJOIN_TIMEOUT_S:g} s: {(await scene.cluster.get(number, '/health'))[1]}"
+        f"node-{number} has not rejoined within {PATIENCE_S:g} s: {(await scene.cluster.get(number, '/health'))[1]}"
     )
 
 
@@ -286,14 +285,14 @@ async def flip(scene: Scene) -> int:
         return 0
     _, first = await scene.cluster.get(number, f"/repair/{name}")
     struck = int(bool(first) and bool(first.get("found")))
-    give_up_at = time.monotonic() + REPAIR_TIMEOUT_S
+    give_up_at = time.monotonic() + PATIENCE_S
     while time.monotonic() < give_up_at:
         await scene.cluster.post(number, f"/repair/{name}")
         status, left = await scene.cluster.get(number, f"/repair/{name}")
         if (status == 200 and not left["found"]) or (status == 404 and scene.cluster.listed):  # 404: moved to other nodes
             return struck
         await asyncio.sleep(1)
-    raise RuntimeError(f"node-{number} has not repaired {name} ({flipped}) within {REPAIR_TIMEOUT_S:g} s: {left}")
+    raise RuntimeError(f"node-{number} has not repaired {name} ({flipped}) within {PATIENCE_S:g} s: {left}")
 
 
 def _flip(scene: Scene, number: int, name: str) -> str:
@@ -337,10 +336,10 @@ async def damage_under_readers(scene: Scene) -> int:
             damaged = await asyncio.to_thread(_damage, scene, number, name)
         except (FileNotFoundError, IndexError):  # the repository has just moved to another node
             return 0
-        give_up_at = time.monotonic() + REPAIR_TIMEOUT_S
+        give_up_at = time.monotonic() + PATIENCE_S
         while not await _clone(scene, number, name):
             if time.monotonic() > give_up_at:
-                raise RuntimeError(f"node-{number} cannot be cloned {REPAIR_TIMEOUT_S:g} s after {damaged} of {name}")
+                raise RuntimeError(f"node-{number} cannot be cloned {PATIENCE_S:g} s after {damaged} of {name}")
             await asyncio.sleep(0.2)
     finally:
         await asyncio.gather(*reading)
@@ -436,7 +435,8 @@ async def broker_alarm(scene: Scene) -> int:
         give_up_at = time.monotonic() + ALARM_WAIT_S
         while not struck and time.monotonic() < give_up_at:
             await asyncio.sleep(0.5)
-            struck = int(any(node.get(shown) for node in await scene.cluster.api("nodes")))
+            with suppress(OSError):
+                struck = int(any(node.get(shown) for node in await scene.cluster.api("nodes")))
         await scene.hold()
     finally:
         await scene.cluster.ctl(*off)
@@ -447,7 +447,7 @@ async def queue_delete(scene: Scene) -> int:
     """Deletes a node's two queues, which the node must declare again."""
     struck = 0
     for path in scene.cluster.queues(scene.node()):
-        with suppress(HTTPError, URLError):
+        with suppress(OSError):
             await scene.cluster.api(path, "DELETE")
             struck += 1
     await scene.hold()
@@ -475,7 +475,7 @@ def _purge(cluster: FaultyCluster, number: int) -> int:
     assert at is not None, "the broker runs"
     url = f"amqp://{ADMIN}:{quote(cluster.passwords[ADMIN])}@127.0.0.1:{at.amqp_port}/{quote(VHOST, safe='')}"
     found = 0
-    with closing(pika.BlockingConnection(pika.URLParameters(url))) as connection:
+    with suppress(AMQPError, AMQPConnectorException), closing(pika.BlockingConnection(pika.URLParameters(url))) as connection:
         channel = connection.channel()
         for queue in ("inbox", "replies"):
             found += channel.queue_purge(f"gitquorum.node-{number}.{queue}").method.message_count

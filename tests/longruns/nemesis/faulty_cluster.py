@@ -59,9 +59,9 @@ RENAMED_OWNERS = ("renamed", "transferred")
 """The owners of the repositories that are renamed (``renames.py``)."""
 DELEGATED = re.compile(r"^gitquorum_requests_delegated_total\S* (\S+)$", re.MULTILINE)
 WIPES_MAX = 100
-READY_TIMEOUT_S = 180.0
-BROKER_TIMEOUT_S = 180.0
-"""A node or broker normally starts in seconds. On a heavily loaded machine it can take over a minute, which is not a bug."""
+PATIENCE_S = 600.0
+"""How long to wait for anything that must happen eventually, such as a start, a rejoin or a repair. Each normally takes
+seconds. On an overloaded machine and under other faults it can take minutes, which is not a bug."""
 DISK_BYTES = 4 * 1024**3
 """The size of a node's file system. Its image is sparse, so only written data takes space."""
 FREE_BYTES_MIN = 256 * 1024**2
@@ -150,7 +150,7 @@ class FaultyCluster:
         """How many requests each process has delegated to other nodes, as last polled. The key is (node number, process ID)."""
         self.urls: dict[int, str] = {}
         self.ssh_urls: dict[int, str] = {}
-        self.fault_groups = {group: asyncio.Lock() for group in ("nodes", "wires", "members")}
+        self.fault_groups = {group: asyncio.Lock() for group in ("nodes", "wires", "members", "clients")}
         """A lock for each group of faults, held while one of its faults runs."""
         self.network = Network((f"node-{each}" for each in self.members), (f"node-{each}" for each in self.far))
         self.rabbit = PrivateRabbitmq(self.folder / "broker")
@@ -190,7 +190,7 @@ class FaultyCluster:
 
     async def insist(self, method: str, path: str, body: Mapping[str, Any], done: Collection[int] = (200,)) -> None:
         """Repeats a request until it succeeds. Nodes that have just started may not trust each other yet."""
-        give_up_at = time.monotonic() + READY_TIMEOUT_S
+        give_up_at = time.monotonic() + PATIENCE_S
         while (answer := await self.ask(1, method, path, {}, body))[0] not in done:
             assert time.monotonic() < give_up_at, f"{method} {path}: {answer}"
             await asyncio.sleep(0.5)
@@ -199,7 +199,7 @@ class FaultyCluster:
         """Creates an account with a token and a key. It retries, because new nodes may not trust each other yet."""
         record = {"kind": "user", "admin": True, "keys": {"desk": {"key": new_key(self.folder / "id")}}}
         body = {"for": "ada", "name": "all", "may": "all", "days": None, "rotate": True}
-        async with asyncio.timeout(READY_TIMEOUT_S):
+        async with asyncio.timeout(PATIENCE_S):
             while not self.token:
                 await asyncio.sleep(0.5)
                 await self.ask(1, "PATCH", "/access", {}, {"ada": record})
@@ -317,7 +317,7 @@ class FaultyCluster:
         if node.process is not None:
             with suppress(ProcessLookupError):
                 os.killpg(node.process.pid, signal.SIGKILL)  # the node has its own session, so its git processes die too
-            node.process.wait(10)
+            node.process.wait(PATIENCE_S)
 
     def _broker_end(self) -> None:
         if (at := self.rabbit.endpoints()) is not None:
@@ -381,7 +381,7 @@ class FaultyCluster:
         process = self.nodes[number].process
         assert process is not None
         process.terminate()
-        return await asyncio.to_thread(process.wait, 30)
+        return await asyncio.to_thread(process.wait, PATIENCE_S)
 
     def pause(self, number: int) -> None:
         process = self.nodes[number].process
@@ -395,7 +395,7 @@ class FaultyCluster:
             os.kill(node.process.pid, signal.SIGCONT)
         node.paused = False
 
-    async def ready(self, number: int, timeout_s: float = READY_TIMEOUT_S) -> None:
+    async def ready(self, number: int, timeout_s: float = PATIENCE_S) -> None:
         """Waits until the node serves requests. Does not wait for a quorum, because other nodes may be down."""
         node = self.nodes[number]
         give_up_at = time.monotonic() + timeout_s
@@ -409,6 +409,15 @@ class FaultyCluster:
     async def get(self, number: int, path: str, **headers: str) -> tuple[int, Any]:
         """Returns the status and the JSON body. The status is 0 if the node does not answer."""
         return await self.ask(number, "GET", path, headers)
+
+    async def answered(self, number: int, path: str, **headers: str) -> tuple[int, Any]:
+        """Like ``get``, but repeats the request while the node is too slow to answer it, or says that it is unavailable."""
+        give_up_at = time.monotonic() + PATIENCE_S
+        while (answer := await self.get(number, path, **headers))[0] in (0, 503):
+            if time.monotonic() > give_up_at or not self.nodes[number].alive:
+                break
+            await asyncio.sleep(0.5)
+        return answer
 
     async def post(self, number: int, path: str, body: Any = None) -> tuple[int, Any]:
         return await self.ask(number, "POST", path, {}, body)
@@ -444,9 +453,9 @@ class FaultyCluster:
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=1)) as session:
             await asyncio.gather(*(count(self.nodes[number], session) for number in self.members if self.nodes[number].alive))
 
-    async def without_broker(self, patience_s: float) -> list[int]:
+    async def without_broker(self) -> list[int]:
         """Waits until every node uses the broker, which a successful push does not prove. Returns the nodes that time out."""
-        give_up_at = time.monotonic() + patience_s
+        give_up_at = time.monotonic() + PATIENCE_S
         while True:
             seen = {number: ((await self.get(number, "/health"))[1] or {}).get("broker") or {} for number in self.members}
             left = [number for number, broker in seen.items() if broker.get("state") != "up" or broker.get("fallback")]
@@ -566,7 +575,7 @@ class FaultyCluster:
         return data
 
     async def broker_start(self) -> None:
-        at = await asyncio.to_thread(self.rabbit.start, self._definitions(), timeout_s=BROKER_TIMEOUT_S)
+        at = await asyncio.to_thread(self.rabbit.start, self._definitions(), timeout_s=PATIENCE_S)
         self._amqp_port = at.amqp_port
         self._admin = Management(f"http://127.0.0.1:{at.management_port}", ADMIN, self.passwords[ADMIN])
         if self.network.links:
@@ -586,8 +595,12 @@ class FaultyCluster:
             os.kill(at.pid, number)
 
     async def ctl(self, *arguments: str) -> str:
-        """Runs ``rabbitmqctl`` on this broker."""
-        return await asyncio.to_thread(rabbitmqctl, self.rabbit.folder, *arguments)
+        """Runs ``rabbitmqctl`` on this broker, again if it times out."""
+        give_up_at = time.monotonic() + PATIENCE_S
+        while time.monotonic() < give_up_at:
+            with suppress(subprocess.TimeoutExpired):
+                return await asyncio.to_thread(rabbitmqctl, self.rabbit.folder, *arguments)
+        raise RuntimeError(f"rabbitmqctl {arguments[0]} has not finished within {PATIENCE_S:g} s")
 
     async def api(self, path: str, method: str = "GET", body: Any = None) -> Any:
         """Calls the broker's management API as the administrator."""

@@ -1,10 +1,20 @@
-"""A client that runs stock git: ``ls-remote``, ``fetch`` and ``push --force-with-lease``, each in a separate process."""
+"""A client that runs stock git: ``ls-remote``, ``fetch`` and ``push --force-with-lease``, each in a separate process.
+
+Over HTTP it goes through the load balancer. A push counts as failed only if git prints a refusal of its ref, or could not even
+list the refs. Anything else, such as ``RPC failed`` or a hang-up, leaves the outcome unknown.
+"""
 
 import asyncio
+import os
 import re
+import signal
+from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
+from random import Random
 
 from node.protocol.model.object_format import ObjectFormat
+from tests.longruns.nemesis.balancer import Balancer, Frontend
 from tests.longruns.nemesis.clients import ParsedResponse, Recorder, told_committed, told_refused
 from tests.longruns.nemesis.history import ZERO, Kind, Operation, Outcome, Update, refs
 from tests.support.cluster.harness import GIT, git, git_environment, refs_of
@@ -12,20 +22,25 @@ from tests.support.regions.commits import format_of
 from tests.support.values.ssh import ssh_command
 
 TIMEOUT_S = 20.0
+LARGE_EVERY, LARGE_BYTES = 12, (256 * 1024, 1280 * 1024)
+"""Every twelfth push has a blob in this range of sizes. Curl can repeat a POST of up to 1 MiB, and git streams a larger one."""
 
 _REFUSED = re.compile(r"^!\t.*\[(?:remote )?rejected\] \((.*)\)$", re.MULTILINE)
+_UNSENT = re.compile(r"^fatal: unable to access .*: Failed to connect|^ssh: connect to host", re.MULTILINE)
 
 
 class GitClient:
     """Runs stock git in its own bare repositories, one for each object format."""
 
-    def __init__(self, name: str, urls: dict[int, str], recorder: Recorder, folder: Path) -> None:
+    def __init__(self, name: str, remote: Balancer | Mapping[int, str], recorder: Recorder, folder: Path) -> None:
+        """``remote`` is the load balancer, or maps node numbers to their SSH URLs."""
         self.name = name
-        self._urls = urls
+        self._urls = remote.urls if isinstance(remote, Balancer) else remote
+        self._frontend = Frontend(name, remote) if isinstance(remote, Balancer) else None
         self._recorder = recorder
         self._folder = folder
         self._count = 0
-        self._via = "ssh" if urls[1].startswith("ssh:") else "git"
+        self._via = "git" if self._frontend else "ssh"
 
     def open(self) -> None:
         for each in ObjectFormat:
@@ -39,10 +54,14 @@ class GitClient:
             )
             git("hash-object", "-w", "-t", "tree", "--stdin", cwd=self._folder / each.value)
 
+    async def close(self) -> None:
+        if self._frontend:
+            await self._frontend.close()
+
     async def read(self, node: int, repository: str) -> Operation:
         """Reads the refs with ``git ls-remote``."""
         start = self._recorder.now()
-        code, out, err = await self._git(repository, "ls-remote", self._url(node, repository))
+        code, out, err = await self._git(repository, "ls-remote", await self._url(node, repository))
         if code == 0:
             told = ParsedResponse(Outcome.COMMITTED, value=refs(refs_of(out)))
         elif "not found" in err:
@@ -52,28 +71,43 @@ class GitClient:
         return self._recorder.add(self.name, Kind.READ, repository, node, start, told, self._via)
 
     async def push(self, node: int, repository: str, ref: str) -> Operation | None:
-        """Fetches the ref, commits on top of it and pushes. Returns ``None`` if the fetch failed."""
-        url = self._url(node, repository)
+        """Fetches the ref, commits on top of it and pushes. Returns ``None`` if a step before the push has failed."""
+        url = await self._url(node, repository)
         code, _, err = await self._git(repository, "fetch", "--quiet", "--no-tags", url, f"+{ref}:refs/seen")
         if code and "couldn't find remote ref" not in err:
             return None
-        old = ZERO if code else (await self._git(repository, "rev-parse", "refs/seen"))[1].strip()
-        self._count += 1
-        parent = () if old == ZERO else ("-p", old)
-        text = f"{self.name} {self._count} {self._folder}"
-        new = (await self._git(repository, "commit-tree", *parent, "-m", text, format_of(repository).empty_tree))[1].strip()
-        start = self._recorder.now()
+        old = ZERO if code else await self._oid(repository, "rev-parse", "refs/seen")
+        new = old and await self._commit(repository, old)
+        if not new or node not in self._urls:
+            return None
+        url, start = await self._url(node, repository), self._recorder.now()
         lease = f"--force-with-lease={ref}:{'' if old == ZERO else old}"
-        code, out, err = await self._git(repository, "push", "--porcelain", lease, url, f"{new}:{ref}")
+        told = told_by_git(*await self._git(repository, "push", "--porcelain", lease, url, f"{new}:{ref}"))
+        posts = self._frontend.balancer.posts.get(new, ()) if self._frontend else ()
         return self._recorder.add(
-            self.name, Kind.PUSH, repository, node, start, _told(code, out, err), self._via, (Update(ref, old, new),)
+            self.name, Kind.PUSH, repository, node, start, told, self._via, (Update(ref, old, new),), posts=posts
         )
 
-    def _url(self, node: int, repository: str) -> str:
-        """Returns a repository's URL. For even-numbered nodes the name is in upper case."""
-        return f"{self._urls[node]}/{repository if node % 2 else repository.upper()}.git"
+    async def _commit(self, repository: str, old: str) -> str:
+        self._count += 1
+        text, tree = f"{self.name} {self._count} {self._folder}", format_of(repository).empty_tree
+        if self._count % LARGE_EVERY == 0:
+            rng = Random(f"{self.name} {self._count}")
+            blob = await self._oid(repository, "hash-object", "-w", "--stdin", stdin=rng.randbytes(rng.randrange(*LARGE_BYTES)))
+            tree = await self._oid(repository, "mktree", stdin=f"100644 blob {blob}\tlarge\n".encode())
+        return await self._oid(repository, "commit-tree", *(() if old == ZERO else ("-p", old)), "-m", text, tree)
 
-    async def _git(self, repository: str, *arguments: str) -> tuple[int, str, str]:
+    async def _oid(self, repository: str, *arguments: str, stdin: bytes = b"") -> str:
+        """Runs a local command that prints an object ID. Returns "" if it fails, as it may by a timeout."""
+        code, out, _ = await self._git(repository, *arguments, stdin=stdin)
+        return "" if code else out.strip()
+
+    async def _url(self, node: int, repository: str) -> str:
+        """Returns a repository's URL. For even-numbered nodes the name is in upper case."""
+        base = await self._frontend.url(node) if self._frontend else self._urls[node]
+        return f"{base}/{repository if node % 2 else repository.upper()}.git"
+
+    async def _git(self, repository: str, *arguments: str, stdin: bytes = b"") -> tuple[int, str, str]:
         """Runs git and returns its exit code, stdout and stderr. The code is -1 after a timeout."""
         headers = {name: f"{name}: {value}" for name, value in self._recorder.authorization.items()}
         process = await asyncio.create_subprocess_exec(
@@ -83,29 +117,34 @@ class GitClient:
             *arguments,
             cwd=self._folder / format_of(repository).value,
             env=git_environment(GIT_SSH_COMMAND=ssh_command(self._folder.parent), **headers),
-            stdin=asyncio.subprocess.DEVNULL,
+            stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
             start_new_session=True,
         )
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                out, err = await process.communicate()
+                out, err = await process.communicate(stdin)
         except TimeoutError:
             return -1, "", f"took longer than {TIMEOUT_S:g} s"
         finally:
             if process.returncode is None:
-                process.kill()
+                with suppress(ProcessLookupError):
+                    os.killpg(process.pid, signal.SIGKILL)  # otherwise git's helpers would go on with the push
                 await process.wait()
         return process.returncode or 0, out.decode("utf-8", "replace"), err.decode("utf-8", "replace")
 
 
-def _told(code: int, out: str, err: str) -> ParsedResponse:
+def told_by_git(code: int, out: str, err: str) -> ParsedResponse:
+    """Derives the outcome from the exit code and the output of ``git push --porcelain``."""
     if code == 0:
         return told_committed(err)
-    refused = _REFUSED.search(out)
-    if refused:
+    if said := re.search("outcome unknown.*", out + err):
+        return told_refused(said[0])
+    if "RPC failed" in err:
+        return ParsedResponse(Outcome.UNKNOWN, err[-300:])
+    if refused := _REFUSED.search(out):
         return told_refused(refused[1])
-    if ("Failed to connect" in err and "RPC failed" not in err) or "ssh: connect to host" in err:
+    if _UNSENT.search(err):
         return ParsedResponse(Outcome.UNSENT, err[-300:])
     return ParsedResponse(Outcome.UNKNOWN, err[-300:])

@@ -61,6 +61,20 @@ class Update:
 
 
 @dataclass(frozen=True, slots=True)
+class Post:
+    """One POST of a push, as the load balancer saw it."""
+
+    node: int
+    answer: str = ""
+    """What the node answered, if it did so before git ended."""
+    dropped: str = ""
+    """The fault that kept the answer from git, if any."""
+
+    def __str__(self) -> str:
+        return f"POST to node-{self.node}{f' ({self.dropped})' * bool(self.dropped)}: {self.answer or 'no answer'}"
+
+
+@dataclass(frozen=True, slots=True)
 class Operation:
     """One client request. ``start`` is taken just before sending and ``end`` just after reading the response, in seconds."""
 
@@ -87,6 +101,8 @@ class Operation:
     """For an acknowledged rename, the ID of the renamed repository."""
     sent_bytes: int = 0
     """The size of a raw request's body."""
+    posts: tuple[Post, ...] = ()
+    """For a push by stock git over HTTP, each POST that reached a node. There are two if curl has repeated it."""
 
     @property
     def writes(self) -> bool:
@@ -157,6 +173,7 @@ def read(file: Path) -> Iterator[Operation]:
                 "kind": Kind(data["kind"]),
                 "outcome": Outcome(data["outcome"]),
                 "updates": tuple(Update(**each) for each in data["updates"]),
+                "posts": tuple(Post(**each) for each in data.get("posts", ())),
                 "value": None if data["value"] is None else refs((ref, oid) for ref, oid in data["value"]),
             }
         )

@@ -12,7 +12,7 @@ from node.catalog.repositories import IN_MEMORY_MAX
 from node.config import Config
 from node.protocol.model.ids import Position
 from node.storage.journal.journal import SqliteJournal
-from tests.longruns.nemesis.faulty_cluster import READY_TIMEOUT_S, FaultyCluster
+from tests.longruns.nemesis.faulty_cluster import PATIENCE_S, FaultyCluster
 from tests.longruns.nemesis.members import unfinished_moves
 from tests.support.cluster.idle_repositories import SEED, list_idlers
 
@@ -28,7 +28,7 @@ async def lengthen_list(cluster: FaultyCluster) -> None:
         await cluster.insist("POST", "/repos/idle/first/rename", {"to": name})
     assert not (moving := await unfinished_moves(cluster)), moving
     configs = [Config.from_file(cluster.nodes[number].place.config) for number in cluster.members]
-    give_up_at = time.monotonic() + READY_TIMEOUT_S
+    give_up_at = time.monotonic() + PATIENCE_S
     while not await _stopped_alike(cluster, configs):
         assert time.monotonic() < give_up_at, "the nodes do not reach the same version of the list"
         await cluster.restart(*cluster.members)

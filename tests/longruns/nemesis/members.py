@@ -4,10 +4,8 @@ import asyncio
 import time
 
 from tests.longruns.nemesis.faults import Kind, Scene
-from tests.longruns.nemesis.faulty_cluster import NUMBERS_MAX, PLACED_NODES, FaultyCluster
+from tests.longruns.nemesis.faulty_cluster import NUMBERS_MAX, PATIENCE_S, PLACED_NODES, FaultyCluster
 
-CHANGE_S = 180.0
-"""How long other faults may delay a change to the list of nodes."""
 DRAIN_S = 30.0
 """How long to wait for a node to drain before removing it. After a timeout, the removal is retried later."""
 
@@ -62,7 +60,7 @@ async def _removed(scene: Scene) -> bool:
 
 
 async def _insist(scene: Scene, method: str, path: str, body: object, final: tuple[int, ...] = (200, 202)) -> int:
-    cluster, give_up_at = scene.cluster, time.monotonic() + CHANGE_S
+    cluster, give_up_at = scene.cluster, time.monotonic() + PATIENCE_S
     while True:
         through = scene.rng.choice([number for number in cluster.members if number != cluster.draining])
         status, answer = await cluster.ask(through, method, path, {}, body)
@@ -75,14 +73,14 @@ async def _insist(scene: Scene, method: str, path: str, body: object, final: tup
 
 async def unfinished_moves(cluster: FaultyCluster) -> list[str]:
     """Waits, after the faults, until every repository has exactly its intended voters."""
-    give_up_at = time.monotonic() + CHANGE_S
+    give_up_at = time.monotonic() + PATIENCE_S
     while True:
         status, listed = await cluster.get(cluster.members[0], "/-/nodes")
         well = status == 200 and all(each["reachable"] and each["state"] != "joining" for each in listed["nodes"])
         if well and listed["settled"] and not listed["under_replicated"]:
             return []
         if time.monotonic() > give_up_at:
-            return [f"repositories are still moving after {CHANGE_S:g} s: {listed}"]
+            return [f"repositories are still moving after {PATIENCE_S:g} s: {listed}"]
         await asyncio.sleep(1.0)
 
 

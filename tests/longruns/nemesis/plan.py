@@ -1,8 +1,8 @@
 """Chooses the order of faults from a seed. The choice is reproducible, but the timing is not.
 
-Two groups of faults run concurrently, one on nodes and disks and one on the broker and network, so that a node may
-die during a partition. Each group runs all of its fault kinds in random order before repeating, so a short run covers every
-kind. With placement, a third group changes the members.
+Three groups of faults run concurrently, so that a node may die during a partition: one on nodes and disks, one on the broker
+and network, and one on the answers to stock git. Each group runs all of its fault kinds in random order before repeating, so a
+short run covers every kind. With placement, a fourth group changes the members.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ PAUSE_S = (1.0, 5.0)
 MEMBERS_PAUSE_S = (5.0, 20.0)
 
 EXTRA_S = 180.0
-"""How long a run may be extended to retry the fault kinds that have not taken effect yet."""
+"""A run is extended to retry the fault kinds that have not taken effect yet: by up to this time, or half of its length."""
 
 
 @dataclass
@@ -71,11 +71,12 @@ async def strike(
     if not mine:
         return
     rng = Random(f"{seed}/hand/{group}")
+    give_up_at = until + max(EXTRA_S, (until - time.monotonic()) / 2)
     for kind in deck(rng, mine):
         if time.monotonic() >= until:
-            if not tally.silent(mine) or time.monotonic() >= until + EXTRA_S:
+            if not tally.silent(mine) or time.monotonic() >= give_up_at:
                 return
-            if tally.fired[kind.name]:
+            if tally.fired[kind.name] and group != "members":  # a removal needs a drain, and may need an addition
                 continue
         await asyncio.sleep(rng.uniform(*(MEMBERS_PAUSE_S if group == "members" else PAUSE_S)))
         began = time.monotonic()

@@ -2,8 +2,8 @@
 
 Each node reaches each peer, and the broker, through a separate port: ``node-1→node-2`` carries node 1's requests to node 2 and
 their responses. A link can delay bytes, reset its connections, or simulate a cut by holding bytes back in either direction. As
-with TCP, held bytes arrive after the repair. ``held``, ``late`` and ``reset`` count the affected traffic. Clients bypass the
-proxies. Traffic between regions also passes through the product's own relay, which adds the latency.
+with TCP, held bytes arrive after the repair. ``held``, ``late`` and ``reset`` count the affected traffic. Clients bypass these
+links. Traffic between regions also passes through the product's own relay, which adds the latency.
 """
 
 import asyncio

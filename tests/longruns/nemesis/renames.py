@@ -15,7 +15,7 @@ from typing import Any
 
 from tests.longruns.nemesis import faults
 from tests.longruns.nemesis.clients import Client, Recorder
-from tests.longruns.nemesis.faulty_cluster import RENAMED_OWNERS, FaultyCluster, number_of
+from tests.longruns.nemesis.faulty_cluster import PATIENCE_S, RENAMED_OWNERS, FaultyCluster, number_of
 from tests.longruns.nemesis.git_client import GitClient
 from tests.longruns.nemesis.history import ZERO, Operation, Outcome, Update
 from tests.longruns.nemesis.workload import PAUSE_S, REFUSED_PAUSE_S, blob_sizes
@@ -30,7 +30,6 @@ CROWD_PAUSE_S = (1.0, 2.5)
 CROWD_ROUNDS, CROWD_ROUNDS_MAX = 2, 10
 """The number of refs that each client creates and deletes in a burst. The maximum applies while a node kill is pending."""
 GIT_PAUSE_S = (0.2, 0.8)
-AGREEMENT_S = 120.0
 
 
 @dataclass
@@ -225,7 +224,7 @@ class Renames:
         """Returns each repository's final name, keyed by ID. Also returns any disagreements between the nodes about names."""
         final: dict[str, str] = {}
         problems = []
-        give_up_at = time.monotonic() + AGREEMENT_S
+        give_up_at = time.monotonic() + PATIENCE_S
         async with self._client("last") as client:
             for family in self.families:
                 while (problem := await self._unsettled(client, family)) and time.monotonic() < give_up_at:  # noqa: ASYNC110

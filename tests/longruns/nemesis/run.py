@@ -13,10 +13,12 @@ from pathlib import Path
 from typing import Any
 
 from node.protocol.model.object_format import ObjectFormat
+from tests.longruns.nemesis.balancer import Balancer
 from tests.longruns.nemesis.checks import replicas
 from tests.longruns.nemesis.checks.chains import Fault, Violation, check_chains, check_histories
 from tests.longruns.nemesis.checks.linearizability import CONFIGURATIONS_MAX, Finding, Verdict, check
 from tests.longruns.nemesis.checks.names import FamilyFindings, check_family
+from tests.longruns.nemesis.checks.pushes import check_pushes
 from tests.longruns.nemesis.checks.repository_model import RepositoryModel, calls_of
 from tests.longruns.nemesis.clients import Client, Recorder
 from tests.longruns.nemesis.faulty_cluster import FAR, FaultyCluster, is_renamed
@@ -45,6 +47,8 @@ MAINTENANCE = {
     "old history compressed": 1800,  # this needs a repository with more than 1,000 versions
 }
 """Maps each maintenance event to a duration in seconds. A run of that length, at the normal pace, must log the event."""
+WRITES_PER_S = 4.0
+"""The usual rate of acknowledged writes. A run on an overloaded machine has fewer, and counts as that much shorter."""
 FEWER_BITMAPS = {"GITQUORUM_BITMAP_OBJECTS": "700"}
 """Settings for slow-paced runs. Without them, nearly every push would rebuild a bitmap on every replica."""
 OUTPOSTS = {"outposts/always": ("always", "last-writer-wins"), f"outposts/cut-off{SHA256_SUFFIX}": ("cut-off", "keep-both")}
@@ -91,6 +95,13 @@ class Summary:
     """The number of acknowledged pushes to repositories in the rename workload."""
     delegated: int = 0
     """A lower bound on the number of requests handed off between nodes."""
+    answers_dropped: int = 0
+    """The number of pushes whose first answer the load balancer kept from git."""
+    posts_repeated: int = 0
+    """The number of pushes that curl sent again, whether after such a drop or after a node's death."""
+    posts_repeated_to_another_node: int = 0
+    repeats: dict[str, int] = field(default_factory=dict)
+    """The number of repeated pushes by the outcome that git reported."""
     list_indexes_built: int = 0
     write_availability: float = 0.0
     """Acknowledged writes as a fraction of attempted writes. Unsent and rejected writes are not counted."""
@@ -99,6 +110,8 @@ class Summary:
     faults_not_possible: list[str] = field(default_factory=list)
     upkeep: dict[str, int] = field(default_factory=dict)
     """How often each event in ``MAINTENANCE`` was logged."""
+    refused_but_visible: int = 0
+    applied_twice: int = 0
     lost: int = 0
     divergent: int = 0
     non_linearizable: int = 0
@@ -150,7 +163,9 @@ async def run(options: RunOptions, say: Say) -> Summary:
     )
     recorder = Recorder(History(options.folder / "history.jsonl"))
     renames = Renames(cluster, recorder, options.seed)
-    kinds, impossible = chosen(options.faults, cluster, [renames.kind] * options.placement)
+    balancer = Balancer(cluster.urls, options.seed)
+    more = [renames.kind] * options.placement + balancer.kinds * bool(options.git_users)
+    kinds, impossible = chosen(options.faults, cluster, more)
     summary = Summary(options.seed, _git_commit(), faults_not_possible=impossible)
     for each in impossible:
         say(f"not possible here: {each}")
@@ -168,7 +183,7 @@ async def run(options: RunOptions, say: Say) -> Summary:
             summary.bad += await unfinished_moves(cluster)
         ledgers = await _make_outposts(cluster) if options.outposts else []
         began = time.monotonic()
-        await _storm(options, cluster, kinds, repositories, renames, ledgers, recorder, tally, say)
+        await _storm(options, cluster, balancer, kinds, repositories, renames, ledgers, recorder, tally, say)
         summary.seconds = round(time.monotonic() - began, 1)
         say("peace: everything is mended")
         await _log_tail(cluster, repositories, recorder)
@@ -179,9 +194,10 @@ async def run(options: RunOptions, say: Say) -> Summary:
         for ledger in ledgers:
             await _judge_outpost(summary, cluster, ledger)
         unsettled += await replicas.settled(cluster, names)
-        for number in await cluster.without_broker(replicas.SETTLED_TIMEOUT_S):
+        for number in await cluster.without_broker():
             summary.bad.append(f"node-{number} has not returned to the broker")
         seen = await replicas.look(cluster, names)
+        await asyncio.to_thread(_write_chains, seen, options.folder / "changes.jsonl")
         for number in cluster.members:
             if code := await cluster.stop(number):
                 summary.bad.append(f"node-{number} ended with {code} after SIGTERM")
@@ -201,6 +217,7 @@ async def run(options: RunOptions, say: Say) -> Summary:
         await cluster.close()
     say("judging: histories")
     _count(summary, recorder, tally, kinds)
+    _count_repeats(summary, recorder)
     _judge(summary, options, recorder, seen, unsettled, families)
     if options.placement:
         _judge_renames(summary, cluster, recorder)
@@ -213,7 +230,8 @@ async def run(options: RunOptions, say: Say) -> Summary:
     said = "".join(node.log() for node in cluster.nodes.values())
     summary.upkeep = {event: said.count(f'"{event}"') for event in MAINTENANCE}
     summary.list_indexes_built = said.count(BUILT)
-    due = [event for event, seconds in MAINTENANCE.items() if options.seconds >= seconds * max(1.0, options.pace)]
+    worked_s = min(options.seconds, summary.acknowledged / WRITES_PER_S) / max(1.0, options.pace)
+    due = [event for event, seconds in MAINTENANCE.items() if worked_s >= seconds]
     summary.bad += [f"never: {event}" for event in due if not summary.upkeep[event]]
     return summary
 
@@ -237,6 +255,7 @@ async def _make_outposts(cluster: FaultyCluster) -> list[Ledger]:
 async def _storm(
     options: RunOptions,
     cluster: FaultyCluster,
+    balancer: Balancer,
     kinds: Sequence[Any],
     repositories: Repositories,
     renames: Renames,
@@ -249,15 +268,16 @@ async def _storm(
     urls, over_ssh = cluster.urls, cluster.ssh_urls
     persons = [Person(number, options.seed, urls, repositories, recorder) for number in range(options.persons + 1)]
     users = [
-        GitUser(number, options.seed, remotes, repositories, recorder, options.folder / f"git-{number}.git")
-        for number, remotes in enumerate([urls] * options.git_users + [over_ssh] * options.ssh_users, start=1)
+        GitUser(GitClient(f"git-{n}", remotes, recorder, options.folder / f"git-{n}.git"), options.seed, urls, repositories)
+        for n, remotes in enumerate([balancer] * options.git_users + [over_ssh] * options.ssh_users, start=1)
     ]
     renamers_git = [
         GitClient(f"git-{via}", remotes, recorder, options.folder / f"git-{via}.git")
-        for via, remotes, wanted in (("http", urls, options.git_users), ("ssh", over_ssh, options.ssh_users))
+        for via, remotes, wanted in (("http", balancer, options.git_users), ("ssh", over_ssh, options.ssh_users))
         if wanted and options.placement
     ]
-    for client in (*(user.client for user in users), *renamers_git):
+    git_clients = [*(user.client for user in users), *renamers_git]
+    for client in git_clients:
         await asyncio.to_thread(client.open)
     enough = asyncio.Event()
     until = time.monotonic() + options.seconds
@@ -282,8 +302,8 @@ async def _storm(
             enough.set()
         recorder.odd += [answer for writer in writers for answer in writer.result()]
     finally:
-        for person in persons:
-            await person.client.close()
+        for client in (*(person.client for person in persons), *git_clients):
+            await client.close()
 
 
 async def _mend(cluster: FaultyCluster) -> None:
@@ -366,6 +386,15 @@ def _count(summary: Summary, recorder: Recorder, tally: Tally, kinds: Sequence[A
     summary.bad += [f"odd answer: {each}" for each in recorder.odd[:20]]
 
 
+def _count_repeats(summary: Summary, recorder: Recorder) -> None:
+    posted = [each for each in recorder.history.operations if each.posts]
+    repeated = [each for each in posted if len(each.posts) > 1]
+    summary.answers_dropped = sum(bool(each.posts[0].dropped) for each in posted)
+    summary.posts_repeated = len(repeated)
+    summary.posts_repeated_to_another_node = sum(each.posts[0].node != each.posts[-1].node for each in repeated)
+    summary.repeats = dict(Counter(each.outcome.value for each in repeated))
+
+
 def _judge(
     summary: Summary,
     options: RunOptions,
@@ -389,6 +418,9 @@ def _judge(
         if finding.verdict is not Verdict.LINEARIZABLE:
             summary.bad.append(f"{name}: {explained(finding)}")
     counted = Counter(each.fault for each in violations)
+    pushes = check_pushes(recorder.history.operations, seen.chains)
+    summary.refused_but_visible = sum(each.fault is Fault.REFUSED_VISIBLE for each in pushes)
+    summary.applied_twice = sum(each.fault is Fault.APPLIED_TWICE for each in pushes)
     summary.divergent = counted[Fault.DIVERGENT] + len(seen.unequal)
     summary.lost = sum(number for fault, number in counted.items() if fault is not Fault.DIVERGENT)
     summary.corrupt = len(seen.corrupt)
@@ -398,7 +430,7 @@ def _judge(
     if "drain" in summary.faults and not summary.handovers:
         summary.bad.append("no repository was handed over")
     summary.objects_read = seen.objects
-    summary.bad += [*map(str, violations), *seen.unequal, *seen.corrupt, *unsettled]
+    summary.bad += [*map(str, pushes), *map(str, violations), *seen.unequal, *seen.corrupt, *unsettled]
     if not summary.acknowledged or not summary.reads or (options.ssh_users and not summary.acknowledged_over_ssh):
         summary.bad.append("nothing was acknowledged, or nothing read: this run shows nothing")
 
@@ -465,6 +497,12 @@ def _git_commit() -> str:
 def new_folder() -> Path:
     """Creates a folder for the data of one run."""
     return Path(tempfile.mkdtemp(prefix="nemesis-", dir="/tmp"))
+
+
+def _write_chains(seen: replicas.FinalChecks, file: Path) -> None:
+    """Saves each repository's final history, so that a violation can be studied without starting the nodes."""
+    changes = ({"repository": name} | asdict(change) for name, chain in seen.chains.items() for change in chain)
+    file.write_text("".join(json.dumps(change) + "\n" for change in changes))
 
 
 def write(summary: Summary, file: Path) -> None:

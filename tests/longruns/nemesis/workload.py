@@ -11,7 +11,6 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import count
-from pathlib import Path
 from random import Random
 
 from tests.longruns.nemesis.clients import Client, Recorder
@@ -167,13 +166,11 @@ class Person:
 class GitUser:
     """A client that uses stock git."""
 
-    def __init__(
-        self, number: int, seed: int, urls: dict[int, str], repositories: Repositories, recorder: Recorder, folder: Path
-    ) -> None:
-        self._rng = Random(f"{seed}/git/{number}")
+    def __init__(self, client: GitClient, seed: int, urls: Mapping[int, str], repositories: Repositories) -> None:
+        self._rng = Random(f"{seed}/{client.name}")
         self._repositories = repositories
         self._urls = urls
-        self.client = GitClient(f"git-{number}", urls, recorder, folder)
+        self.client = client
 
     async def live(self, until: asyncio.Event, pace: float = 1.0) -> None:
         while not until.is_set():

@@ -26,6 +26,10 @@ class Fault(Enum):
     """An acknowledged write is missing from a node's history, or appears at a different version than the client was told."""
     GHOST = "ghost"
     """A write is in a history although it was aborted, was rejected, had already been applied, or was never requested."""
+    REFUSED_VISIBLE = "refused but visible"
+    """A push was read, or is in a history, although its client was told that it had failed."""
+    APPLIED_TWICE = "applied twice"
+    """One push has made two changes."""
     DIVERGENT = "divergent"
     """Two nodes hold different histories."""
     BROKEN = "broken chain"
@@ -159,7 +163,7 @@ def _owners(operations: Sequence[Operation], chain: Sequence[Change]) -> tuple[d
     named = {base_of(each.transaction): each for each in operations if each.writes and each.transaction}
     nameless: dict[tuple[str, tuple[Update, ...]], list[Operation]] = {}
     for each in operations:
-        if each.writes and not each.transaction:
+        if each.writes and (not each.transaction or len(each.posts) > 1):  # a repeat may have a transaction ID of its own
             nameless.setdefault(_content(each), []).append(each)
     owners: dict[int, list[Operation]] = {}
     times: Counter[int] = Counter()

@@ -21,15 +21,9 @@ from node.protocol.model.handover import Handover
 from node.protocol.model.ids import Ballot, Digest, NodeId, Position, RepoId
 from node.protocol.model.quorum import VoterSet
 from tests.longruns.nemesis.checks.chains import Change
-from tests.longruns.nemesis.faulty_cluster import REPLICAS, FaultyCluster, number_of
+from tests.longruns.nemesis.faulty_cluster import PATIENCE_S, REPLICAS, FaultyCluster, number_of
 from tests.longruns.nemesis.history import ZERO, Operation, Outcome
 from tests.support.cluster.harness import GIT, git_environment, refs_of
-
-SETTLED_TIMEOUT_S = 60.0
-"""How long replicas may take to converge. A change can take twice its deadline, and detecting a dead broker can take 18 s."""
-
-HISTORY_TIMEOUT_S = 150.0
-"""The additional time allowed for fetching missing history. After failed downloads, a node pauses for up to 30 s."""
 
 FSCK = [
     word for sin in ("badTimezone", "missingSpaceBeforeDate", "zeroPaddedFilemode") for word in ("-c", f"fsck.{sin}=ignore")
@@ -64,10 +58,17 @@ class FinalChecks:
     objects: int = 0
     read_replicas: int = 0
 
+    @property
+    def chains(self) -> dict[str, list[Change]]:
+        """The longest history of each repository."""
+        return {
+            name: max((each.changes for each in held.values()), key=len, default=[]) for name, held in self.replicas.items()
+        }
+
 
 async def settled(cluster: FaultyCluster, repositories: Iterable[str]) -> list[str]:
     """Waits until all replicas of each repository are up to date. On a timeout, describes the repositories that still lag."""
-    give_up_at = time.monotonic() + SETTLED_TIMEOUT_S
+    give_up_at = time.monotonic() + PATIENCE_S
     left = list(repositories)
     stand: dict[str, Any] = {}
     while left and time.monotonic() < give_up_at:
@@ -83,9 +84,9 @@ async def settled(cluster: FaultyCluster, repositories: Iterable[str]) -> list[s
         left = still
         if left:
             await asyncio.sleep(0.5)
-    behind = [f"{name} is not current everywhere after {SETTLED_TIMEOUT_S:g} s: {stand[name]}" for name in left]
-    lacking = await cluster.lacking_history(cluster.members, HISTORY_TIMEOUT_S)
-    return behind + [f"node-{number} lacks history after {HISTORY_TIMEOUT_S:g} s" for number in lacking]
+    behind = [f"{name} is not current everywhere after {PATIENCE_S:g} s: {stand[name]}" for name in left]
+    lacking = await cluster.lacking_history(cluster.members, PATIENCE_S)
+    return behind + [f"node-{number} lacks history after {PATIENCE_S:g} s" for number in lacking]
 
 
 async def look(cluster: FaultyCluster, repositories: Iterable[str]) -> FinalChecks:
@@ -93,7 +94,7 @@ async def look(cluster: FaultyCluster, repositories: Iterable[str]) -> FinalChec
     seen = FinalChecks()
     keys = {node.name: [node.key] for node in cluster.nodes.values()}
     for name in repositories:
-        status, where = await cluster.get(cluster.members[0], f"/repos/{name}/voters")
+        status, where = await cluster.answered(cluster.members[0], f"/repos/{name}/voters")
         if status != 200 or len(where["voters"]) != REPLICAS or where["voters"] != where["target"]:
             seen.unequal.append(f"{name} is not where it belongs: {where}")
         if status != 200:
@@ -114,13 +115,13 @@ async def look(cluster: FaultyCluster, repositories: Iterable[str]) -> FinalChec
 
 
 async def _replica(cluster: FaultyCluster, number: int, name: str) -> Replica | None:
-    status, shown = await cluster.get(number, f"/repos/{name}", **LOCAL)
+    status, shown = await cluster.answered(number, f"/repos/{name}", **LOCAL)
     if status != 200:
         return None
-    _, table = await cluster.get(number, f"/repos/{name}/refs?limit=1000", **LOCAL)
+    _, table = await cluster.answered(number, f"/repos/{name}/refs?limit=1000", **LOCAL)
     found: list[dict[str, Any]] = []
     while True:
-        status, page = await cluster.get(number, f"/repos/{name}/history?since={len(found)}&limit=200", **LOCAL)
+        status, page = await cluster.answered(number, f"/repos/{name}/history?since={len(found)}&limit=200", **LOCAL)
         if status != 200:
             return None
         found += page["changes"]

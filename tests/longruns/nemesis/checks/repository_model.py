@@ -51,8 +51,20 @@ def _fits(state: Refs, update: Update) -> bool:
 
 def calls_of(operations: Iterable[Operation]) -> list[Call[Operation]]:
     """Converts the operations into calls. Omits those that are irrelevant to linearizability."""
+    relevant = [
+        each for each in operations if each.may_have_effect or (each.kind is Kind.READ and each.outcome is Outcome.COMMITTED)
+    ]
+    seen = {ZERO} | {oid for each in relevant for _, oid in each.value or ()}
+    seen |= {update.old for each in relevant for update in each.updates}
     return [
         Call(each.start, each.end if each.outcome is Outcome.COMMITTED else math.inf, each)
-        for each in operations
-        if each.may_have_effect or (each.kind is Kind.READ and each.outcome is Outcome.COMMITTED)
+        for each in relevant
+        if not _explains_nothing(each, seen)
     ]
+
+
+def _explains_nothing(operation: Operation, seen: set[str]) -> bool:
+    """Whether this is a push with an unknown outcome, whose commits were never read or built on. Any valid order stays valid
+    without it. An overloaded machine causes many such pushes, and each would multiply the orders to search."""
+    unknown = operation.kind is Kind.PUSH and operation.outcome is Outcome.UNKNOWN
+    return unknown and all(update.new not in seen for update in operation.updates)

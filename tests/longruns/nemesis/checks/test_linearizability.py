@@ -53,7 +53,8 @@ def test_the_finding_identifies_the_unexplained_call() -> None:
 def test_the_verdict_is_undecided_when_there_are_too_many_configurations() -> None:
     """Twelve pushes to different refs have unknown outcomes. Each may or may not have happened, which gives 4,096 states."""
     lines = ["A 0–1 create =committed", *(f"B 2–3 push r{number}:none→x{number} =unknown" for number in range(12))]
-    operations = parse("\n".join([*lines, "C 4–5 push last:none→y =committed"]))
+    built_on = (f"D 6–7 push r{number}:x{number}→none =unknown" for number in range(12))
+    operations = parse("\n".join([*lines, "C 4–5 push last:none→y =committed", *built_on]))
     few = check(MODEL, calls_of(operations), configurations_max=1000)
     assert few.verdict is Verdict.UNDECIDED
     many = check(MODEL, calls_of(operations))
@@ -179,8 +180,11 @@ def simulated(rng: Random, clients: int, count: int, unknown: float) -> list[Ope
 @settings(deadline=None, max_examples=400)
 @given(st.lists(any_operation(), max_size=5))
 def test_the_checker_agrees_with_brute_force_on_any_small_history(operations: list[Operation]) -> None:
+    """Brute force also gets the pushes with an unknown outcome that ``calls_of`` leaves out."""
     calls = calls_of(operations)
-    assert (check(MODEL, calls).verdict is Verdict.LINEARIZABLE) == by_brute_force(calls)
+    unknown = (each for each in operations if each.writes and each.outcome is Outcome.UNKNOWN)
+    omitted = [Call(each.start, math.inf, each) for each in unknown if all(each is not call.action for call in calls)]
+    assert (check(MODEL, calls).verdict is Verdict.LINEARIZABLE) == by_brute_force([*calls, *omitted])
 
 
 @settings(deadline=None, max_examples=300)
