@@ -35,6 +35,7 @@ from node.outposts.reconciler import ReconcilerServices
 from node.outposts.scheduler import Scheduler
 from node.outposts.service import OutpostService
 from node.peers.catalog import Catalog
+from node.peers.clocks import ClusterClock
 from node.peers.epochs import SeenEpochs
 from node.peers.fencing import Fence
 from node.peers.identity import ClusterIdentity
@@ -156,10 +157,11 @@ class Runtime:
         """Set once the node has stopped using a journal that vanished. ``serve.py`` then starts over with a new journal."""
 
         # The lowest layer. It reaches higher layers only through callbacks, and no callback runs before ``start``.
+        self.nodes = nodes = nodes or Nodes(config)
+        clock = ClusterClock(clock, nodes)
         self.env = env = Environment(config, clock, entropy, signer, Faults(config.fault_points))
         self.storage = storage = Storage(journal, store, Fence(), DamageSigns(), DirtySet(config.join_packs), asyncio.Event())
         self._disk = disk = Disk(config, journal, store)
-        self.nodes = nodes = nodes or Nodes(config)
         budget = budget or RetryBudget(clock)
         peers = Peers(
             config,
@@ -284,7 +286,7 @@ class Runtime:
         )
 
         # Housekeeping, the service for peers, and the metrics.
-        self._old_history = HistoryCompaction(env, journal, peers, report, registry)
+        self._old_history = HistoryCompaction(env, journal, report, registry)
         replacing = PackReplacement(env, storage, cluster, registry, distributor)
         self._packing = packing = PackScheduler(env, storage, cluster, report, registry, replacing, writes.limiter, tasks)
         self.serving = PeerService(
@@ -334,6 +336,7 @@ class Runtime:
         peers, registry, restorer = self.cluster.peers, self._registry, self.membership.restorer
         fenced = registry, restorer, self._reconciler, self.integrity, self, self._backfill, self.rebalancer
         self.storage.fence.subscribe(self.membership, restorer, *fenced)
+        self.nodes.subscribe(self.env.clock.on_nodes_changed)
         for follower in peers, self.membership.upgrade, self._node_list, self._outpost_scheduler, self.rebalancer:
             self.nodes.subscribe(follower.on_nodes_changed)
 

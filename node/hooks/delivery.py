@@ -239,7 +239,7 @@ class Delivery:
     async def _post(self, name: str, hook: Hook, kind: str, event: str, body: bytes) -> Reception:
         if obstacle := self.obstacle(hook):
             return Reception(0, obstacle)
-        at_s = self._cluster.peers.heartbeats.wall_ms() // 1000
+        at_s = self._cluster.peers.clock.wall_ms() // 1000
         as_form = hook.content_type != "json"
         body = urlencode({"payload": body}).encode() if as_form else body
         headers = signatures.headers_of(self._edges.keys(), id_of(name, hook), event, at_s, body)

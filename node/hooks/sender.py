@@ -151,7 +151,7 @@ class Sender:
             backlog.merge_pause(pause)
 
     def _now_ms(self) -> int:
-        return self._cluster.peers.heartbeats.wall_ms()
+        return self._env.clock.wall_ms()
 
     # ------------------------------------------------------------ queueing
 

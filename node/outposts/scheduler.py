@@ -192,7 +192,7 @@ class Scheduler:
         own, problem = self._cluster.outposts.own, _problem(error) if error else ""
         before = own.pop(outpost, OutpostReport(outpost))
         continues = before.problem and (before.problem == HOME_UNREACHABLE) == (problem == HOME_UNREACHABLE)
-        since_ms = before.failing_since_ms if continues else self._cluster.peers.heartbeats.wall_ms()
+        since_ms = before.failing_since_ms if continues else self._env.clock.wall_ms()
         report = replace(
             before,
             problem=problem[:PROBLEM_LENGTH_MAX],

@@ -122,7 +122,7 @@ class OutpostService:
     def _state(self, outpost: Outpost) -> OutpostState:
         lists = self._catalog.lists
         report = self._cluster.outposts.report(outpost.id)
-        now_ms = self._cluster.peers.heartbeats.wall_ms()
+        now_ms = self._cluster.peers.clock.wall_ms()
         times = (report.oldest_ms, report.failing_since_ms) if report else (0, 0)
         oldest_s, failing_s = (max(0, now_ms - at_ms) / 1000 if at_ms else 0.0 for at_ms in times)
         home = lists.home_id(outpost.id)

@@ -95,8 +95,6 @@ class _Peer:
     heard: bool = False
     """Whether the peer answers heartbeats. A non-member answers heartbeats, but no other requests."""
     reason: str = "not reached yet"
-    booted_ms: float | None = None
-    """The peer's wall time when this machine's monotonic clock read zero. Local wall clock jumps do not affect this value."""
     round_trips_s: deque[float] = field(default_factory=lambda: deque(maxlen=ROUND_TRIPS))
     pinged_at: float = -math.inf
     asked_at: Instant = _NEVER
@@ -224,14 +222,6 @@ class Heartbeats:
         before = self._clock.now() - seconds
         peers = self._table.items()
         return frozenset(node for node, peer in peers if not peer.answers and (peer.answered_at or self._started_at) <= before)
-
-    def wall_ms(self) -> int:
-        """Returns the median wall time of the members that have answered. With an even count, uses the earlier middle value. A
-        single wrong clock, even one that jumps by a year, therefore has no effect."""
-        now_ms = 1000 * self._clock.now()
-        others = (int(peer.booted_ms + now_ms) for peer in self._table.values() if peer.booted_ms is not None)
-        times = sorted((self._clock.wall_ms(), *others))
-        return times[(len(times) - 1) // 2]
 
     def states(self) -> tuple[PeerState, ...]:
         """Returns the peers' states for /health and ``status``."""
@@ -361,7 +351,7 @@ class Heartbeats:
     async def _rotate(self) -> None:
         """Pings one peer per turn. All nodes count turns by the same clock, so in each turn they ping different nodes."""
         while self.large:
-            turns = self.wall_ms() / 1000 / self._turn_s
+            turns = self._clock.wall_ms() / 1000 / self._turn_s
             self.check(self._ring[round(turns) % len(self._ring)])
             pause_s, began_at = (round(turns) + 1 - turns) * self._turn_s, self._clock.now()
             await asyncio.sleep(pause_s)
@@ -417,7 +407,6 @@ class Heartbeats:
         peer.last_seen_at = self._clock.now()
         peer.answers = peer.heard = True
         peer.round_trips_s.append(peer.last_seen_at - began_at)
-        peer.booted_ms = pong.at_ms - 1000 * peer.last_seen_at
         if pong.member_record is not None and pong.member_record.state is not MemberState.MEMBER:
             self._stop_querying(peer)
             self._suspect(peer, f"it is {pong.member_record.state.value}")

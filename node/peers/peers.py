@@ -20,6 +20,7 @@ import structlog
 from node.common.tasks import Supervisor
 from node.config import Config
 from node.peers.breaker import SLOW_S, Breakers
+from node.peers.clocks import ClusterClock
 from node.peers.epochs import SeenEpochs
 from node.peers.heartbeats import Heartbeats, PeerState
 from node.peers.identity import ClusterIdentity
@@ -29,7 +30,6 @@ from node.peers.retry_budget import RetryBudget
 from node.peers.router import Router
 from node.ports.errors import PeerUnreachable, StorageError, TransportError
 from node.ports.journal import Journal
-from node.ports.system import Clock
 from node.ports.transport import Answers, Direct, Transport
 from node.protocol.messages import (
     AcceptorPage,
@@ -88,7 +88,7 @@ class Peers:
         self,
         config: Config,
         nodes: Nodes,
-        clock: Clock,
+        clock: ClusterClock,
         direct: Direct,
         transport: Transport,
         journal: Journal,
@@ -112,7 +112,8 @@ class Peers:
         self.router.far = self._far()
         self.epochs = epochs
         self.on_change, self.on_pong = on_change, on_pong
-        self._clock = clock
+        self.clock = clock
+        clock.ping, clock.silent = self._answers_ping, lambda: self.silent
         self._direct = direct
         self._budget = budget
         self._breakers = Breakers(
@@ -288,14 +289,23 @@ class Peers:
         ping = isinstance(message, Ping)
         if not ping:
             self._budget.earn()
+        asked_at = self.clock.instant() if ping else None
         with self._watched(to, quick=isinstance(message, QUICK), ping=ping):
             reply = await self._direct.request(to, message, timeout_s=timeout_s)
-        if isinstance(reply, Pong):
+        if isinstance(reply, Pong) and asked_at:
             if refusal := await self.observe(to, reply):
                 raise PeerUnreachable(refusal)
+            self.clock.observe(to, reply.at_ms, asked_at)
             if reply.voucher:
                 await self.identity.keep_voucher(to, reply.voucher)
         return reply
+
+    async def _answers_ping(self, peer: NodeId, timeout_s: float) -> bool:
+        try:
+            await self.request(peer, self.heartbeats.ping(peer), timeout_s=timeout_s)
+        except TransportError:
+            return False
+        return True
 
     async def observe(self, peer: NodeId, heartbeat: Ping | Pong) -> str:
         """Learns a peer's cluster and its list of nodes. Returns why the heartbeat must be ignored, or an empty string (I1)."""
@@ -303,7 +313,7 @@ class Peers:
             return ""
         founders = heartbeat.member_record.founders
         try:
-            same = await self.identity.compare(peer, founders, self._clock.now())
+            same = await self.identity.compare(peer, founders, self.clock.now())
         except StorageError as error:
             if not self.identity.founders:
                 return f"the cluster ID cannot be stored: {error}"
@@ -340,20 +350,22 @@ class Peers:
     @contextmanager
     def _watched(self, to: NodeId, *, quick: bool, ping: bool) -> Iterator[None]:
         """Reports the duration and result of one query to the circuit breakers."""
-        breakers, began_at = self._breakers, self._clock.now()
-        slow = repeating(SLOW_S, lambda: breakers.slow(to, began_at, self._clock.now())) if quick else None
+        breakers, began_at = self._breakers, self.clock.now()
+        slow = repeating(SLOW_S, lambda: breakers.slow(to, began_at, self.clock.now())) if quick else None
         overdue = repeating(DOUBT_S, lambda: self.heartbeats.check(to)) if self.heartbeats.large and not ping else None
         if not ping:
             breakers.began(to)
         try:
             yield
         except TransportError as error:
-            breakers.failed(to, str(error), began_at, self._clock.now())
+            breakers.failed(to, str(error), began_at, self.clock.now())
             self.heartbeats.mark_active()
             self.heartbeats.check(to)
+            if ping:
+                self.clock.lose(to)
             raise
         else:
-            now = self._clock.now()
+            now = self.clock.now()
             breakers.answered(to, now - began_at if quick else 0.0, now, ping=ping)
         finally:
             if not ping:

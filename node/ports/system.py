@@ -7,14 +7,14 @@ from node.protocol.reads.staleness import Instant
 
 
 class Clock(Protocol):
-    """Monotonic time for deadlines, and wall time for display."""
+    """Monotonic time for deadlines, and wall time. Components get a ``ClusterClock``, which corrects the wall time."""
 
     def now(self) -> float:
         """Monotonic seconds."""
         ...
 
     def wall_ms(self) -> int:
-        """Milliseconds since 1970, for display. No safety rule uses it."""
+        """Milliseconds since 1970, for stamps. It never decides that something has expired."""
         ...
 
     def instant(self) -> Instant:

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from node.common.fault_points import Faults
 from node.config import Config
 from node.peers.catalog import Catalog
+from node.peers.clocks import ClusterClock
 from node.peers.fencing import Fence
 from node.peers.locator import Locator
 from node.peers.majority import Majority
@@ -17,7 +18,7 @@ from node.peers.outpost_view import OutpostView
 from node.peers.peers import Peers
 from node.ports.journal import Journal
 from node.ports.objects import ObjectStore
-from node.ports.system import Clock, Entropy, Signer
+from node.ports.system import Entropy, Signer
 from node.replica.alarms import Alarms
 from node.replica.damage_signs import DamageSigns
 from node.replica.dirty_set import DirtySet
@@ -32,7 +33,7 @@ class Environment:
     """The process's inputs: settings, time, randomness, keys, and the faults that a test injects."""
 
     config: Config
-    clock: Clock
+    clock: ClusterClock
     entropy: Entropy
     signer: Signer
     faults: Faults

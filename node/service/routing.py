@@ -222,7 +222,7 @@ class NodeRouting:
 
     @property
     def _now_s(self) -> int:
-        return self._cluster.peers.heartbeats.wall_ms() // 1000
+        return self._env.clock.wall_ms() // 1000
 
 
 @dataclass(slots=True)

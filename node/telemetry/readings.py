@@ -17,7 +17,6 @@ from node.maintenance.repair.backfill import Backfill
 from node.maintenance.repair.lfs_reconciler import LfsReconciler
 from node.maintenance.repair.scrub import Scrub
 from node.membership.membership import Membership
-from node.peers.clocks import clock_skew_s
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.registry import Registry
 from node.service.access.authorizer import Access
@@ -87,7 +86,7 @@ class Readings:
         yield Reading("behind_seconds", self.status.behind_s)
         yield Reading("doubt_seconds", self.registry.doubt_s)
         yield Reading("clock_seconds", time.time())
-        yield Reading("clock_skew_seconds", clock_skew_s(self.cluster.peers, self.env.clock))
+        yield Reading("clock_skew_seconds", self.env.clock.skew_s)
         if not self.access.open:
             yield Reading("access_age_seconds", self.access.age_s)
         if self.certificate is not None:
@@ -143,7 +142,7 @@ class Readings:
         yield Reading("moved_bytes_total", transfers.received_bytes)
 
     def _outposts(self) -> Iterator[Reading]:
-        reports, now_ms = self.cluster.outposts.own.values(), self.cluster.peers.heartbeats.wall_ms()
+        reports, now_ms = self.cluster.outposts.own.values(), self.env.clock.wall_ms()
         oldest_ms = min((each.oldest_ms for each in reports if each.unsent), default=now_ms)
         yield Reading("outpost_unsent_seconds", max(0, now_ms - oldest_ms) / 1000)
         yield Reading("outpost_unsent_refs", sum(each.unsent for each in reports))

@@ -6,12 +6,13 @@ Roots depend only on history, so all nodes find the same roots. Functions raise 
 
 import asyncio
 
-from node.peers.clocks import ClockQuorum
+from node.peers.clocks import TIMEOUT_S
 from node.peers.peers import Peers
-from node.ports.errors import StorageError
+from node.ports.errors import StorageError, TransportError
 from node.ports.journal import Journal
-from node.protocol.messages import HistoryEntry
-from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.messages import History, HistoryEntry, HistoryPage
+from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName
+from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.replica.parts import Environment
 
@@ -28,16 +29,48 @@ async def oldest_kept(env: Environment, journal: Journal, peers: Peers, register
     Unordered timestamps do no harm, as the search advances only to versions that a majority has confirmed as old. Raises
     ``ReadUnavailable`` if the current time cannot be read from a majority.
     """
-    clocks = ClockQuorum(peers, env.clock)
-    since_ms = await clocks.now_ms() - env.config.sweep_days * 86_400_000
+    since_ms = (await env.clock.confirmed()).earliest_ms - env.config.sweep_days * 86_400_000
+    stamps = _VotersStamps(peers, register.voters)
     low, high = await kept_by_mark(journal, register), register.position.version
     while low < high:
         middle = (low + high + 1) // 2
-        if await clocks.committed_before((await _page(journal, register, middle - 1, 1))[0], since_ms, register.voters):
+        if await stamps.committed_before((await _page(journal, register, middle - 1, 1))[0], since_ms):
             low = middle
         else:
             high = middle - 1
     return low
+
+
+class _VotersStamps:
+    """Asks the voters when they committed a change, because a slow clock writes timestamps that already look old. A failed
+    peer is not queried again, so each causes at most one timeout."""
+
+    def __init__(self, peers: Peers, voters: VoterSet) -> None:
+        self._peers, self._voters = peers, voters
+        self._asked = set(peers.others.intersection(voters.nodes) - peers.heartbeats.unanswering)
+
+    async def committed_before(self, entry: HistoryEntry, cutoff_ms: float) -> bool:
+        """Whether a majority of the voters, including this node, recorded this history entry at or before the cutoff.
+
+        Equal timestamps may come from a single clock, because a node copies a peer's timestamps when it backfills or repairs
+        history. Equal timestamps therefore count only once, unless every voter agrees.
+        """
+        if entry.committed_at_ms > cutoff_ms:
+            return False
+        change = entry.change
+        question = History(change.repository, change.base.version, limit=1, with_packs=False)
+        pages = await asyncio.gather(*(self._query(peer, question) for peer in sorted(self._asked)))
+        entries = [entry, *(page.entries[0] for page in pages if page and page.entries)]
+        times = [each.committed_at_ms for each in entries if each.change.position == change.position]
+        old = [at_ms for at_ms in times if at_ms <= cutoff_ms]
+        return len(old) >= len(self._voters.nodes) or len(set(old)) >= self._voters.majority
+
+    async def _query(self, peer: NodeId, question: History) -> HistoryPage | None:
+        try:
+            return await self._peers.request(peer, question, timeout_s=TIMEOUT_S)
+        except TransportError:
+            self._asked.discard(peer)
+            return None
 
 
 async def kept_by_mark(journal: Journal, register: Register) -> int:

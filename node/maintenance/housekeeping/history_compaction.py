@@ -4,8 +4,6 @@ import asyncio
 
 import structlog
 
-from node.peers.clocks import ClockQuorum
-from node.peers.peers import Peers
 from node.ports.errors import ReadUnavailable, StorageError
 from node.ports.journal import Journal
 from node.protocol.model.ids import RepoId
@@ -26,8 +24,8 @@ log = structlog.get_logger()
 class HistoryCompaction:
     """Periodically compresses the old history in this node's journal."""
 
-    def __init__(self, env: Environment, journal: Journal, peers: Peers, report: Report, registry: Registry) -> None:
-        self._clock, self._journal, self._peers, self._report = env.clock, journal, peers, report
+    def __init__(self, env: Environment, journal: Journal, report: Report, registry: Registry) -> None:
+        self._clock, self._journal, self._report = env.clock, journal, report
         self._registry = registry
         self._age_s = env.config.history_days * DAY_S
 
@@ -42,7 +40,7 @@ class HistoryCompaction:
     async def _round(self) -> None:
         after = ""
         while self._registry.open and (page := await self._journal.integrity.compressible(after, KEYS_PAGE)):
-            now_ms = await ClockQuorum(self._peers, self._clock).now_ms()
+            now_ms = (await self._clock.confirmed()).earliest_ms
             for repository in page:
                 try:
                     await self._compress(repository, now_ms - round(self._age_s * 1000))

@@ -68,7 +68,7 @@ class AccessAge:
         """Restore the confirmation that was saved before a restart. This node must have applied its version. The age depends
         on wall-clock time, so the peers' clocks are consulted too. A timestamp in the future counts as expired."""
         clock = self._clock
-        now, median_s = clock.instant(), self._peers.heartbeats.wall_ms() / 1000
+        now, median_s = clock.instant(), self._peers.clock.wall_ms() / 1000
         if self._confirmation.asked_at is None and stamp.wall_s <= now.wall_s:
             age_s = max(now.wall_s, median_s) - stamp.wall_s
             self._confirmation.renew(Instant(now.boot_s - age_s, stamp.wall_s))

@@ -291,7 +291,7 @@ class Access:
     @property
     def _wall_ms(self) -> int:
         """The members' median clock. One wrong clock must not reject a login, because git would then forget the password."""
-        return self._cluster.peers.heartbeats.wall_ms()
+        return self._env.clock.wall_ms()
 
     # ------------------------------------------------------------ the records
 

@@ -69,7 +69,7 @@ class HookService:
 
         def wished(access: Snapshot, who: Who) -> Changed:
             maker = OPERATOR if who.holder == CLUSTER else who.holder
-            now_ms = min(self._clock.wall_ms(), self._cluster.peers.heartbeats.wall_ms())  # the local clock may be ahead
+            now_ms = self._clock.wall_ms()
             made[:] = [self._with_fields(new_hook(access, record, url, repos, maker, now_ms, format_), {"url": url, **fields})]
             return {record: made[0]}
 

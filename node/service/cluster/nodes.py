@@ -363,7 +363,7 @@ class NodeService:
 
     @property
     def _now_s(self) -> int:
-        return self._cluster.peers.heartbeats.wall_ms() // 1000
+        return self._clock.wall_ms() // 1000
 
 
 def _member(node: NodeId, record: NodeRecord) -> Member:

@@ -252,7 +252,7 @@ class PeerService:
             progress=self._activity.transfers.progress if mine.nodes_version else None,
             unheard=tuple(sorted(self._peers.others.difference(self._peers.heartbeats.heard))),
             outposts=self._cluster.outposts.outgoing_reports or UNSET,
-            at_ms=self._clock.wall_ms(),
+            at_ms=self._clock.own_ms(),
             version=VERSION,
             http_fallback=self._peers.router.has_fallback,
             free_bytes=self._disk.free_bytes,

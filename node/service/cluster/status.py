@@ -13,7 +13,6 @@ from node.maintenance.repair.lag_detector import LagDetector
 from node.maintenance.repair.lfs_reconciler import LfsReconciler
 from node.maintenance.repair.scrub import Scrub
 from node.membership.membership import Membership
-from node.peers.clocks import clock_skew_s
 from node.peers.heartbeats import PeerState
 from node.ports.large_files import Bucket
 from node.protocol.levels import FINAL, Levels
@@ -216,7 +215,7 @@ class NodeStatus:
             without_quorum=progress.without_quorum,
             unrestored=self._storage.fence.restoring,
             history_whole=self._backfill.complete,
-            clock_skew_s=clock_skew_s(peers, self._env.clock),
+            clock_skew_s=self._env.clock.skew_s,
             lfs_missing=self._reconciler.missing,
             lfs_store=config.lfs_store or "",
             lfs_store_problem=self._bucket.problem if self._bucket else "",

@@ -9,7 +9,6 @@ import structlog
 
 from node.common.tasks import cancel_all
 from node.config import Config
-from node.peers.clocks import ClockQuorum
 from node.peers.nodes import Nodes
 from node.ports.errors import BucketFailed, BucketUnavailable, FileRefused, ReadUnavailable, TransportError
 from node.ports.large_files import Bucket
@@ -128,7 +127,7 @@ async def unneeded(env: Environment, storage: Storage, cluster: ClusterView, buc
 
     Between the two rounds of queries, every needed file is listed by at least one node. In the second round, that node either
     still lists the file, or reports a new generation. A new generation triggers another round."""
-    now_ms = await ClockQuorum(cluster.peers, env.clock).now_ms()
+    now_ms = (await env.clock.confirmed()).earliest_ms
     old = [file async for file in bucket.older(prefix, now_ms - UNNAMED_MS)]
     before = None
     for _ in range(ROUNDS_MAX):

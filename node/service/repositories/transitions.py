@@ -47,7 +47,7 @@ class Transitions:
 
     def step(self, action: Action, before: Listing, actor: str, key: str | None = None) -> Transition:
         """Builds a ``Transition`` that records the current time and the current version of the repository list."""
-        return Transition(action, before.name, actor, self._cluster.peers.heartbeats.wall_ms(), self._catalog.version, key)
+        return Transition(action, before.name, actor, self._env.clock.wall_ms(), self._catalog.version, key)
 
     async def change(self, actor: str, edit: Callable[[Snapshot], Tags], admit: Admit = always) -> Outcome | None:
         """Calls ``ListWriter.change``. If an earlier transition blocks the change, finishes that transition first."""
@@ -110,7 +110,7 @@ class Transitions:
                 for repository, listing in before.items():
                     if catalog.get(repository) == listing:
                         await self._attend(repository)
-            async for repository in catalog.expired(self._cluster.peers.heartbeats.wall_ms()):
+            async for repository in catalog.expired(self._env.clock.wall_ms()):
                 await self._attend(repository)
 
     async def _attend(self, repository: RepoId) -> None:
@@ -126,6 +126,6 @@ class Transitions:
 
     def _expired(self, repository: RepoId, access: Snapshot) -> Tags:
         listing = access.lists.get(repository)
-        if listing is None or listing.state != "trash" or listing.until_ms > self._cluster.peers.heartbeats.wall_ms():
+        if listing is None or listing.state != "trash" or listing.until_ms > self._env.clock.wall_ms():
             return {}
         return {} if listing.outposts else naming.deleted(access, repository, self.step("erased", listing, SYSTEM))

@@ -27,6 +27,10 @@ def set_clocks(cluster, *days):
 
 
 async def deleted_branch(cluster):
+    """Each node stamps the pushes with its own clock, as it does while too few of the other clocks are known."""
+    for node in cluster.nodes:
+        clock = cluster[node].runtime.env.clock
+        clock.wall_ms = clock.own_ms
     await cluster.create()
     await push(cluster, C, MAIN, None, main := history(1))
     await upload(cluster, C, b"no pointer names this file")
