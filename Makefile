@@ -9,10 +9,10 @@ UP_OPTIONS = $(if $(NODES),--nodes $(NODES)) $(if $(PORT),--base-port $(PORT)) $
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help up down status test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-nemesis test-crash lint format bench lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release clean
+.PHONY: help up down status test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-nemesis test-crash test-upgrade test-tx-show test-uploads test-seaweedfs test-octokit test-chart lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release clean
 
 help: ## this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 up: setup ## set up, start three nodes and a broker, prove it with a replicated push
 	@$(GITQUORUM) up --selfcheck $(UP_OPTIONS)
@@ -66,15 +66,48 @@ test-accidents: .venv/.installed ## operators' accidents, repaired by doctor's a
 	$(PY) -m tests.longruns.accidents --seeds $(or $(SEEDS),480) --from $(FROM)
 	$(PY) -m tests.longruns.accidents --seeds $(or $(REAL),20) --from $$(($(FROM) + $(or $(SEEDS),480))) --real
 
-test-nemesis: setup ## ten minutes of faults on real nodes; MINUTES=60 SEED=1
-	$(PY) -m tests.longruns.nemesis --minutes $(or $(MINUTES),10) $(if $(SEED),--seed $(SEED))
+test-nemesis: setup ## ten minutes of faults on real nodes; MINUTES=60 SEED=1 ARGS=--placement
+	$(PY) -m tests.longruns.nemesis --minutes $(or $(MINUTES),10) $(if $(SEED),--seed $(SEED)) $(ARGS)
 
 test-crash: setup ## a crash at every step, and power cuts (root); CUTS=500 SEED=1
 	$(PY) -m tests.longruns.crash.steps --workers 2
 	if [ "$$(id -u)" = 0 ]; then $(PY) -m tests.longruns.crash.powercut --cuts $(or $(CUTS),500) --seed $(or $(SEED),1); fi
 
+test-upgrade: setup ## a rolling upgrade from a release under load; CHECKOUT=PATH
+	$(PY) -m tests.longruns.rolling_upgrade $(CHECKOUT) $(ARGS)
+
+test-tx-show: setup ## whether tx show names the cause of slow pushes
+	$(PY) -m tests.longruns.slow_pushes $(ARGS)
+
+test-uploads: setup ## uploads of large files while nodes die and lose disks; ARGS=--bucket
+	$(PY) -m tests.longruns.nemesis.standalone.uploads $(ARGS)
+
+test-seaweedfs: setup clients .venv/seaweedfs/bin/weed ## git-lfs with a SeaweedFS bucket (micromamba)
+	$(PY) -m tests.longruns.seaweedfs --weed $(CURDIR)/.venv/seaweedfs/bin/weed
+
+test-octokit: setup ## GitHub's JavaScript client (npm)
+	$(PY) -m tests.longruns.clients.octokit
+
+test-chart: setup .venv/kubernetes/chart ## the Helm chart, on real nodes and on a Kubernetes control plane (micromamba)
+	PATH="$(CURDIR)/.venv/kubernetes/bin:$$PATH" $(PY) -m tests.longruns.kubernetes.chart
+	PATH="$(CURDIR)/.venv/kubernetes/bin:$$PATH" $(PY) -m tests.longruns.kubernetes.chart_updates .venv/kubernetes/chart
+
 bench: setup backend clients ## stock git on a real history, against git http-backend and Gitea; REPOSITORY=PATH
 	$(PY) -m bench.real $(if $(REPOSITORY),--repository '$(REPOSITORY)')
+
+bench-github_api: gitea
+bench-%: setup ## a benchmark in bench/, such as bench-names; ARGS=--help
+	PATH="$$PATH:$(CURDIR)/.venv/gitea/bin" $(PY) -m bench.$* $(ARGS)
+
+generate-images: browser
+generate-%: setup ## a generated part of docs/, such as generate-openapi or generate-images
+	$(PY) docs/generate_$*.py
+
+fixtures: setup clients ## record a release's compatibility fixtures; RELEASE=NAME CHECKOUT=PATH
+	$(PY) -m tests.compatibility.record $(RELEASE) $(CHECKOUT)
+
+images: ## substitutes for the container images, from Debian's packages (root)
+	@tools/images
 
 setup: system .venv/.installed ## git, rabbitmq-server if permitted, .venv with locked dependencies
 
@@ -106,6 +139,17 @@ browser: system
 
 .venv/.installed: requirements.lock pyproject.toml tools/venv
 	@tools/venv
+
+CONDA = micromamba create --quiet --yes --channel conda-forge --prefix $(CURDIR)/.venv
+
+.venv/seaweedfs/bin/weed: | .venv/.installed
+	$(CONDA)/seaweedfs seaweedfs
+
+# The chart of release 0.3.0, and the programs that test an upgrade from it.
+.venv/kubernetes/chart: | .venv/.installed
+	$(CONDA)/kubernetes kubernetes-server kubernetes-client kubernetes-helm etcd pip
+	$(@D)/bin/pip install --quiet kubernetes-validate
+	git archive 0252c061 chart | tar -xC $(@D)
 
 LOCK = uv pip compile --universal --generate-hashes --python-version 3.11 --no-header --no-annotate
 

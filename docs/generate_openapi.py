@@ -1,4 +1,4 @@
-"""Writes ``openapi.json`` from the application; a test runs it with ``--check``. Nothing in the document depends on a node."""
+"""Writes ``openapi.json`` from the application, or compares it with ``--check``. Nothing in the document depends on a node."""
 
 import sys
 from pathlib import Path

@@ -1,7 +1,7 @@
 """``python -m tests.longruns.seaweedfs [--weed PATH]``: runs the real git-lfs against three nodes with a SeaweedFS bucket.
 
 SeaweedFS (conda-forge: ``seaweedfs``) verifies signatures, unlike the mock, but ignores checksums. It runs on loopback ports,
-without telemetry. No test runs this script, because SeaweedFS is not a test dependency.
+without telemetry. ``make test-seaweedfs`` installs it, and runs this script.
 """
 
 import argparse

@@ -13,11 +13,11 @@ from pathlib import Path
 
 from node.protocol.model.quorum import VoterSet
 from node.storage.journal.journal import SqliteJournal
-from tests.compatibility.migration.live import AGAIN, BUSY, DOUBT, Upgraded
-from tests.support.cluster.harness import Work, free_port_range
+from tests.support.cluster.harness import Cluster, Work, free_port_range, run
 from tests.support.waiting import wait
 
 ARCHIVE = Path(__file__).with_name("format-4.tar.xz")
+BUSY, DOUBT, AGAIN = "Alice/Busy", "alice/doubt", "alice/again"
 JOURNAL = ".journal/journal.sqlite"
 VOTERS = VoterSet.of(["node-1"])
 
@@ -49,6 +49,19 @@ def preserved(database):
     return {query: select(database, f"SELECT {query}") for query in queries}
 
 
+class OldCluster(Cluster):
+    """A cluster that runs ``program`` without inheriting any ``GITQUORUM_`` environment variables."""
+
+    program = ()
+
+    def cli(self, *arguments, ok=True, timeout_s=300.0, env=None):
+        kept = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
+        return run([*self.program, "-C", str(self.home), *arguments], kept | (env or {}), self.folder, timeout_s, ok)
+
+    def _wish(self):
+        return "--broker", self.broker
+
+
 def record(cluster):
     cluster.cli("up", "--nodes", "1", "--base-port", str(cluster.base_port), "--broker", "direct")
     work = Work.init(cluster.folder / "work")
@@ -70,7 +83,7 @@ def record(cluster):
 
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as temporary:
-        old = Upgraded(Path(temporary), "direct", base_port=free_port_range(1))
+        old = OldCluster(Path(temporary), "direct", base_port=free_port_range(1))
         old.program = (os.path.abspath(sys.argv[1]),)
         try:
             record(old)

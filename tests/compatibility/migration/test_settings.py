@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+import sys
 
 import pytest
 
@@ -14,7 +15,6 @@ from node.config import Config
 from node.peers.partition import Isolation
 from node.ports.errors import JournalRefused
 from node.storage.journal.startup.migration_settings import STAYS_OPEN, migrate_settings
-from tests.compatibility.migration.live import NEW
 from tests.compatibility.migration.sample import open_journal, unpack
 from tests.support.asgi import ask
 from tests.support.fakes.command_cluster import Recorder
@@ -109,6 +109,6 @@ async def test_only_cluster_admins_see_the_path_of_a_repository(tmp_path):
 
 def test_the_audit_can_read_an_unmigrated_journal(config, tmp_path):
     before = files(tmp_path)
-    printed = subprocess.check_output([*NEW, "-C", tmp_path, "audit", "--json"])
+    printed = subprocess.check_output([sys.executable, "-P", "-m", "node", "-C", tmp_path, "audit", "--json"])
     assert "alice/busy" in str(json.loads(printed))
     assert files(tmp_path) == before

@@ -1,8 +1,6 @@
 """Checks the Helm chart without Kubernetes: validates its schemas, and starts real nodes from the rendered configuration.
 
-Needs ``helm`` and ``kubernetes-validate`` (PyPI) on PATH.
-
-    .venv/bin/python -m tests.longruns.kubernetes.chart
+Needs ``helm`` and ``kubernetes-validate`` (PyPI) on PATH. ``make test-chart`` installs them, and runs this script.
 """
 
 import json

@@ -1,1 +1,0 @@
-"""A compiled copy of the simulation, for long runs."""
