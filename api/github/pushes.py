@@ -2,7 +2,9 @@
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
 
 from api.addresses import transaction_path
 from api.freshness import position_headers
@@ -15,7 +17,10 @@ from node.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.names import check_writable_ref
+from node.service.metadata.tagging import ReleasePusher
 from node.service.write.command import Command
+from node.service.write.lfs_pointers import OPTION as MISSING_FILES_OPTION
+from node.service.write.push import PushRequest
 from node.workers.objects.calls import CallResult
 
 TRIES, PAUSE_S = 12, 0.01
@@ -84,27 +89,54 @@ def require_committed(req: ApiRequest, outcome: Outcome | None) -> None:
             raise problem("push-refused", f"Refused: {outcome.reason}.")
 
 
+async def push_release(req: ApiRequest, commands: Sequence[Command], pack: bytes) -> Outcome:
+    """Atomically pushes a new tag and the hidden refs that store its release. See ``NewTag.push``."""
+    name, output, pushes = await req.target(), _HookOutput(), req.service.pushes
+    pusher = ReleasePusher(req.service.access, pushes.protector, name, req.by, output.add)
+    await pusher.admit()
+    # The option keeps a lost file of another release from blocking this one.
+    request = PushRequest(name, commands, _chunks(pack), atomic=True, options=(MISSING_FILES_OPTION,), by=req.by)
+    with _as_problems():
+        outcome = await pushes.run(request, pusher, take_txn(req.request.scope))
+    return replace(outcome, reason=output.explain(outcome).rstrip(".")) if outcome.kind is OutcomeKind.REJECTED else outcome
+
+
 async def _push(req: ApiRequest, commands: Sequence[Command], result: CallResult, key: str | None) -> Outcome:
     """Pushes the objects. Returns a rejected outcome only if the ref has moved; other rejections raise ``Problem``."""
-    output = ""
+    pack, stores, output = _chunks(result.pack or EMPTY_PACK), None if commands else Oid(result.oid), _HookOutput()
+    with _as_problems():
+        name, txn, push = await req.target(), take_txn(req.request.scope), req.service.pushes.push
+        outcome = await push(name, commands, pack, by=req.by, say=output.add, key=key, stores=stores, txn=txn)
+    if outcome.kind is OutcomeKind.REJECTED and not _first_rejection(outcome)[1].startswith(_STALE):
+        raise problem("push-refused", output.explain(outcome))
+    return outcome
 
-    def collect(text: str) -> None:
-        nonlocal output
-        output = (output + text)[:HOOK_OUTPUT_MAX]
 
-    pack, stores = _chunks(result.pack or EMPTY_PACK), None if commands else Oid(result.oid)
+class _HookOutput:
+    """Collects the beginning of what ``pre_receive`` prints."""
+
+    def __init__(self) -> None:
+        self._text = ""
+
+    def add(self, text: str) -> None:
+        self._text = (self._text + text)[:HOOK_OUTPUT_MAX]
+
+    def explain(self, rejected: Outcome) -> str:
+        return f"{': '.join(_first_rejection(rejected))}. {' '.join(self._text.split())}".strip()
+
+
+def _first_rejection(outcome: Outcome) -> tuple[str, str]:
+    return outcome.rejections[0] if outcome.rejections else ("Refused", outcome.reason)
+
+
+@contextmanager
+def _as_problems() -> Iterator[None]:
     try:
-        name, txn = await req.target(), take_txn(req.request.scope)
-        outcome = await req.service.pushes.push(name, commands, pack, by=req.by, say=collect, key=key, stores=stores, txn=txn)
+        yield
     except PackRefused as error:
         raise problem("push-refused", f"Git refuses these objects: {error}.") from error
     except PreReceiveFailed as error:
         raise problem("not-ready", f"Nothing was written: {error}.") from error
-    if outcome.kind is OutcomeKind.REJECTED:
-        what, reason = outcome.rejections[0] if outcome.rejections else ("Refused", outcome.reason)
-        if not reason.startswith(_STALE):
-            raise problem("push-refused", f"{what}: {reason}. {' '.join(output.split())}".strip())
-    return outcome
 
 
 async def _chunks(pack: bytes) -> AsyncIterator[bytes]:

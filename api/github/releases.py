@@ -2,9 +2,12 @@
 
 import asyncio
 import re
-from collections.abc import Callable
-from contextlib import aclosing
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AsyncExitStack, aclosing
+from functools import partial
+from operator import attrgetter
 from typing import Annotated, Literal
+from unicodedata import category
 from urllib.parse import quote
 
 import msgspec
@@ -15,7 +18,7 @@ from starlette.responses import Response
 from starlette.types import ASGIApp
 
 from api.git.body import BodyRefused, ClientGone, RequestBody
-from api.github.pushes import require_committed, write_ref
+from api.github.pushes import push_release, require_committed
 from api.github.request import ApiRequest
 from api.github.statuses import commit_of, user_of
 from api.lfs.problems import lfs_problem, problem_of
@@ -25,9 +28,11 @@ from api.web.revisions import default_branch
 from node.access import protect
 from node.ports.errors import DiskFull, FileRefused
 from node.protocol.model.change import RefUpdate
-from node.protocol.model.ids import ZERO_OID, Digest, RefName
+from node.protocol.model.ids import ZERO_OID, Digest, Oid, RefName, RepoId
 from node.protocol.model.names import check_writable_ref
-from node.service.metadata.releases import Asset, Release, changing, check_release, latest_of
+from node.service.metadata.edits import NewTag
+from node.service.metadata.latest import UNRANKED, rank_of
+from node.service.metadata.releases import Asset, Change, Release, changing, check_release, latest_of
 from node.workers.objects.calls import CallResult
 from node.workers.objects.shapes import Json, timestamp
 
@@ -35,6 +40,9 @@ TAG_POLLS, TAG_POLL_S = 20, 0.25
 """A tag that was pushed to an outpost reaches the home region later. These values set how long a release waits for it."""
 NAME_LENGTH_MAX = 255
 
+_BLANK_LETTERS = "\u115f\u1160\u3164\uffa0"
+"""The fillers of Hangul, which are displayed as spaces."""
+_NO_HASH = Digest("0" * 64)
 _Name = Annotated[str, Meta(max_length=NAME_LENGTH_MAX)]
 
 
@@ -51,13 +59,12 @@ class _Fields(Struct):
     generate_release_notes: bool | None = None
     discussion_category_name: str | None = None
 
-    def applied(self, old: Release, now_ms: int) -> Release:
+    def applied(self, old: Release, releases: Sequence[Release], now_ms: int) -> Release:
         given = {name: value for name, value in asdict(self).items() if value is not None and hasattr(old, name)}
         new = replace(old, **given | {"target": self.target or old.target})
-        published_ms = 0 if new.draft else old.published_ms or now_ms
-        latest_ms = now_ms if old.latest_ms and published_ms != old.published_ms else old.latest_ms
-        chosen = {"true": now_ms, "false": 0, "legacy": published_ms or now_ms}.get(str(self.make_latest).lower(), latest_ms)
-        return replace(new, published_ms=published_ms, latest_ms=chosen)
+        new = replace(new, published_ms=0 if new.draft else old.published_ms or now_ms)
+        make_latest = "" if self.make_latest is None else str(self.make_latest).lower()
+        return replace(new, latest_ms=rank_of(old, new, make_latest, releases, now_ms))
 
 
 async def index(req: ApiRequest) -> Response:
@@ -74,7 +81,7 @@ async def create(req: ApiRequest) -> Response:
     if not (asked := req.decode_body(_Fields)).tag:
         raise problem("invalid-request", "Invalid request: tag_name is required.")
     await req.read_repository()
-    release = await _save(req, Release(0, asked.tag, default_branch(req.register), req.login, latest_ms=1), asked)
+    release = await _save(req, Release(0, asked.tag, default_branch(req.register), req.login, latest_ms=UNRANKED), asked)
     req.headers["location"] = f"{req.api_url}/releases/{release.id}"
     return req.answer(_shown(req, release), 201)
 
@@ -84,7 +91,7 @@ async def update(req: ApiRequest) -> Response:
 
 
 async def delete(req: ApiRequest) -> Response:
-    await _write(req, await _release(req), lambda old, _: replace(old, deleted=True), removes=True)
+    await _write(req, await _release(req), lambda old, *_: replace(old, deleted=True))
     return req.answer(None, 204)
 
 
@@ -101,31 +108,49 @@ async def show_asset(req: ApiRequest) -> ASGIApp:
 
 
 async def upload_asset(req: ApiRequest) -> Response:
-    """Streams the body into a large file, and then adds the asset to the release."""
+    """Streams the body into a large file, and then adds the asset to the release. A stored file counts toward quotas, so the
+    asset is checked before the body is read, and again before the file is stored."""
     release, headers, files = await _release(req), req.request.headers, req.service.files
     length, content_type = headers.get("content-length", ""), headers.get("content-type") or "application/octet-stream"
     if not (length.isdecimal() and len(length) < 19) or "content-encoding" in headers:
         raise lfs_problem("length-required")
     if not int(length) or max(len(req.query("label")), len(content_type)) > NAME_LENGTH_MAX:
         raise problem("invalid-request", f"The asset is empty, or its label or type exceeds {NAME_LENGTH_MAX} characters.")
-    asset = Asset(0, _file_name(req.query("name")), req.query("label"), content_type, Digest(""), int(length), req.login)
-    _check_right(req, release)
-    check_release(replace(release, assets=(*release.assets, asset)), [])
+    asset = Asset(0, _file_name(req.query("name")), req.query("label"), content_type, _NO_HASH, int(length), req.login)
     body, account = RequestBody(req.request.receive, dict(headers.raw), req.config), req.who.holder.partition("/")[0]
-    try:
-        async with aclosing(body.pieces(asset.size_bytes, "the asset")) as pieces:
-            outcome, file = await files.upload_unhashed(req.register, asset.size_bytes, pieces, by=req.by, account=account)
-    except (BodyRefused, FileRefused, DiskFull) as error:
-        raise ClientDisconnect if isinstance(error, ClientGone) else problem_of(error) from error
-    require_committed(req, outcome)
-    release, asset = await _release(req), replace(asset, sha256=file.sha256)
-    release = await _write(req, release, lambda old, now_ms: replace(old, assets=(*old.assets, replace(asset, id=now_ms))))
-    return req.answer(_shown_asset(req, release, release.assets[-1]), 201)
+
+    def add(old: Release, _: Sequence[Release], now_ms: int) -> Release:
+        return replace(old, assets=tuple(sorted((*old.assets, replace(asset, id=now_ms)), key=attrgetter("id"))))
+
+    async def check() -> None:
+        _check_right(req, release)
+        await req.service.metadata.check(req.register, changing(release, add), asset.size_bytes)
+
+    async def checked(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+        nonlocal release
+        async for piece in pieces:
+            yield piece
+        key = RepoId(f"{req.register.repository} {release.id} {asset.name}")  # a retry must not overtake the first upload
+        await stack.enter_async_context(req.backend.turns.turn(key, req.client))
+        release = await _release(req)
+        await check()
+
+    await check()
+    async with AsyncExitStack() as stack:
+        try:
+            async with aclosing(body.pieces(size := asset.size_bytes, "the asset")) as pieces:
+                outcome, file = await files.upload_unhashed(req.register, size, checked(pieces), by=req.by, account=account)
+        except (BodyRefused, FileRefused, DiskFull) as error:
+            raise ClientDisconnect if isinstance(error, ClientGone) else problem_of(error) from error
+        require_committed(req, outcome)
+        release, asset = await _release(req), replace(asset, sha256=file.sha256)
+        release = await _write(req, release, add, uploaded=asset)
+    return req.answer(_shown_asset(req, release, next(each for each in release.assets if each.name == asset.name)), 201)
 
 
 async def delete_asset(req: ApiRequest) -> Response:
     release, asset = await _asset(req)
-    await _write(req, release, lambda old, _: replace(old, assets=tuple(a for a in old.assets if a != asset)), removes=True)
+    await _write(req, release, lambda old, *_: replace(old, assets=tuple(it for it in old.assets if it.id != asset.id)))
     return req.answer(None, 204)
 
 
@@ -153,39 +178,43 @@ async def _asset(req: ApiRequest) -> tuple[Release, Asset]:
 
 
 def _file_name(given: str) -> str:
-    """Replaces special characters with dots, as GitHub does. The result is safe in a URL and as the name of a local file."""
-    if not 0 < len(name := re.sub(r"[^A-Za-z0-9_+@-]+", ".", given).strip(".")) <= NAME_LENGTH_MAX:
-        raise problem("invalid-request", f"Invalid asset name: must have 1 to {NAME_LENGTH_MAX} letters, digits or symbols.")
+    """Keeps the letters, marks and digits of any script, and replaces other characters with dots, as GitHub does. The result is
+    safe as the name of a local file, and in a URL or a header once it is percent-encoded."""
+    marked = "."
+    for char in given:
+        is_kept = char in "_+@-" or category(char)[0] in ("LN" if marked[-1] == "." else "LMN")  # a mark needs a base
+        marked += char if is_kept and char not in _BLANK_LETTERS else "."
+    if not 0 < len((name := re.sub(r"\.+", ".", marked).strip(".")).encode()) <= NAME_LENGTH_MAX:
+        raise problem("invalid-request", f"Invalid asset name: must have a letter, and at most {NAME_LENGTH_MAX} bytes.")
     return name
 
 
 async def _save(req: ApiRequest, old: Release, asked: _Fields) -> Release:
-    """Creates or edits a release. Publishing may create the tag, so the request is validated before that step."""
+    """Creates or edits a release. If publishing creates the tag, one change writes both."""
     if asked.generate_release_notes or asked.discussion_category_name:
         raise problem("invalid-request", "Cannot generate notes or discussions: gitquorum has no pull requests or discussions.")
     req.service.metadata.check_level()
-    _check_right(req, old, new := asked.applied(old, 1))
+    _check_right(req, old, new := asked.applied(old, (), 1))
     check_release(new, await visible_releases(req))
-    if not new.draft and (new.tag != old.tag or not old.published_ms):
-        await _ensure_tag(req, new)
-    return await _write(req, old, asked.applied)
+    tag = await _missing_tag(req, new) if not new.draft and (new.tag != old.tag or not old.published_ms) else None
+    return await _write(req, old, asked.applied, tag=tag)
 
 
-async def _ensure_tag(req: ApiRequest, release: Release) -> None:
-    async def build(ref: RefName, old: str) -> CallResult:
-        if not (oid := old or await commit_of(req, release.target)):
-            raise problem("invalid-request", f"Invalid target_commitish: there is no branch or commit {release.target}.")
-        return CallResult(oid=oid)
-
+async def _missing_tag(req: ApiRequest, release: Release) -> NewTag | None:
+    """Returns the tag to create for the release, or ``None`` if it exists."""
     ref = _tag_ref(release)
     if req.service.outposts.of(req.register.repository):  # do not create the tag: an outpost may already have a different one
         for _ in range(TAG_POLLS):
             if ref in req.register.refs:
-                return
+                return None
             await asyncio.sleep(TAG_POLL_S)
             await req.read_repository()
         raise problem("conflict", f"The tag {release.tag} has not reached the home region. Push the tag, and try again.")
-    await write_ref(req, ref, build)
+    if ref in req.register.refs:
+        return None
+    if not (oid := await commit_of(req, release.target)):
+        raise problem("invalid-request", f"Invalid target_commitish: there is no branch or commit {release.target}.")
+    return NewTag(ref, Oid(oid), partial(push_release, req))
 
 
 def _tag_ref(release: Release) -> RefName:
@@ -201,11 +230,14 @@ def _check_right(req: ApiRequest, *releases: Release) -> None:
             raise problem("forbidden", f"The tag {ref.removeprefix('refs/tags/')} is {reason}.")
 
 
-async def _write(req: ApiRequest, old: Release, change: Callable[[Release, int], Release], *, removes: bool = False) -> Release:
+async def _write(
+    req: ApiRequest, old: Release, change: Change, *, tag: NewTag | None = None, uploaded: Asset | None = None
+) -> Release:
     _check_right(req, old)
-    outcome, line = await req.service.metadata.write(await req.target(), changing(old, change, removes=removes), by=req.by)
+    edit = changing(old, change, tag=tag, uploaded=uploaded)
+    outcome, release = await req.service.metadata.write(await req.target(), edit, by=req.by)
     require_committed(req, outcome)
-    return msgspec.json.decode(line, type=Release)
+    return release
 
 
 def _shown(req: ApiRequest, release: Release) -> Json:

@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from typing import Annotated
 
-import msgspec
 from msgspec import Meta, Struct
 from starlette.responses import Response
 
@@ -37,10 +36,10 @@ async def create(req: ApiRequest) -> Response:
         if not (commit := await commit_of(req, word)):
             raise problem("invalid-request", f"No commit found for SHA: {word}")
     status = Status(commit, asked.state, asked.context or "default", asked.description, asked.target_url or None, req.login)
-    outcome, line = await req.service.metadata.write(name, statuses.adding(status), by=req.by)
+    outcome, status = await req.service.metadata.write(name, statuses.adding(status), by=req.by)
     require_committed(req, outcome)
     req.headers["location"] = f"{req.api_url}/statuses/{commit}"
-    return req.answer(_with_creator(req, msgspec.json.decode(line, type=Status)), 201)
+    return req.answer(_with_creator(req, status), 201)
 
 
 async def index(req: ApiRequest) -> Response:

@@ -1,71 +1,38 @@
-"""Releases as lines of a log. Each line holds a whole release, and replaces the earlier lines with the same ID."""
+"""Reads and edits the releases of a repository. ``release_formats.py`` stores them."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
+from operator import attrgetter
 
-import msgspec
-from msgspec import Struct, structs
+from msgspec import structs
 
 from node.ports.errors import EditRefused
-from node.protocol.model.ids import Digest
-from node.protocol.model.lfs import LargeFile
-from node.protocol.model.metadata_refs import RELEASES_REF
+from node.protocol.model.metadata_refs import RELEASES_REF, TREE_LEVEL_REF
 from node.protocol.model.register import Register
-from node.service.metadata.chains import LogKind
-from node.service.metadata.store import LOOP_BYTES_MAX, Edit, MetadataStore
+from node.protocol.model.times import AGREE_MS
+from node.service.metadata import trees
+from node.service.metadata.commits import LOOP_BYTES_MAX, Commit
+from node.service.metadata.edits import Applied, Attempt, Edit, NewTag
+from node.service.metadata.latest import latest_of
+from node.service.metadata.records import Asset, Release
+from node.service.metadata.release_formats import encoded, releases_in, written
+from node.service.metadata.store import MetadataStore
 
-LOG_BYTES_MAX = 16 * 1024**2
+__all__ = ["Asset", "Change", "Release", "changing", "check_release", "latest_of", "read_releases"]
+
+TEXT_BYTES_MAX = 16 * 1024**2
 ASSETS_MAX = 1000
 
-
-class Asset(Struct, frozen=True):
-    id: int
-    """The time of the upload in milliseconds, increased if necessary to make it unique in the repository."""
-    name: str
-    label: str | None
-    content_type: str
-    sha256: Digest
-    size_bytes: int
-    uploader: str
-
-
-class Release(Struct, frozen=True, omit_defaults=True):
-    id: int
-    """The creation time in milliseconds, increased if necessary to make it unique in the repository."""
-    tag: str
-    target: str
-    """The branch or commit to tag if the release's tag does not exist yet."""
-    author: str
-    name: str | None = None
-    body: str | None = None
-    draft: bool = False
-    prerelease: bool = False
-    published_ms: int = 0
-    updated_ms: int = 0
-    latest_ms: int = 0
-    """When the release was last marked as the latest release, or 0 if it must not become the latest automatically."""
-    assets: tuple[Asset, ...] = ()
-    deleted: bool = False
-
-    @property
-    def address(self) -> str:
-        """The release's name in page URLs. A draft is named by its ID, because several drafts may have the same tag."""
-        return f"untagged-{self.id}" if self.draft else self.tag
-
-
-_DECODER = msgspec.json.Decoder(Release)
+Change = Callable[[Release, Sequence[Release], int], Release]
+"""Takes the release, all releases, and a time in milliseconds that is no ID yet. Returns the changed release."""
 
 
 async def read_releases(store: MetadataStore, register: Register) -> list[Release]:
     """Returns all releases: drafts first, and then the most recently published."""
-    text = (await store.read(register, [RELEASES_REF]))[RELEASES_REF]
-    found = _current(text) if len(text) <= LOOP_BYTES_MAX else await asyncio.to_thread(_current, text)
-    return sorted(found, key=lambda release: (release.draft, release.published_ms, release.id), reverse=True)
-
-
-def latest_of(releases: Iterable[Release]) -> Release | None:
-    full = (release for release in releases if not (release.draft or release.prerelease))
-    return max(full, key=lambda release: (release.latest_ms, release.published_ms), default=None)
+    tip = (await store.loader.tips(register, [RELEASES_REF]))[RELEASES_REF]
+    is_slow = tip and tip.decoded is None and tip.size_bytes > LOOP_BYTES_MAX
+    found = await asyncio.to_thread(releases_in, tip) if is_slow else releases_in(tip)
+    return sorted(found, key=attrgetter("draft", "published_ms", "id"), reverse=True)
 
 
 def check_release(release: Release, releases: Sequence[Release]) -> None:
@@ -78,40 +45,46 @@ def check_release(release: Release, releases: Sequence[Release]) -> None:
         raise EditRefused(f"a release may have at most {ASSETS_MAX:,} assets")
 
 
-def changing(start: Release, change: Callable[[Release, int], Release], *, removes: bool = False) -> Edit:
-    """Returns an edit that changes the given release, or creates it if its ID is 0. The ``change`` callback receives the
-    current release and a timestamp in milliseconds. The timestamp is greater than every ID in use."""
+def changing(start: Release, change: Change, *, tag: NewTag | None = None, uploaded: Asset | None = None) -> Edit[Release]:
+    """Returns an edit that changes the given release, or creates it if its ID is 0. If the edit adds an asset whose file has
+    been ``uploaded``, no quota applies: the caller has checked it before the upload, and the file already counts."""
 
-    def line(text: bytes, register: Register, now_ms: int) -> bytes:
-        if not register.refs:  # the first push may still choose the object format
+    def apply(tip: Commit | None, attempt: Attempt) -> Applied[Release]:
+        if not attempt.register.refs:  # the first push may still choose the object format
             raise EditRefused("the repository is empty; push a commit first")
-        releases = _current(text)
-        now_ms = max(now_ms, max((each.updated_ms for each in releases), default=0) + 1)
-        old = next((each for each in releases if each.id == start.id), None) if start.id else structs.replace(start, id=now_ms)
-        if old is None or (old.tag, old.draft) != (start.tag, start.draft):  # the caller's checks assumed these values
+        releases = releases_in(tip)
+        now_ms, old = _unused_ms(releases, attempt.now.best_ms), next((it for it in releases if it.id == start.id), None)
+        if start.id and (old is None or (old.tag, old.draft) != (start.tag, start.draft)):  # the caller's checks assumed these
             raise EditRefused("another request has changed or deleted the release; try again")
-        new = structs.replace(change(old, now_ms), updated_ms=now_ms)
+        new = structs.replace(change(old or structs.replace(start, id=now_ms), releases, now_ms), updated_ms=now_ms)
         check_release(new, releases)
-        if any(asset.sha256 not in register.files for asset in set(new.assets) - set(old.assets)):
+        if uploaded and uploaded.sha256 not in attempt.register.files:
             raise EditRefused("the asset's file is no longer in the repository; upload it again")
-        if not removes and len(text) > LOG_BYTES_MAX // 2 and len(_encoded([*releases, new])) > LOG_BYTES_MAX:
-            raise EditRefused(f"the releases exceed the limit of {LOG_BYTES_MAX >> 20} MiB of text; delete old releases")
-        return _encoded([new])
+        shrinks = old is not None and _is_smaller(new, old)
+        tip = written(tip, old, new, attempt, shrinks=shrinks)
+        releases = releases_in(tip)
+        if not shrinks and tip.size_bytes > TEXT_BYTES_MAX and len(encoded(releases)) > TEXT_BYTES_MAX:
+            raise EditRefused(f"the releases exceed the limit of {TEXT_BYTES_MAX >> 20} MiB of text; delete old releases")
+        return Applied(tip, new, shrinks or bool(uploaded), TREE_LEVEL_REF if trees.is_folder(tip) else None)
 
-    return Edit(RELEASES_REF, _KIND, line, removes)
+    return Edit(RELEASES_REF, apply, tag)
+
+
+def _unused_ms(releases: Sequence[Release], now_ms: int) -> int:
+    """Returns the time, increased to follow the latest edit and to be no ID. An edit by a fast clock is not followed."""
+    now_ms = max([now_ms, *(each.updated_ms + 1 for each in releases if now_ms <= each.updated_ms <= now_ms + AGREE_MS)])
+    used = {each.id for each in releases if each.id >= now_ms}
+    used.update(asset.id for each in releases if each.assets and each.assets[-1].id >= now_ms for asset in each.assets)
+    while now_ms in used:
+        now_ms += 1
+    return now_ms
+
+
+def _is_smaller(new: Release, old: Release) -> bool:
+    if new.deleted or len(new.assets) != len(old.assets):
+        return new.deleted or len(new.assets) < len(old.assets)
+    return len(encoded([new])) < len(encoded([old]))
 
 
 def _duplicate(resource: str, field: str) -> dict[str, str]:
     return {"resource": resource, "code": "already_exists", "field": field}
-
-
-def _current(text: bytes) -> list[Release]:
-    return [release for release in {each.id: each for each in _DECODER.decode_lines(text)}.values() if not release.deleted]
-
-
-def _files_in(lines: bytes) -> Iterable[LargeFile]:
-    return (LargeFile(asset.sha256, asset.size_bytes) for release in _current(lines) for asset in release.assets)
-
-
-_encoded = msgspec.json.Encoder().encode_lines
-_KIND = LogKind(lambda text, now_ms: _encoded(_current(text)), LOG_BYTES_MAX, _files_in)

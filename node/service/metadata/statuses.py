@@ -1,74 +1,61 @@
-"""Commit statuses as lines of a log. The first byte of a commit's ID selects one of 256 logs.
+"""Commit statuses as lines of a log (``chains.py``). The first byte of a commit's ID selects one of 256 logs.
 
-The statuses of a commit expire together. If they expired one by one, a failed check could vanish and leave a success behind.
+Only compaction removes statuses (``retention.py``), so a read does not depend on any clock.
 """
 
-from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Literal
+import asyncio
+from collections.abc import Collection, Mapping, Sequence
+from typing import get_args
 
 import msgspec
-from msgspec import Struct, structs
+from msgspec import structs
 
 from node.ports.errors import EditRefused
 from node.protocol.model.ids import RefName
 from node.protocol.model.metadata_refs import STATUSES_PREFIX
 from node.protocol.model.register import Register
-from node.service.metadata.chains import LogKind
-from node.service.metadata.store import Edit, MetadataStore
+from node.service.metadata import chains, retention
+from node.service.metadata.commits import LOOP_BYTES_MAX, Commit, size_bytes_of
+from node.service.metadata.edits import Applied, Attempt, Edit
+from node.service.metadata.records import State, Status
+from node.service.metadata.retention import DECODER, encoded, latest
+from node.service.metadata.store import MetadataStore
 
-KEEP_MS = 400 * 86_400_000
-"""How long a commit's statuses are kept after its last status."""
-LOG_BYTES_MAX = 512 * 1024
+__all__ = ["State", "Status", "adding", "combined_state", "has_statuses", "latest", "of_commits"]
+
 CONTEXTS_MAX = 1000
-HISTORY_MAX = 500
-"""Compaction keeps this many of a commit's newest statuses, and also the latest status of every context."""
-
-State = Literal["error", "failure", "pending", "success"]
 
 
-class Status(Struct, frozen=True, array_like=True, gc=False):
-    commit: str
-    state: State
-    context: str
-    description: str | None
-    target_url: str | None
-    creator: str
-    id: int = 0
-    """The time in milliseconds, followed by the first byte of the commit's ID. IDs increase within a log."""
+def adding(status: Status) -> Edit[Status]:
+    def apply(tip: Commit | None, attempt: Attempt) -> Applied[Status]:
+        messages, now = chains.messages_of(tip), attempt.now
+        _check_room(status, messages, size_bytes_of(tip))
+        last_id = DECODER.decode(messages[0][messages[0].rfind(b"\n", 0, -1) + 1 :]).id if messages and messages[0] else 0
+        id_ms = max(now.best_ms, (last_id >> 8) + 1)
+        new = structs.replace(
+            status,
+            id=id_ms << 8 | int(status.commit[:2], 16),
+            created_ms=0 if id_ms == now.best_ms else now.best_ms,
+            kept_from_ms=0 if now.agreed else now.latest_ms,
+        )
+        return Applied(attempt.builder.commit(*chains.appended(tip, encoded([new]))), new)
 
-    @property
-    def at_ms(self) -> int:
-        return self.id >> 8
-
-
-_DECODER = msgspec.json.Decoder(Status)
-
-
-def adding(status: Status) -> Edit:
-    def line(text: bytes, register: Register, now_ms: int) -> bytes:
-        may_be_full = text.count(_beginning(status.commit)) >= CONTEXTS_MAX
-        if may_be_full and len(latest([status, *_of_commit(text, status.commit, now_ms)])) > CONTEXTS_MAX:
-            raise EditRefused(f"a commit may have at most {CONTEXTS_MAX:,} contexts")
-        last_ms = _DECODER.decode(text[text.rfind(b"\n", 0, -1) + 1 :]).at_ms if text else 0
-        return _encoded([structs.replace(status, id=max(now_ms, last_ms + 1) << 8 | int(status.commit[:2], 16))])
-
-    return Edit(_ref_of(status.commit), _KIND, line)
+    return Edit(_ref_of(status.commit), apply)
 
 
 async def of_commits(store: MetadataStore, register: Register, commits: Collection[str]) -> Mapping[str, Sequence[Status]]:
     """Returns the statuses of each commit, newest first."""
-    logs, now_ms = await store.read(register, set(map(_ref_of, commits))), store.now_ms()
-    return {commit: _of_commit(logs[_ref_of(commit)], commit, now_ms) for commit in commits}
+    tips = await store.loader.tips(register, set(map(_ref_of, commits)))
+
+    def read() -> Mapping[str, Sequence[Status]]:
+        return {commit: _of_commit(chains.messages_of(tips[_ref_of(commit)]), commit) for commit in commits}
+
+    return read() if sum(map(size_bytes_of, tips.values())) <= 8 * LOOP_BYTES_MAX else await asyncio.to_thread(read)
 
 
 async def has_statuses(store: MetadataStore, register: Register, commit: str) -> bool:
-    return _beginning(commit) in (await store.read(register, [ref := _ref_of(commit)]))[ref]
-
-
-def latest(statuses: Sequence[Status]) -> list[Status]:
-    """Returns the latest status of each context, ignoring the context's case. ``statuses`` must be sorted newest first."""
-    return list({status.context.casefold(): status for status in reversed(statuses)}.values())
+    tip = (await store.loader.tips(register, [ref := _ref_of(commit)]))[ref]
+    return any(_beginning(commit) in message for message in chains.messages_of(tip))
 
 
 def combined_state(current: Collection[Status]) -> State:
@@ -76,44 +63,36 @@ def combined_state(current: Collection[Status]) -> State:
     return "failure" if states & {"error", "failure"} else "success" if states == {"success"} else "pending"
 
 
+def _check_room(status: Status, messages: Sequence[bytes], size_bytes: int) -> None:
+    """Raises ``EditRefused`` if there is no room for a new context. The log is decoded only if it is near a limit."""
+    beginnings = [_beginning(status.commit, state, status.context) for state in get_args(State)]
+    if any(beginning in message for message in messages for beginning in beginnings):
+        return
+    beginning = _beginning(status.commit)
+    if size_bytes <= retention.LOG_BYTES_MAX and sum(message.count(beginning) for message in messages) < CONTEXTS_MAX:
+        return
+    contexts = {each.context.casefold() for each in _of_commit(messages, status.commit)}
+    if status.context.casefold() in contexts:
+        return
+    if len(contexts) >= CONTEXTS_MAX:
+        raise EditRefused(f"a commit may have at most {CONTEXTS_MAX:,} contexts")
+    if size_bytes > retention.LOG_BYTES_MAX:
+        raise EditRefused(
+            f"the commits that begin with {status.commit[:2]} have over {retention.LOG_BYTES_MAX >> 20} MiB of statuses "
+            "that cannot expire; delete their branches and tags, or set their failed and pending contexts to success"
+        )
+
+
 def _ref_of(commit: str) -> RefName:
     return RefName(STATUSES_PREFIX + commit[:2])
 
 
-def _beginning(commit: str) -> bytes:
-    """Returns the prefix of this commit's log lines. The prefix cannot occur in mid-line, because JSON escapes quotes."""
-    return b'["%b",' % commit.encode()
+def _beginning(*fields: str) -> bytes:
+    """Returns the prefix of the lines with these first fields. It cannot occur in mid-line, because JSON escapes quotes."""
+    return msgspec.json.encode(fields)[:-1] + b","
 
 
-def _of_commit(text: bytes, commit: str, now_ms: int) -> list[Status]:
-    lines = (_beginning(commit) + part[: part.index(b"\n")] for part in text.split(_beginning(commit))[:0:-1])
-    return list(_unexpired(map(_DECODER.decode, lines), now_ms))
-
-
-def _unexpired(statuses: Iterable[Status], now_ms: int) -> Iterator[Status]:
-    """Filters one commit's statuses (newest first), dropping expired ones. A new status does not revive expired statuses."""
-    for status in statuses:
-        if now_ms - status.at_ms > KEEP_MS:
-            return
-        now_ms = status.at_ms
-        yield status
-
-
-def _compacted(text: bytes, now_ms: int) -> bytes:
-    """Drops expired statuses. If the log is full, also drops the least recently updated commits until 25% of it is free."""
-    by_commit = defaultdict[str, list[Status]](list)
-    for status in reversed(_DECODER.decode_lines(text)):
-        by_commit[status.commit].append(status)
-    kept, room = list[Status](), LOG_BYTES_MAX * 3 // 4 if len(text) > LOG_BYTES_MAX else LOG_BYTES_MAX
-    for statuses in by_commit.values():
-        needed = list(_unexpired(statuses, now_ms))
-        if len(needed) > HISTORY_MAX:
-            needed = list({*needed[:HISTORY_MAX], *latest(needed)})
-        if (room := room - len(_encoded(needed))) < 0 and kept:
-            break
-        kept += needed
-    return _encoded(sorted(kept, key=lambda status: status.id))
-
-
-_encoded = msgspec.json.Encoder().encode_lines
-_KIND = LogKind(_compacted, LOG_BYTES_MAX)
+def _of_commit(messages: Sequence[bytes], commit: str) -> list[Status]:
+    beginning = _beginning(commit)
+    parts = (part for message in messages for part in message.split(beginning)[:0:-1])
+    return [DECODER.decode(beginning + part[: part.index(b"\n")]) for part in parts]

@@ -1,67 +1,57 @@
-"""Reads and writes the logs in a repository's metadata refs (``chains.py``).
+"""Writes a repository's metadata refs.
 
 A write is an ordinary change that moves a ref by compare-and-set, so a committed write is as durable as a push. Queued writes
 with the same credential share one request and one pack. If another node moves the ref first, the write is rebuilt.
-Branch protection and ``pre_receive`` do not apply. Recently used logs are cached, so most writes start no process.
+Branch protection and ``pre_receive`` apply only to a tag that the write creates.
 """
 
 import asyncio
 import random
-from collections import OrderedDict, defaultdict
-from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
-from contextlib import aclosing
+from collections import defaultdict
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import takewhile
+from typing import Any, NamedTuple
 
 from node.access.rules import Credential, Right
-from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.membership.upgrade import UpgradeRefused
-from node.ports.errors import Busy, EditRefused, FetchFailed
-from node.ports.object_reader import Log
+from node.ports.errors import Busy, EditRefused, QuotaExceeded, ReadUnavailable
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.levels import too_low
 from node.protocol.messages import InlinePack, inline_bytes_max
 from node.protocol.model.change import ChangeKind, PackRef, RefUpdate, Request
-from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId, TxnId
-from node.protocol.model.metadata_refs import METADATA_LEVEL
+from node.protocol.model.ids import ZERO_OID, RefName, RepoId, TxnId
+from node.protocol.model.metadata_refs import METADATA_LEVEL, RELEASES_REF, STATUSES_PREFIX, TREE_LEVEL_REF
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
 from node.replica.parts import Environment, Storage
 from node.replica.transfer.distribute import Distributor
 from node.service.access.authorizer import Access
-from node.service.metadata.chains import DEPTH_MAX, LOG_FORMAT, Chain, LogKind, PackBuilder, parse_chains
+from node.service.metadata import chains, retention
+from node.service.metadata.commits import LOOP_BYTES_MAX, Commit, PackBuilder, size_bytes_of
+from node.service.metadata.edits import Applied, Attempt, Edit, NewTag, Value
+from node.service.metadata.loader import Loader
 from node.service.read.contents import RepositoryContents
 from node.service.read.reads import Consistency, Reads
+from node.service.write.command import Command
 from node.service.write.quotas import QuotaService
 from node.service.write.writes import Writes
 
-CACHE_BYTES_MAX, ENTRY_BYTES = 32 * 1024**2, 400
-"""The size of the cache, and the memory overhead per entry."""
-LOOP_BYTES_MAX = 128 * 1024
-"""Logs of up to this size are processed on the event loop."""
 BATCH_MAX, WAITING_MAX = 64, 512
 PATIENCE_S, PAUSE_S = 20.0, 0.01
 """The total time limit for a write, and the maximum pause before retrying after a conflict with another node."""
 
 
-@dataclass(frozen=True, slots=True)
-class Edit:
-    """One line to append to the log in ``ref``."""
-
-    ref: RefName
-    kind: LogKind
-    line: Callable[[bytes, Register, int], bytes]
-    """A callback that builds the new line. It receives the log, the repository and the time in milliseconds. It runs once per
-    attempt, and may raise ``EditRefused``."""
-    removes: bool = False
-    """Whether the line removes data. The log is then compacted at once, and quotas do not apply."""
-
-
 @dataclass(slots=True, eq=False)
 class _Write:
-    edit: Edit
-    line: bytes = b""
+    edit: Edit[Any]
+    alone: bool
+    """Whether the write needs a request of its own."""
+    applied: Applied[Any] | EditRefused | None = None
+    """The result of the latest attempt, which may not be stored yet."""
     result: Outcome | Exception | None = None
 
 
@@ -70,9 +60,20 @@ class _Queue:
     writes: list[_Write] = field(default_factory=list)
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
 
+    def batch(self) -> Sequence[_Write]:
+        waiting = [write for write in self.writes if write.result is None][:BATCH_MAX]
+        return list(takewhile(lambda write: not write.alone, waiting)) or waiting[:1]
+
+
+class _Built(NamedTuple):
+    tips: Mapping[RefName, Commit]
+    updates: tuple[RefUpdate, ...]
+    pack: PackRef
+    content: InlinePack
+
 
 class MetadataStore:
-    """Serves this node's reads and writes of statuses and releases. Methods raise ``NodeError``."""
+    """Serves this node's writes of statuses and releases. Methods raise ``NodeError``."""
 
     def __init__(
         self,
@@ -85,28 +86,29 @@ class MetadataStore:
         access: Access,
         quotas: QuotaService,
     ) -> None:
-        self._env, self._storage, self._distributor, self._contents = env, storage, distributor, contents
+        self._env, self._storage, self._distributor = env, storage, distributor
         self._reads, self._writes, self._access, self._quotas = reads, writes, access, quotas
-        self._queues = defaultdict[tuple[RepoId, Credential], _Queue](_Queue)
-        self._cache = OrderedDict[Oid | None, Chain]()
-        self._cache_bytes = 0
-        self._limiter = ConcurrencyLimiter("reads of statuses and releases", at_once=4, at_once_each=2, waiting=512, wait_s=10)
-
-    def now_ms(self) -> int:
-        return self._env.clock.wall_ms()
+        self._queues = defaultdict[tuple[RepoId, Credential, bool], _Queue](_Queue)
+        """Releases have their own queue, so that statuses never wait for ``pre_receive``."""
+        self.loader = Loader(storage, contents)
 
     def check_level(self) -> None:
         if (active := self._storage.journal.levels.current.active) < METADATA_LEVEL:
             raise UpgradeRefused(too_low("storing statuses and releases", METADATA_LEVEL, active))
 
-    async def read(self, register: Register, refs: Collection[RefName]) -> Mapping[RefName, bytes]:
-        """Returns the log in each ref. The caller checks rights."""
-        return {ref: chain.text for ref, chain in (await self._chains(register, refs)).items()}
+    async def check(self, register: Register, edit: Edit[Any], more_bytes: int) -> None:
+        """Raises if the edit would be refused now, or if it exceeds a quota together with ``more_bytes``. Writes nothing."""
+        write = _Write(edit, alone=True)
+        if built := await self._build(register, [write], tight=True):
+            await self._quotas.check(register.repository, size_of(built.pack) + more_bytes)
+        elif isinstance(write.result, EditRefused):
+            raise write.result
 
-    async def write(self, name: RepositoryName, edit: Edit, *, by: Credential) -> tuple[Outcome, bytes]:
-        """Applies the edit to this node's newest copy of the log. Returns the outcome (never REJECTED) and the new line."""
+    async def write(self, name: RepositoryName, edit: Edit[Value], *, by: Credential) -> tuple[Outcome, Value]:
+        """Applies the edit to this node's newest copy. The outcome is REJECTED only if the edit's tag is refused."""
         self.check_level()
-        queue, write, clock = self._queues[name.key, by], _Write(edit), self._env.clock
+        key = name.key, by, edit.ref == RELEASES_REF
+        queue, write, clock = self._queues[key], _Write(edit, alone=bool(edit.tag)), self._env.clock
         if len(queue.writes) >= WAITING_MAX:
             raise Busy("too many statuses and releases are waiting to be written; try again later")
         queue.writes.append(write)
@@ -117,44 +119,89 @@ class MetadataStore:
                     if write.result is None and clock.now() > give_up_at:
                         raise Busy("too many statuses and releases are being written at once; nothing was written, try again")
                     if write.result is None:
-                        await self._write_batch(name, by, [each for each in queue.writes if each.result is None][:BATCH_MAX])
+                        await self._write_batch(name, by, queue.batch())
         finally:
             queue.writes.remove(write)
             if not queue.writes:
-                del self._queues[name.key, by]
+                del self._queues[key]
         if isinstance(write.result, Exception):
             raise write.result
-        return write.result, write.line
+        assert isinstance(write.applied, Applied)
+        return write.result, write.applied.value
 
     async def _write_batch(self, name: RepositoryName, by: Credential, batch: Sequence[_Write]) -> None:
-        """Submits the batch, and sets the result of each write. A write that must be rebuilt and retried gets no result."""
-        txn, is_retry = self._env.entropy.txn_id(), any(write.line for write in batch)
+        """Makes one attempt, and sets the result of each write. A write that must be rebuilt and retried gets no result."""
+        txn, is_retry = self._env.entropy.txn_id(), any(write.applied for write in batch)
         try:
             await asyncio.sleep(random.uniform(0, PAUSE_S) if is_retry else 0)
             register = await self._reads.read(name, Consistency.LINEARIZABLE if is_retry else Consistency.LOCAL)
-            old = await self._chains(register, {write.edit.ref for write in batch})
-            build = partial(_build, register, old, batch, self.now_ms())
-            is_small = all(len(chain.text) <= LOOP_BYTES_MAX for chain in old.values())
-            new, builder = build() if is_small else await asyncio.to_thread(build)
-            if not new:
+            if not (built := await self._build(register, batch, tight=False)):
                 return
-            pack, content = builder.finish()
-            updates = tuple(RefUpdate(ref, old[ref].tip or ZERO_OID, chain.tip or ZERO_OID) for ref, chain in new.items())
-            with await self._quotas.reserve(name.key, 0 if all(each.edit.removes for each in batch) else size_of(pack)):
-                outcome = await self._submit(name, by, register, txn, updates, pack, content)
-        except BaseException as error:  # a cancelled change may still commit, so the other writers must not retry it
+            try:
+                reservation = await self._quotas.reserve(name.key, size_of(built.pack))
+            except QuotaExceeded:
+                if len(batch) > 1:  # some of the writes may fit, or may be exempt
+                    for write in batch:
+                        write.alone = True
+                    return
+                if not (built := await self._build(register, batch, tight=True)):
+                    return
+                is_exempt = isinstance(batch[0].applied, Applied) and batch[0].applied.exempt
+                reservation = await self._quotas.reserve(name.key, 0 if is_exempt else size_of(built.pack))
+            with reservation:
+                outcome: Outcome | None
+                if (tag := batch[0].edit.tag) and tag.ref not in register.refs:
+                    outcome = await self._push(name, register, built, tag)
+                else:
+                    outcome = await self._submit(name, by, register, txn, built)
+                    outcome = None if outcome.kind is OutcomeKind.REJECTED else outcome
+        except Exception as error:
             for write in batch:
-                write.result = write.result or (error if isinstance(error, Exception) else Outcome(OutcomeKind.UNKNOWN, txn))
+                write.result = error
+        except BaseException:  # a cancelled change may still commit, so the other writers must not retry it
+            _settle(batch, Outcome(OutcomeKind.UNKNOWN, txn))
             raise
-        if outcome.kind is OutcomeKind.REJECTED:
-            return
-        committed = outcome.kind is OutcomeKind.COMMITTED
-        stale = dict(outcome.rejections) if committed else {}  # an undecided request may still write any of its refs
-        for write in batch:
-            write.result = write.result or (None if write.edit.ref in stale else outcome)
-        for ref in new.keys() - stale if committed else ():
-            self._forget(old[ref].tip)
-            self._remember(new[ref])
+        else:
+            for ref in built.tips.keys() & _settle(batch, outcome) if outcome else ():
+                self.loader.remember(name.key, ref, built.tips[ref])
+
+    async def _build(self, register: Register, batch: Sequence[_Write], *, tight: bool) -> _Built | None:
+        """Applies the writes, and sets their ``applied``. If all are refused, sets their results and returns ``None``."""
+        old = await self.loader.tips(register, {write.edit.ref for write in batch})
+        compactions = {} if tight else {ref: await self._compaction(register, ref, tip) for ref, tip in old.items()}
+        now, level = self._env.clock.bounds(), self._storage.journal.levels.current.active
+        attempt = Attempt(register, PackBuilder(register.object_format, now.best_ms), now, level, tight)
+        build = partial(_built, attempt, old, compactions, batch)
+        is_small = sum(map(size_bytes_of, old.values())) <= LOOP_BYTES_MAX and not any(compactions.values())
+        if not (built := build() if is_small else await asyncio.to_thread(build)):
+            for write in batch:
+                write.result = write.applied if isinstance(write.applied, EditRefused) else None
+        return built
+
+    async def _compaction(self, register: Register, ref: RefName, tip: Commit | None) -> Callable[[], bytes] | None:
+        """If a log of statuses is due for compaction, returns a function that computes the new log."""
+        is_full = size_bytes_of(tip) > retention.LOG_BYTES_MAX
+        if not (ref.startswith(STATUSES_PREFIX) and (is_full or chains.has_doubled(tip))):
+            return None
+        now, logs = None, [RefName(f"{STATUSES_PREFIX}{number:02x}") for number in range(retention.LOGS)]
+        with suppress(ReadUnavailable):
+            now = await self._env.clock.confirmed()
+        crowded = is_full or (
+            size_bytes_of(tip) > retention.share_bytes()
+            and await self.loader.exceed(register, logs, retention.REPOSITORY_BYTES_MAX)
+        )
+        newest = await self._reads.read(RepositoryName.parse(register.name), Consistency.LINEARIZABLE)
+        return lambda: retention.compacted(chains.text_of(tip), newest, now, crowded=crowded)
+
+    async def _push(self, name: RepositoryName, register: Register, built: _Built, tag: NewTag) -> Outcome | None:
+        """Writes the metadata with its tag. Returns ``None`` if another write came first. The tag is the first update, so that
+        history shows the request as a push."""
+        commands = [Command(tag.ref, ZERO_OID, tag.oid), *(Command(each.ref, each.old, each.new) for each in built.updates)]
+        outcome = await tag.push(commands, built.content.pack)
+        if outcome.kind is not OutcomeKind.REJECTED:
+            return outcome
+        refs = (await self._reads.read(name, Consistency.LINEARIZABLE)).refs
+        return outcome if all(refs.get(RefName(it.ref)) == register.refs.get(RefName(it.ref)) for it in commands) else None
 
     async def _submit(
         self,
@@ -162,18 +209,17 @@ class MetadataStore:
         by: Credential,
         register: Register,
         txn: TxnId,
-        updates: tuple[RefUpdate, ...],
-        pack: PackRef,
-        content: InlinePack,
+        built: _Built,
     ) -> Outcome:
         """Submits the pack. A concurrent sweep is harmless, because the pack depends only on the refs' current commits (K3)."""
+        updates, pack, content = built.updates, built.pack, built.content
 
         async def part(index: bool, offset: int) -> AsyncIterator[bytes]:
             yield (content.index if index else content.pack)[offset:]
 
         admit, inline_bytes = partial(self._access.require, by, Right.WRITE, name.key), 0
         actor, me, marked, dropped = (await admit()).name, self._env.config.me, register.marked, register.dropped
-        request = Request(txn, actor, me, self.now_ms(), updates, packs=(pack,), marked=marked, dropped=dropped)
+        request = Request(txn, actor, me, self._env.clock.wall_ms(), updates, packs=(pack,), marked=marked, dropped=dropped)
         if size_of(pack) <= inline_bytes_max(self._storage.journal.levels.current.active):
             await self._storage.store.stage_inline([(pack, content)])
             inline_bytes = size_of(pack)
@@ -181,56 +227,39 @@ class MetadataStore:
             await self._storage.store.stage_downloaded(pack, part)
             if problem := await self._distributor.on_peers(register, (pack,), lambda line: None):
                 return Outcome(OutcomeKind.ABORTED, txn, self._env.config.write_quorum, reason=problem, sent=False)
-        after = register.deleted_at_version
-        return await self._writes.submit(ChangeKind.UPDATE, name, request, admit, inline_bytes=inline_bytes, after=after)
-
-    async def _chains(self, register: Register, refs: Collection[RefName]) -> Mapping[RefName, Chain]:
-        tips = {ref: found.oid for ref in refs if (found := register.refs.get(ref))}
-        chains = {tip: self._cache[tip] for tip in tips.values() if tip in self._cache}
-        if missing := sorted(set(tips.values()) - chains.keys()):
-            chains |= await self._load(register, missing)
-        for chain in chains.values():
-            self._remember(chain)
-        return {ref: chains[tips[ref]] if ref in tips else Chain() for ref in refs}
-
-    async def _load(self, register: Register, tips: Sequence[Oid]) -> Mapping[Oid, Chain]:
-        """Reads the chains with one git process."""
-        wanted = Log(tips[0], ZERO_OID, DEPTH_MAX * len(tips), LOG_FORMAT, more_tips=tuple(tips[1:]))
-        async with self._limiter.turn(register.repository):
-            await self._contents.folder(register)
-            try:
-                async with aclosing(self._storage.store.reader.export(register.name, wanted)) as pieces:
-                    output = b"".join([piece async for piece in pieces])
-            except FetchFailed as error:
-                self._contents.doubt(register, str(error))
-                raise
-            return await asyncio.to_thread(parse_chains, output, tips)
-
-    def _remember(self, chain: Chain) -> None:
-        self._forget(chain.tip)
-        self._cache[chain.tip] = chain
-        self._cache_bytes += len(chain.text) + ENTRY_BYTES
-        while self._cache_bytes > CACHE_BYTES_MAX:
-            self._forget(next(iter(self._cache)))
-
-    def _forget(self, tip: Oid | None) -> None:
-        if chain := self._cache.pop(tip, None):
-            self._cache_bytes -= len(chain.text) + ENTRY_BYTES
+        after, atomic = register.deleted_at_version, any(update.ref == TREE_LEVEL_REF for update in updates)
+        return await self._writes.submit(
+            ChangeKind.UPDATE, name, request, admit, atomic=atomic, inline_bytes=inline_bytes, after=after
+        )
 
 
-def _build(
-    register: Register, old: Mapping[RefName, Chain], batch: Sequence[_Write], now_ms: int
-) -> tuple[Mapping[RefName, Chain], PackBuilder]:
-    """Builds each write's log line, or stores the error if the write is refused. Returns the new chains and a pack builder."""
-    builder, new = PackBuilder(register.object_format, now_ms), {}
-    for ref, chain in old.items():
-        writes, lines = [write for write in batch if write.edit.ref == ref], b""
-        for write in writes:
-            try:
-                write.line = write.edit.line(chain.text + lines, register, now_ms)
-                lines += write.line
-            except EditRefused as refused:
-                write.result = refused
-        if lines:
-            new[ref] = builder.extend(chain, lines, writes[0].edit.kind, compact=any(write.edit.removes for write in writes))
-    return new, builder
+def _built(
+    attempt: Attempt,
+    old: Mapping[RefName, Commit | None],
+    compactions: Mapping[RefName, Callable[[], bytes] | None],
+    batch: Sequence[_Write],
+) -> _Built | None:
+    builder, refs, new = attempt.builder, attempt.register.refs, dict[RefName, Commit]()
+    bases = {**old, **{ref: builder.commit(compact()) for ref, compact in compactions.items() if compact}}
+    for write in batch:
+        try:
+            write.applied = applied = write.edit.apply(new.get(write.edit.ref) or bases[write.edit.ref], attempt)
+        except EditRefused as refused:
+            write.applied = refused
+            continue
+        new[write.edit.ref] = applied.tip
+        if applied.needs and applied.needs not in refs:
+            new[applied.needs] = builder.commit(b"")
+    updates = tuple(RefUpdate(ref, refs[ref].oid if ref in refs else ZERO_OID, tip.oid) for ref, tip in new.items())
+    return _Built(new, updates, *builder.finish(new.values())) if new else None
+
+
+def _settle(batch: Sequence[_Write], outcome: Outcome) -> set[RefName]:
+    """Gives the outcome to the writes that it decides, and returns the refs that were written. A refused write is tried again,
+    because its refusal may rest on another write of the batch."""
+    committed = outcome.kind is OutcomeKind.COMMITTED
+    stale = dict(outcome.rejections) if committed else {}  # an undecided request may still write any of its refs
+    decided = [write for write in batch if isinstance(write.applied, Applied) and write.edit.ref not in stale]
+    for write in decided:
+        write.result = outcome
+    return {write.edit.ref for write in decided if committed}

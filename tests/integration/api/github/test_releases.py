@@ -134,7 +134,7 @@ async def test_statuses_and_releases_survive_maintenance_and_a_restore(tmp_path,
             service = here.cluster[outsider].service
             register = await service.reads.read(RepositoryName.parse(WEB), Consistency.LINEARIZABLE)
             assert list(register.files) == [sha256(content).hexdigest()]
-            service.metadata._cache.clear()
+            service.metadata.loader._cache.clear()
             await check("acme/shop")
 
             await shell.run(f"backup {tmp_path / 'saved'}")
@@ -145,7 +145,7 @@ async def test_statuses_and_releases_survive_maintenance_and_a_restore(tmp_path,
             for _ in range(2):
                 await shell.run(f"restore {tmp_path / 'saved'} --only acme/shop --as acme/back")
             for node in here.cluster.nodes:
-                here.cluster[node].service.metadata._cache.clear()
+                here.cluster[node].service.metadata.loader._cache.clear()
             await check("acme/back")
             await api("POST", f"/api/v3/repos/acme/back/statuses/{tip}", {"state": "failure"}, 201)
 
@@ -163,4 +163,4 @@ async def test_an_outpost_forwards_statuses_and_releases_to_the_home_region(tmp_
         await until(lambda: "refs/tags/v1" in regions.refs(), 40, 0.02)
         await api("POST", "releases", {"tag_name": "v1"}, 201)
         await regions.equal("eu")
-        assert [sum(map(is_metadata, regions.register(region).refs)) for region in ("us", "eu")] == [2, 0]
+        assert [sum(map(is_metadata, regions.register(region).refs)) for region in ("us", "eu")] == [3, 0]

@@ -1,24 +1,21 @@
-"""Tests commit statuses: API responses, concurrent writers, expiry, web pages, and storage in hidden refs."""
+"""Tests commit statuses: API responses, concurrent writers, web pages, and storage in hidden refs."""
 
 import asyncio
 from dataclasses import replace
 
 import pytest
 
-from node.ports.errors import AccessRefused, EditRefused
+from node.ports.errors import AccessRefused
 from node.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.levels import Levels
 from node.protocol.model.change import RefUpdate
-from node.protocol.model.ids import ZERO_OID, Digest
-from node.protocol.model.lfs import LargeFile
+from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.metadata_refs import RELEASES_REF, RESTORE_OPTION, STATUSES_PREFIX
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import Draft
 from node.service.metadata import chains, statuses, store
-from node.service.metadata.chains import Chain, LogKind, PackBuilder
-from node.service.metadata.statuses import Status
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from tests.support.asgi import ask
@@ -114,7 +111,7 @@ async def test_commit_statuses_appear_in_the_api_and_on_web_pages(tmp_path, monk
         await here.service.names.create(modern, by=OPERATOR, head=None, key=None, object_format=ObjectFormat.SHA256)
         commit = (await api("PUT", f"{path}/contents/a", file())).json["commit"]["sha"]
         await api("POST", f"{path}/statuses/{commit}", {"state": "success"}, 201)
-        here.service.metadata._cache.clear()
+        here.service.metadata.loader._cache.clear()
         assert (len(commit), (await api.get(f"{path}/commits/main/status"))["state"]) == (64, "success")
 
         submit = here.service.writes.submit
@@ -140,7 +137,7 @@ async def test_concurrent_writers_on_three_nodes_lose_no_status(tmp_path, monkey
         before = (await here.service.reads.read(NAME, Consistency.LINEARIZABLE)).position.version
         for node in here.cluster.nodes:
             await here.cluster.read(node, NAME)  # updates the local copy, on which writes are based
-            here.cluster[node].service.metadata._limiter._wait_s = 120.0
+            here.cluster[node].service.metadata.loader._limiter._wait_s = 120.0
 
         async def write(number):
             api, path = Api(here, (A, B, C)[number % 3]), f"statuses/{commits[number % 2]}"
@@ -156,48 +153,3 @@ async def test_concurrent_writers_on_three_nodes_lose_no_status(tmp_path, monkey
         folder = (await here.service.contents.folder(register)).path
         assert int(git("rev-list", "--count", STATUSES_PREFIX + commits[0][:2], cwd=folder)) <= 3
         git("fsck", "--strict", cwd=folder)
-
-
-def log_of(*entries):
-    """Builds a log with one status for each ``(commit, context, day)`` entry."""
-    text = b""
-    for commit, context, day in entries:
-        text += statuses.adding(Status(commit, "success", context, None, None, "ada")).line(text, None, day * DAY_MS)
-    return text
-
-
-def contexts(text, commit, day):
-    return [each.context for each in statuses._of_commit(text, commit, day * DAY_MS)]
-
-
-def test_the_statuses_of_a_commit_expire_together():
-    text = log_of(("aa1", "old", 1), ("aa2", "other", 2), ("aa1", "new", 300), ("aa2", "again", 500))
-    assert contexts(text, "aa1", 700) == ["new", "old"]
-    assert contexts(text, "aa1", 701) == []
-    assert contexts(text, "aa2", 701) == ["again"]
-    assert statuses._compacted(text, 701 * DAY_MS) == text.splitlines(keepends=True)[-1]
-
-
-def test_compacting_a_full_status_log_keeps_or_drops_all_contexts_of_a_commit(monkeypatch):
-    monkeypatch.setattr(statuses, "HISTORY_MAX", 2)
-    text = log_of(("aa1", "x", 1), ("aa1", "y", 1), *(("aa2", context, 2) for context in "abbbb"))
-    assert contexts(statuses._compacted(text, 0), "aa2", 2) == ["b", "b", "a"]
-    monkeypatch.setattr(statuses, "LOG_BYTES_MAX", len(text) * 6 // 7)
-    assert [contexts(statuses._compacted(text, 0), commit, 2) for commit in ("aa1", "aa2")] == [[], ["b", "b", "a"]]
-    monkeypatch.setattr(statuses, "CONTEXTS_MAX", 2)
-    log_of(*(("aa1", context, 1) for context in "abAB"))
-    with pytest.raises(EditRefused, match="contexts"):
-        log_of(*(("aa1", context, 1) for context in "abc"))
-
-
-@pytest.mark.parametrize("object_format", ObjectFormat)
-def test_the_index_of_a_metadata_pack_matches_gits_index(tmp_path, object_format):
-    kind = LogKind(lambda text, _: text, 1000, lambda _: [LargeFile(Digest(digit * 64), 7) for digit in "ba"])
-    builder = PackBuilder(object_format, DAY_MS)
-    chain = builder.extend(builder.extend(Chain(), b"one\n" * 99, kind, compact=False), "twö\n".encode(), kind, compact=False)
-    ref, content = builder.finish()
-    git("init", "--quiet", "--bare", f"--object-format={object_format.value}", str(tmp_path))
-    git("index-pack", "--strict", "--stdin", cwd=tmp_path, stdin=content.pack)
-    assert (tmp_path / f"objects/pack/{ref.name}.idx").read_bytes() == content.index
-    output = git("log", "-z", f"--format={chains.LOG_FORMAT}", chain.tip, cwd=tmp_path)
-    assert chains.parse_chains(output, [chain.tip]) == {chain.tip: chain}

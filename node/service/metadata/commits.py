@@ -1,0 +1,129 @@
+"""The Git objects behind a metadata ref: commits whose messages hold JSON. They form a chain or a tree.
+
+A commit's Git tree has an LFS pointer for each large file that its message adds, so garbage collection keeps those files (L5).
+One ``git log`` reads a whole ref. The node builds every object itself, so it writes the pack and the index without git.
+
+Reference: gitformat-pack(5).
+"""
+
+import hashlib
+import struct
+import zlib
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import accumulate
+from typing import Any
+
+from node.protocol.messages import InlinePack
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import Digest, Oid
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.object_format import ObjectFormat
+
+LOG_FORMAT = "%H %P%n%B"
+LOOP_BYTES_MAX = 128 * 1024
+"""Refs of up to this size are processed on the event loop."""
+
+_TYPES = {b"commit": 1, b"tree": 2, b"blob": 3}
+
+_Objects = dict[bytes, tuple[bytes, bytes]]
+"""The type and the content of objects, by binary ID."""
+
+
+class Commit:
+    """A commit with its ancestors. ``size_bytes`` and ``count`` total the messages and the commits, including this one."""
+
+    __slots__ = ("count", "decoded", "message", "oid", "parents", "size_bytes")
+
+    def __init__(self, oid: Oid, message: bytes, parents: Sequence["Commit"]) -> None:
+        self.oid, self.message, self.parents = oid, message, parents
+        self.size_bytes: int = len(message) + sum(each.size_bytes for each in parents)
+        self.count: int = 1 + sum(each.count for each in parents)
+        self.decoded: Any = None
+        """What a reader has derived from this commit. A new tip shares its ancestors, so they are decoded only once."""
+
+
+def size_bytes_of(tip: Commit | None) -> int:
+    return tip.size_bytes if tip else 0
+
+
+def parse_commits(output: bytes, tips: Collection[Oid], known: Commit | None = None) -> Mapping[Oid, Commit]:
+    """Parses the output of ``git log -z`` in ``LOG_FORMAT``, which may omit ``known`` and its ancestors. Raises ``KeyError``
+    if another commit is missing."""
+    listed, commits, unseen = {}, dict[str, Commit](), [known] if known else []
+    while unseen:
+        commits[unseen[-1].oid] = commit = unseen[-1]
+        unseen[-1:] = commit.parents
+    for entry in filter(None, output.split(b"\0")):
+        header, _, message = entry.partition(b"\n")
+        oid, *parents = header.decode().split()
+        listed[oid] = message, parents
+
+    def linked(oid: str) -> Commit:
+        if oid not in commits:
+            message, parents = listed[oid]
+            commits[oid] = Commit(Oid(oid), message, tuple(map(linked, parents)))
+        return commits[oid]
+
+    return {tip: linked(tip) for tip in tips}
+
+
+class PackBuilder:
+    """Creates the commits of one write."""
+
+    def __init__(self, object_format: ObjectFormat, now_ms: int) -> None:
+        self._format = object_format
+        self._person = f"gitquorum <> {now_ms // 1000} +0000"
+        self._created: dict[Oid, _Objects] = {}
+
+    def commit(self, message: bytes, parents: Sequence[Commit] = (), files: Iterable[LargeFile] = ()) -> Commit:
+        objects: _Objects = {}
+        pointers = sorted({file.sha256: self._add(objects, b"blob", _pointer(file)) for file in files}.items())
+        tree = self._add(objects, b"tree", b"".join(b"100644 %b\0%b" % (name.encode(), blob) for name, blob in pointers))
+        links = "".join(f"parent {each.oid}\n" for each in parents)
+        header = f"tree {tree.hex()}\n{links}author {self._person}\ncommitter {self._person}\n\n"
+        oid = Oid(self._add(objects, b"commit", header.encode() + message).hex())
+        self._created[oid] = objects
+        return Commit(oid, message, parents)
+
+    def finish(self, tips: Iterable[Commit]) -> tuple[PackRef, InlinePack]:
+        """Returns a pack of the new objects that the tips reach. Its index is the one that ``git index-pack`` would write."""
+        objects: _Objects = {}
+        unseen = list(tips)
+        while unseen:
+            if created := self._created.get((commit := unseen.pop()).oid):
+                objects |= created
+                unseen += commit.parents
+        names = sorted(objects)
+        entries, first_bytes = [_entry(*objects[name]) for name in names], Counter(name[0] for name in names)
+        pack = b"PACK" + struct.pack(">LL", 2, len(names)) + b"".join(entries)
+        checksum = self._hash(pack)
+        index = b"\xfftOc" + struct.pack(">257L", 2, *accumulate(first_bytes.get(byte, 0) for byte in range(256)))
+        offsets = accumulate(map(len, entries[:-1]), initial=12)
+        index += b"".join(names) + struct.pack(f">{2 * len(names)}L", *map(zlib.crc32, entries), *offsets) + checksum
+        pack, index = pack + checksum, index + self._hash(index)
+        pack_sha256, index_sha256 = (Digest(hashlib.sha256(each).hexdigest()) for each in (pack, index))
+        ref = PackRef(f"pack-{checksum.hex()}", pack_sha256, len(pack), index_sha256, len(index))
+        return ref, InlinePack(pack_sha256, pack, index)
+
+    def _add(self, objects: _Objects, kind: bytes, content: bytes) -> bytes:
+        """Adds an object, and returns its binary ID."""
+        name = self._hash(b"%b %d\0%b" % (kind, len(content), content))
+        objects[name] = kind, content
+        return name
+
+    def _hash(self, content: bytes) -> bytes:
+        return self._format.hasher(content).digest()
+
+
+def _entry(kind: bytes, content: bytes) -> bytes:
+    header, size = bytearray([_TYPES[kind] << 4 | len(content) & 15]), len(content) >> 4
+    while size:
+        header[-1] |= 128
+        header.append(size & 127)
+        size >>= 7
+    return bytes(header) + zlib.compress(content)
+
+
+def _pointer(file: LargeFile) -> bytes:
+    return f"version https://git-lfs.github.com/spec/v1\noid sha256:{file.sha256}\nsize {file.size_bytes}\n".encode()

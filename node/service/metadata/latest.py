@@ -1,0 +1,46 @@
+"""Selects a repository's latest release, and implements GitHub's ``make_latest``."""
+
+import re
+from collections.abc import Iterable, Sequence
+
+from node.service.metadata.records import Release
+
+UNRANKED, LEGACY_DRAFT = 1, 2
+"""The ranks of a release that is not published yet. Publishing treats them like ``make_latest`` true and legacy."""
+
+_VERSION = re.compile(r"(\d{1,30}(?:\.\d{1,30})*)(-[0-9A-Za-z.-]+)?(?:\+[0-9A-Za-z.-]+)?\Z", re.ASCII)
+
+
+def latest_of(releases: Iterable[Release]) -> Release | None:
+    return max(filter(_is_full, releases), key=lambda release: (release.latest_ms, release.published_ms), default=None)
+
+
+def rank_of(old: Release, new: Release, make_latest: str, releases: Sequence[Release], now_ms: int) -> int:
+    """Returns ``latest_ms`` for the edited release. ``make_latest`` is "true", "false", "legacy", or empty if not given."""
+    if not make_latest and old.latest_ms and new.published_ms != old.published_ms:
+        make_latest = "legacy" if old.latest_ms == LEGACY_DRAFT else "true"
+    if make_latest in ("", "false"):
+        return 0 if make_latest else old.latest_ms
+    others = [each for each in releases if each.id != new.id]
+    if make_latest == "legacy":
+        if new.draft:
+            return LEGACY_DRAFT
+        if newer := [each.latest_ms for each in others if each.latest_ms and _is_full(each) and _is_newer(each, new)]:
+            return max(min(newer) - 1, UNRANKED)
+    return max([now_ms, *(each.latest_ms + 1 for each in others)])
+
+
+def _is_full(release: Release) -> bool:
+    return not (release.draft or release.prerelease)
+
+
+def _is_newer(one: Release, other: Release) -> bool:
+    """Compares the semantic versions in the tags. If they are missing or equal, compares the dates of creation."""
+    first, second = _version(one.tag), _version(other.tag)
+    return first > second if first and second and first != second else one.id > other.id
+
+
+def _version(tag: str) -> tuple[list[int], bool] | None:
+    """Returns the numbers that end a tag such as ``app/v1.2.0``, and whether no suffix such as ``-rc1`` follows them."""
+    found = _VERSION.search(tag, max(tag.rfind("/"), tag.rfind("@"), 0))
+    return (list(map(int, found[1].split("."))), not found[2]) if found else None

@@ -1,0 +1,64 @@
+"""The stored records: statuses, releases and assets. Version 0.4.0 reads them, and ignores the fields that it does not know."""
+
+from typing import Literal
+
+from msgspec import Struct
+
+from node.protocol.model.ids import Digest
+
+State = Literal["error", "failure", "pending", "success"]
+
+
+class Status(Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
+    commit: str
+    state: State
+    context: str
+    description: str | None
+    target_url: str | None
+    creator: str
+    id: int = 0
+    """A time in milliseconds, followed by the first byte of the commit's ID. IDs increase within a log, and order it."""
+    created_ms: int = 0
+    """The creation time, if it differs from the time in the ID. That time stays ahead once a fast clock has set it."""
+    kept_from_ms: int = 0
+    """The start of the retention period, if it differs from the creation time because the clocks disagreed."""
+
+    @property
+    def at_ms(self) -> int:
+        return self.created_ms or self.id >> 8
+
+
+class Asset(Struct, frozen=True):
+    id: int
+    """The time of the upload in milliseconds, increased if necessary to make it unique in the repository."""
+    name: str
+    label: str | None
+    content_type: str
+    sha256: Digest
+    size_bytes: int
+    uploader: str
+
+
+class Release(Struct, frozen=True, omit_defaults=True):
+    id: int
+    """The creation time in milliseconds, increased if necessary to make it unique in the repository."""
+    tag: str
+    target: str
+    """The branch or commit to tag if the release's tag does not exist yet."""
+    author: str
+    name: str | None = None
+    body: str | None = None
+    draft: bool = False
+    prerelease: bool = False
+    published_ms: int = 0
+    updated_ms: int = 0
+    latest_ms: int = 0
+    """The rank that selects the latest release. It is normally the time when the release was last marked as the latest, or 0
+    if the release must not become the latest automatically."""
+    assets: tuple[Asset, ...] = ()
+    deleted: bool = False
+
+    @property
+    def address(self) -> str:
+        """The release's name in page URLs. A draft is named by its ID, because several drafts may have the same tag."""
+        return f"untagged-{self.id}" if self.draft else self.tag
