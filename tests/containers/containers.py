@@ -135,11 +135,14 @@ class Containers:
         return True
 
     def heal(self) -> None:
-        for container in (self.rabbitmq, *map(self.node, NODES)):
-            container.reload()
-            if container.status != "running":
-                container.start()
-        wait(self.ready, HEALTHY_TIMEOUT_S, "the containers are ready again")
+        def healed() -> bool:
+            for container in (self.rabbitmq, *map(self.node, NODES)):
+                container.reload()
+                if container.status != "running":  # a failed test may have left a container that is still stopping
+                    container.start()
+            return self.ready()
+
+        wait(healed, HEALTHY_TIMEOUT_S, "the containers are ready again")
 
     def node(self, node: int) -> Any:
         """Returns the Docker SDK's container object, which has kill, start, stop, exec_run and so on."""

@@ -9,7 +9,7 @@ from urllib.request import HTTPCookieProcessor, ProxyHandler, build_opener
 
 import pytest
 
-from node.command.client import NodeSilent, request
+from node.command.client import request
 from tests.containers.containers import STOP_TIMEOUT_S, Containers
 from tests.support.cluster.harness import NODES, Work, git
 from tests.support.waiting import wait
@@ -101,8 +101,7 @@ def test_a_push_in_progress_completes_despite_sigterm(containers: Containers, wo
     began = time.monotonic()
     stopping.start()
     wait(lambda: b'"draining"' in node.logs(since=since), 10, "node-1 drains")
-    with pytest.raises(NodeSilent):
-        request(f"http://{parts.netloc}", "GET", "/livez", timeout_s=5)
+    assert request(f"http://{parts.netloc}", "GET", "/readyz", timeout_s=5).status == 503
     client.send(body[len(body) // 2 :])
     answer = client.getresponse()
     report = report_of(answer.read())

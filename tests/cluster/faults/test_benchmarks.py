@@ -64,7 +64,7 @@ def test_real_repository_benchmark_measures_every_operation_on_every_server(tmp_
     small = ("--pushes", "2", "--rounds", "1", "--fleet", "2", "--broker", "direct", "--servers", "password", "in-turn")
     seen = bench("real", "--repository", str(work.path), *small)
     fleet = seen["rows"].pop("fleet of 2")
-    assert (len(seen["rows"]), set(fleet)) == (8, {"http-backend", "in-turn"})
+    assert (len(seen["rows"]), set(fleet)) == (9, {"http-backend", "in-turn"})
     for row in seen["rows"].values():
         assert set(row) == {"http-backend", "password", "in-turn"}
         assert all(cell["seconds"] and cell["client_cpu_s"] > 0 for cell in row.values())

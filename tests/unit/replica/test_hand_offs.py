@@ -12,6 +12,7 @@ from node.protocol.timing import Timing
 from node.replica.transactions.recorder import first_try
 from tests.support.in_process.levels import at_level_1
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
+from tests.support.metrics import Figures
 from tests.support.waiting import until
 
 HOP_S = 0.01
@@ -49,6 +50,7 @@ async def test_a_handed_off_push_is_recorded_only_by_the_node_that_the_client_pu
         assert {outcome.kind for _, outcome in pushes} == {OutcomeKind.COMMITTED}
         assert sorted(await committed(cluster[A])) == sorted(first_try(outcome.txn) for _, outcome in pushes)
         assert len(handed(cluster)) > len(pushes) / 2
+        assert sum(Figures.of(box.runtime)("requests_delegated_total") for box in cluster.boxes.values()) > len(pushes) / 2
         for node, outcome in pushes:
             assert [box.node for box in cluster.boxes.values() if await box.journal.transaction(outcome.txn)] == [node]
             record = await cluster[A].service.outcomes.transaction(outcome.txn, by=Credential())
