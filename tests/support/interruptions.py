@@ -1,9 +1,11 @@
 """Kills a command at each of its steps, within the test's process.
 
 A step is a change to a file, the start of a process, or a write request. The chosen step and all later steps raise ``Killed``,
-so the command's own cleanup has no effect, as after SIGKILL. Only the calling thread is affected.
+so the command's own cleanup has no effect, as after SIGKILL. Only the calling thread is affected, and not the simulated nodes
+whose event loop it runs.
 """
 
+import asyncio
 import itertools
 import os
 import subprocess
@@ -35,9 +37,10 @@ def killed_at_each_step(command, *, prepare=lambda step: None, steps_min=2, file
         yield step
 
 
-def killed_before(step, command, *, files=True):
-    """Runs the command and kills it before ``step``. Returns False if the command finished before reaching that step."""
-    with _dying(step, files) as taken:
+def killed_before(step, command, *, files=True, processes=True):
+    """Runs the command and kills it before ``step``. Returns False if the command finished before reaching that step.
+    ``files`` and ``processes`` choose whether changes to files and starts of processes count as steps."""
+    with _dying(step, files, processes) as taken:
         try:
             command()
         except Killed:
@@ -47,12 +50,13 @@ def killed_before(step, command, *, files=True):
 
 
 @contextmanager
-def _dying(step, files):
+def _dying(step, files, processes):
     taken, thread = itertools.count(), threading.current_thread()
 
     def guarded(call, counts=lambda *_: True):
         def run(*arguments, **options):
-            if threading.current_thread() is thread and counts(*arguments) and next(taken) >= step:
+            in_command = threading.current_thread() is thread and not asyncio._get_running_loop()
+            if in_command and counts(*arguments) and next(taken) >= step:
                 if call is fdopen:
                     os.close(arguments[0])  # the killed command leaves an empty file behind
                 raise Killed
@@ -64,7 +68,8 @@ def _dying(step, files):
     with ExitStack() as stack:
         for name in _FILE_CALLS if files else ():
             stack.enter_context(patch.object(os, name, guarded(getattr(os, name))))
-        stack.enter_context(patch.object(subprocess.Popen, "_execute_child", guarded(subprocess.Popen._execute_child)))
+        start = guarded(subprocess.Popen._execute_child, lambda *_: processes)
+        stack.enter_context(patch.object(subprocess.Popen, "_execute_child", start))
         request = guarded(HTTPConnection.putrequest, lambda _, method, *rest: method != "GET")
         stack.enter_context(patch.object(HTTPConnection, "putrequest", request))
         stack.enter_context(patch.object(Output, "result", guarded(Output.result)))

@@ -92,12 +92,12 @@ class Deployment:
 
     def get(self, node, path):
         """Returns the JSON answer, or ``None`` if the request fails."""
-        status, _, body = self._request(node, "GET", path)
+        status, _, body = self.request(node, "GET", path)
         return json.loads(body) if status == 200 else None
 
     def refs(self, node, name):
         """Returns ``Refs``, or the HTTP status if the node refuses. The read is linearizable unless an outpost serves it."""
-        status, headers, body = self._request(node, "GET", f"/{name}.git/info/refs?service=git-upload-pack")
+        status, headers, body = self.request(node, "GET", f"/{name}.git/info/refs?service=git-upload-pack")
         if status != 200 or b"ERR " in body:
             return status
         names = frozenset(f"refs/{each.decode()}" for each in re.findall(rb"tags/push-\d+", body))
@@ -109,13 +109,14 @@ class Deployment:
         pack, oids = packed([ref.encode()])
         body = pkt(f"{ZERO_OID} {oids[ref.encode()]} {ref}\0report-status side-band-64k\n".encode()) + FLUSH_PKT + pack
         kind = {"Content-Type": "application/x-git-receive-pack-request"}
-        _, _, report = self._request(node, "POST", f"/{name}.git/git-receive-pack", body, kind)
+        _, _, report = self.request(node, "POST", f"/{name}.git/git-receive-pack", body, kind)
         if f"ok {ref}\n".encode() not in report:
             self.record(f"push of {ref} to {name} at {node.id} failed: {report[:200]}")
             return None
         return int(re.search(rb"version (\d+) committed", report)[1]), b"taken by the outpost" in report
 
-    def _request(self, node, method, path, body=None, headers=None):
+    def request(self, node, method, path, body=None, headers=None):
+        """Returns the status, the headers and the body. The status is 0 if the node does not answer."""
         secret = {"Authorization": f"Bearer {self._credentials.operator()}"}
         connection = client.connection_to(node.url, client.TIMEOUT_S)
         try:

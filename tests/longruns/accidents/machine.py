@@ -22,7 +22,7 @@ from node.runtime import Runtime
 from node.storage.node_list import DiskFolder, load_nodes
 from node.storage.reset import reset_if_requested
 from tests.support.fakes.fakes import FakeObjects, FakePeers, FakeTransport, SeededEntropy
-from tests.support.fakes.hooks import KEY, FakeReceivers
+from tests.support.fakes.hooks import KEY, FakeReceiver, FakeReceivers
 from tests.support.fakes.journal import MemoryJournal
 from tests.support.in_process.runtime import Box
 
@@ -78,7 +78,7 @@ class Machine(Box):
             show_voucher=direct.show_voucher,
             grace_s=serve.GRACE_HEARTBEATS * config.heartbeat_s,
             epochs=epochs,
-            hooks=HookEdges(lambda: (KEY,), FakeReceivers(None, self.node), self.marks),
+            hooks=HookEdges(lambda: (KEY,), FakeReceivers(FakeReceiver(), self.node), self.marks),
             access_stamp=self.stamp,
             probe=self._probe,
         )

@@ -1,20 +1,23 @@
 """Runs the real command code against nodes in this process, on simulated time.
 
 The commands stay synchronous. The nodes' event loop runs whenever a command sleeps or waits for an answer. The clock, the
-HTTP connection, process control and the link between regions are replaced.
+sockets, process control and the link between regions are replaced.
 """
 
 import asyncio
+import io
+import socket
 import time
 from contextlib import ExitStack, contextmanager
-from functools import cache, reduce
-from http.client import HTTPMessage
-from itertools import count, permutations
+from functools import cache, partial, reduce
+from itertools import count, permutations, takewhile
 from types import SimpleNamespace
 from unittest.mock import patch
 from urllib.parse import urlsplit
 
+import h11
 import structlog
+import urllib3.util.connection
 
 from api.app import create_app
 from api.forwarding.upstream import Upstream
@@ -39,13 +42,14 @@ POLL_S = 0.7
 class Simulation:
     """The nodes of the local cluster in ``home``."""
 
-    def __init__(self, home):
+    def __init__(self, home, machine=Machine, loop=None):
         self.home = home
+        self._machine = machine
         self.machines = {}
         self.disks = {}
         self.numbers = count(1)
         self.network = _KeyedNetwork(self.machines)
-        self.loop = _Loop()
+        self.loop = loop or SerialLoop()
         self.errors = []
         """Internal errors that a node has logged."""
         self.log = lambda line: None
@@ -55,7 +59,9 @@ class Simulation:
     def running(self):
         replacements = {
             time: {"sleep": self._sleep, "monotonic": self.loop.time, "time": lambda: 1_700_000_000 + self.loop.time()},
-            client: {"connection_to": self._connect, "ThreadPoolExecutor": _SerialExecutor},
+            client: {"ThreadPoolExecutor": _SerialExecutor},
+            socket: {"create_connection": partial(_Socket, self)},
+            urllib3.util.connection: {"create_connection": partial(_Socket, self)},
             processes: {"running": self._running, "start": self._start, "kill": self._kill, "stop": self._stop},
             link: {"_apply": self._apply_link},
             _Upstream: {"simulation": self},
@@ -100,7 +106,7 @@ class Simulation:
         if local_node.id in self.machines:
             return self.machines[local_node.id]
         local_node.process.write_text("{}")
-        machine = self.machines[local_node.id] = Machine(self, local_node)
+        machine = self.machines[local_node.id] = self._machine(self, local_node)
 
         async def start():
             serving.set(machine)
@@ -133,9 +139,6 @@ class Simulation:
 
     # ------------------------------------------------------------ HTTP
 
-    def _connect(self, url, timeout_s, **_):
-        return _Connection(self, url, timeout_s)
-
     def listener(self, url):
         port = urlsplit(url).port
         if (found := next((each for each in self.machines.values() if each.local_node.port == port), None)) is None:
@@ -150,7 +153,7 @@ class Simulation:
         return await asyncio.create_task(serve())
 
 
-class _Loop(SimulatedLoop):
+class SerialLoop(SimulatedLoop):
     """Runs executor jobs synchronously, so that simulated time cannot jump while they run."""
 
     def run_in_executor(self, executor, function, *arguments):
@@ -189,25 +192,34 @@ class _KeyedNetwork(Network):
         return receiver
 
 
-class _Connection:
-    """The part of ``http.client.HTTPConnection`` that the commands use."""
+class _Socket:
+    """The part of a socket that ``http.client`` and urllib3 use. It carries one request to a simulated node."""
 
-    def __init__(self, simulation, url, timeout_s):
-        self._simulation, self._url, self._timeout_s = simulation, url, timeout_s
+    def __init__(self, simulation, address, timeout=None, *_, **__):
+        self._simulation, self._url, self._timeout_s = simulation, "http://{}:{}".format(*address), timeout
+        self._sent = bytearray()
+        simulation.listener(self._url)
 
-    def connect(self):
-        self._simulation.listener(self._url)
+    def sendall(self, data):
+        self._sent += data
 
-    def request(self, method, target, body=None, headers=None):
-        simulation, headers = self._simulation, {"Host": urlsplit(self._url).netloc, **(headers or {})}
-        answering = simulation.answer(simulation.listener(self._url), method, target, body or b"", headers)
-        self._answer = simulation.loop.run_until_complete(asyncio.wait_for(answering, self._timeout_s))
+    def settimeout(self, timeout_s):
+        self._timeout_s = timeout_s
 
-    def getresponse(self):
-        headers = HTTPMessage()
-        for name, value in self._answer.headers.items():
-            headers[name] = value
-        return SimpleNamespace(status=self._answer.status, headers=headers, read=lambda *_: self._answer.body)
+    def makefile(self, _mode):
+        (parser := h11.Connection(h11.SERVER, len(self._sent))).receive_data(self._sent)
+        request, *pieces = takewhile(lambda event: type(event) is not h11.EndOfMessage, iter(parser.next_event, h11.NEED_DATA))
+        simulation, body = self._simulation, b"".join(piece.data for piece in pieces)
+        method, target = request.method.decode(), request.target.decode()
+        headers = [(name.decode(), value.decode("latin-1")) for name, value in request.headers]
+        answering = simulation.answer(simulation.listener(self._url), method, target, body, headers)
+        answer = simulation.loop.run_until_complete(asyncio.wait_for(answering, self._timeout_s))
+        fields = {"content-length": len(answer.body)} | answer.headers | {"connection": "close"}
+        head = "".join(f"{name}: {value}\r\n" for name, value in fields.items())
+        return io.BytesIO(f"HTTP/1.1 {answer.status}\r\n{head}\r\n".encode("latin-1") + answer.body)
+
+    def setsockopt(self, *_):
+        pass
 
     def close(self):
         pass
@@ -266,6 +278,7 @@ def _application():
         service,
         config,
         smart_http=SmartHttp(service, config),
+        rest_workers=_Serving("workers"),
         upstream=_Upstream(_Serving("service.routing"), lambda _: None),
         integrity=_Serving("runtime.integrity"),
         rejoins=_Serving("runtime.membership"),
