@@ -70,6 +70,8 @@ class GitExchange:
         """A warning about the client's token, shown during a push."""
         self.moved = ""
         """The notice for a client that used the repository's former name (``moved.py``). Set only after authorization."""
+        self.first_send = True
+        """Whether a push is known not to be a repeat (``first_send.py``). Only HTTP clients repeat requests."""
         self.log_entry = log_entry_of(scope)
         self.txn = take_txn(scope)
         self.started = False

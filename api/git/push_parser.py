@@ -20,6 +20,7 @@ SHALLOW_LINES_MAX = 20_000
 
 _COMMAND = re.compile(rf"({OID_PATTERN}) ({OID_PATTERN}) ([^\x00\n]+)(?:\x00(.*))?".encode(), re.DOTALL)
 _SHALLOW = re.compile(f"shallow ({OID_PATTERN})".encode())
+_GIT_AGENT = re.compile(rb"agent=git/(\d{1,4})\.(\d{1,4})\.")
 
 
 class BadPushRequest(ValueError):
@@ -53,6 +54,13 @@ class PushRequest:
     @property
     def wants_report(self) -> bool:
         return b"report-status" in self.capabilities or b"report-status-v2" in self.capabilities
+
+    @property
+    def shows_missing_status(self) -> bool:
+        """Whether the client reports a ref without a status as a remote failure. git does so over HTTP from version 2.34. Some
+        libraries take such a ref for written."""
+        versions = filter(None, map(_GIT_AGENT.match, self.capabilities))
+        return any((int(version[1]), int(version[2])) >= (2, 34) for version in versions)
 
     @property
     def sends_pack(self) -> bool:

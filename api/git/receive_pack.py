@@ -6,16 +6,19 @@ for updates whose compare-and-swap failed, and has no quarantine.
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
+from functools import partial
 from http import HTTPStatus
 from time import monotonic
 
 from api.git.budget import Budget, Share
 from api.git.exchange import GitExchange
+from api.git.first_send import is_proxied
 from api.git.kept_refs import names_kept_refs, translate
 from api.git.pkt import FLUSH_PKT, TooManyBytes, pkt
+from api.git.problems import FAILURES
 from api.git.push_parser import BadPushRequest, PushRequest, PushRequestParser
-from api.git.report_status import LimitExceeded, remark, report
+from api.git.report_status import LimitExceeded, remark, report, unknown_notice
 from api.git.side_band import RESULT, SideBand
 from api.outpost_routing import region_of
 from api.problems import Problem
@@ -38,6 +41,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
+from node.service.write.repeats import Arrival, digest_of_client, key_of
 from node.services import Service
 
 SKIP_BYTES_MAX = 256 * 1024
@@ -53,6 +57,9 @@ USE_IMPORT = (
     "send it in pieces with: gitquorum repo import --update PATH OWNER/REPO, "
     "which copies all refs of PATH and its default branch, so use a clone without private branches or stashes"
 )
+
+_GIT_AGENTS = (b"git/", b"JGit/")
+"""The user agents that read the refs before each push, and whose HTTP libraries send a POST again if its connection dies."""
 
 _NOTHING_TO_WRITE = Outcome(OutcomeKind.COMMITTED, TxnId(""), sent=False)
 """The outcome if the repository already has every pushed value. No transaction is needed then."""
@@ -80,6 +87,22 @@ async def receive_pack(
             await answer_push(exchange, service, config, name, by, request, head, pieces)
 
 
+async def answer_repeat(
+    exchange: GitExchange, service: Service, config: Config, budget: Budget, name: RepositoryName, by: Credential
+) -> bool:
+    """Answers a client that may no longer push, if its request repeats a committed push. Returns whether it did."""
+    with Share(budget, config.push_commands_bytes_max) as share:
+        outcome, bytes_max = None, config.push_commands_bytes_max + config.pack_bytes_max
+        with suppress(*FAILURES):
+            async with aclosing(exchange.body.pieces(bytes_max, "the pack")) as pieces:
+                request, _ = await read_commands(pieces, config.push_commands_bytes_max, share)
+            outcome = await service.writes.repeats.committed(_arrival(exchange, name, by, request, request.commands))
+        if outcome is not None:
+            band = SideBand(exchange, enabled=request.side_band, quiet=request.quiet)
+            await _answer(exchange, config, name, request, band, outcome, {})
+    return outcome is not None
+
+
 async def answer_push(
     exchange: GitExchange,
     service: Service,
@@ -94,14 +117,27 @@ async def answer_push(
     band = SideBand(exchange, enabled=request.side_band, quiet=request.quiet)
     pack = _pack(exchange, request, head, pieces, band)
     outcome, written_as = await _push(exchange, service, name, by, request, pack, band)
+    await _answer(exchange, config, name, request, band, outcome, written_as)
+
+
+async def _answer(
+    exchange: GitExchange,
+    config: Config,
+    name: RepositoryName,
+    request: PushRequest,
+    band: SideBand,
+    outcome: Outcome | NodeError,
+    written_as: Mapping[str, str | None],
+) -> None:
     _note(exchange.log_entry, outcome)
     if not exchange.body.ended:
         await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
         exchange.linger = (LINGER_BYTES, LINGER_S)
-    said = report(request.commands, outcome, atomic=request.atomic, url=config.client_url, written_as=written_as)
-    remarks = "\n".join(
-        filter(None, (remark(outcome, region_of(name)), _renamed(outcome, written_as), exchange.warning, exchange.moved))
-    )
+    url = config.client_url
+    notice = unknown_notice(outcome, url) if request.side_band and request.shows_missing_status else ""
+    said = report(request.commands, outcome, atomic=request.atomic, url=url, written_as=written_as, omit_unknown=bool(notice))
+    result = f"gitquorum: {notice}" if notice else remark(outcome, region_of(name))
+    remarks = "\n".join(filter(None, (result, _renamed(outcome, written_as), exchange.warning, exchange.moved)))
     await band.finish(said if request.wants_report else b"", remarks)
 
 
@@ -162,7 +198,9 @@ async def _push(
             commands, written_as = await asyncio.to_thread(translate, commands, register.refs)
             if not commands:
                 return _NOTHING_TO_WRITE, written_as
-        outcome = await service.pushes.push(
+        arrival = _arrival(exchange, name, by, request, commands)
+        push = partial(
+            service.pushes.push,
             name,
             commands,
             pack,
@@ -172,8 +210,10 @@ async def _push(
             options=request.options,
             progress=band.progress,
             say=band.send_message,
+            key=arrival.key,
             txn=exchange.txn,
         )
+        outcome = await service.writes.repeats.once(arrival, push)
     except PackRefused as error:
         return (PackRefused(f"{error}; {USE_IMPORT}") if PACK_TOO_LARGE in str(error) else error), {}
     except (DiskRefused, PreReceiveFailed) as error:
@@ -186,6 +226,16 @@ async def _push(
         await band.close()
     exchange.position = outcome.position or exchange.position
     return outcome, written_as
+
+
+def _arrival(
+    exchange: GitExchange, name: RepositoryName, by: Credential, request: PushRequest, commands: Sequence[Command]
+) -> Arrival:
+    """``commands`` are the request's commands after their translation, which depends on the refs. So the key omits them."""
+    client = digest_of_client(by)
+    key = key_of(client, request.commands, (*sorted(request.capabilities), b"", *request.options))
+    from_git = exchange.headers.get(b"user-agent", b"").startswith(_GIT_AGENTS)
+    return Arrival(name, commands, client, key, exchange.first_send, from_git, is_proxied(exchange.headers))
 
 
 def _renamed(outcome: Outcome | NodeError, written_as: Mapping[str, str | None]) -> str:

@@ -32,15 +32,21 @@ def report(
     atomic: bool,
     url: str,
     written_as: Mapping[str, str | None] = MappingProxyType({}),
+    omit_unknown: bool = False,
 ) -> bytes:
     """Returns the unpack status, then one line per command. If the outcome is unknown, the user is told to look it up at
-    ``url``, this node's URL. ``written_as`` maps pushed refs to their stored names (``kept_refs.py``)."""
+    ``url``, this node's URL. ``written_as`` maps pushed refs to their stored names (``kept_refs.py``).
+
+    The format has only "ok" and "ng", and git prints "remote rejected" for the latter. With ``omit_unknown``, a ref whose
+    outcome is unknown gets no line, so that git prints "remote failure". The caller must then show ``unknown_notice``."""
     match outcome:
         case Outcome():
             unpack, reasons = "ok", _reasons(commands, outcome, atomic=atomic, url=url)
             rejected: dict[str, str] = dict(outcome.rejections)
             reasons |= {ref: rejected[copy] for ref, copy in written_as.items() if copy and copy in rejected}
             reasons |= {ref: None for ref, copy in written_as.items() if copy is None and not atomic}
+            if omit_unknown and (notice := unknown_notice(outcome, url)):
+                commands = [command for command in commands if reasons[command.ref] != notice]
         case Busy():
             unpack, reasons = f"{BUSY}: {outcome}", {command.ref: BUSY for command in commands}
         case PreReceiveFailed() | LimitExceeded():
@@ -60,13 +66,22 @@ def _reasons(commands: Sequence[Command], outcome: Outcome, *, atomic: bool, url
     if outcome.kind is OutcomeKind.COMMITTED:
         others = None
     elif outcome.kind is OutcomeKind.UNKNOWN:  # never report "failed" for a push that may still be committed
-        others = f"outcome unknown, transaction {outcome.txn}; it is being settled, see {url}{transaction_path(outcome)}"
-        others += f" ({outcome.reason})" if outcome.reason else ""
+        others = unknown_notice(outcome, url)
     elif outcome.kind is OutcomeKind.REJECTED and atomic and rejected:
         others = ATOMIC_FAILED
     else:
         others = outcome.reason or "the push was refused"
     return {command.ref: rejected.get(command.ref, others) for command in commands}
+
+
+def unknown_notice(outcome: Outcome | NodeError, url: str) -> str:
+    """Tells the user how to learn an unknown outcome. Returns an empty string for any other outcome."""
+    if not isinstance(outcome, Outcome) or outcome.kind is not OutcomeKind.UNKNOWN:
+        return ""
+    if not outcome.txn:
+        return f"outcome unknown: {outcome.reason}"
+    notice = f"outcome unknown, transaction {outcome.txn}; it is being settled, see {url}{transaction_path(outcome)}"
+    return f"{notice} ({outcome.reason})" if outcome.reason else notice
 
 
 def remark(outcome: Outcome | NodeError, outpost: str = "") -> str:

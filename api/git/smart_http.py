@@ -19,28 +19,27 @@ from starlette.types import Receive, Scope, Send
 
 from api.addresses import base_url
 from api.authorization import GIT, admitted, client_of, note, secret_of
-from api.git import advertise, bundles, moved, reads
+from api.git import advertise, bundles, first_send, moved, reads
 from api.git.body import ClientGone
 from api.git.budget import Budget
 from api.git.exchange import ClientStalled, GitExchange
 from api.git.fetch_answer import RESULT
 from api.git.pkt import FLUSH_PKT, pkt
 from api.git.problems import FAILURES, git_problem, problem_of
-from api.git.receive_pack import receive_pack, refuse_oversized
+from api.git.receive_pack import answer_repeat, receive_pack, refuse_oversized
 from api.git.upload_pack import send_pieces, upload_pack
 from api.hosts import check_host
 from api.outpost_routing import nearest
 from api.problems import problem
 from api.rate_limiter import RateLimiter
-from node.access.rules import Credential, warning
+from node.access.rules import Credential, Right, Ruling, warning
 from node.config import Config
-from node.ports.errors import (
-    ReadRefused,
-)
+from node.ports.errors import AccessRefused, ReadRefused
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.service.routing import Elsewhere, require_node
+from node.service.read.reads import Consistency
+from node.service.routing import Elsewhere, require_local, require_node
 from node.services import Service
 
 QUERY_FIELDS_MAX = 16
@@ -93,13 +92,21 @@ class SmartHttp:
             _check_method(exchange, "GET", "HEAD")
             service = _service(scope["query_string"])
             shows = service != "git-upload-pack" or _protocol_version(exchange) != 2
-            name, _ = await self._admit(exchange, scope, name, service, shows=shows)
-            await self._advertise(exchange, name, service)
+            if service == "git-receive-pack":
+                first_send.expect_push(scope, name.key)
+            name, by = await self._admit(exchange, scope, name, service, shows=shows)
+            await self._advertise(exchange, name, service, by)
         elif what in GIT:
             exchange.log_entry.route = "push" if what == "git-receive-pack" else "clone"
             _check_method(exchange, "POST")
             _check_media_type(exchange, what)
-            name, by = await self._admit(exchange, scope, name, what)
+            exchange.first_send = what != "git-receive-pack" or first_send.is_first_send(scope, name.key)
+            try:
+                name, by = await self._admit(exchange, scope, name, what)
+            except AccessRefused as refused:
+                if not await self._answer_repeat(exchange, scope, name, refused):
+                    raise
+                return
             exchange.moved = moved.notice(name, base_url(self._config, scope))
             await self._serve(exchange, scope, name, what, by)
         elif bundle := bundles.PATH.fullmatch(what):
@@ -108,6 +115,18 @@ class SmartHttp:
             await self._serve_bundle(exchange, scope, name, bundle[1], bundle[2])
         else:
             raise git_problem("dumb-http")
+
+    async def _answer_repeat(self, exchange: GitExchange, scope: Scope, name: RepositoryName, refused: AccessRefused) -> bool:
+        """Answers the repeat of a committed push whose client may now only read, as in an archived repository. Returns False
+        for any other request."""
+        if exchange.first_send or not exchange.stock_git or refused.decision.answer is not Ruling.FORBIDDEN:
+            return False
+        access, by = self._service.access, await self._credential(scope)
+        name = nearest(access, await access.resolve(name, by), scope)
+        if access.judge(by, Right.READ, name).answer is not Ruling.ALLOWED:
+            return False
+        await require_local(name.key)
+        return await answer_repeat(exchange, self._service, self._config, self.budget, name, by)
 
     async def _serve_bundle(self, exchange: GitExchange, scope: Scope, name: RepositoryName, tag: str, sha256: str) -> None:
         try:
@@ -142,11 +161,12 @@ class SmartHttp:
         given = [value.decode("latin-1") for header, value in scope["headers"] if header == b"authorization"]
         return await self._service.access.credential(secret_of(given, basic=True))
 
-    async def _advertise(self, exchange: GitExchange, name: RepositoryName, service: str) -> None:
+    async def _advertise(self, exchange: GitExchange, name: RepositoryName, service: str, by: Credential) -> None:
         fresh, head = reads.freshness(exchange), pkt(f"# service={service}\n".encode()) + FLUSH_PKT
         if service == "git-receive-pack":
             self._service.writes.check(name)
             register = await reads.to_push(self._service, exchange, name, fresh)
+            self._service.writes.repeats.advertised(register, by, confirmed=exchange.consistency is Consistency.LINEARIZABLE)
             pieces = advertise.receive_pack(register, head, exchange.headers.get(b"user-agent", b""))
         elif _protocol_version(exchange) == 2:
             register = await reads.for_capabilities(self._service, exchange, name, fresh)

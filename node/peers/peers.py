@@ -51,6 +51,8 @@ from node.protocol.messages import (
     MakeCopy,
     Ping,
     Pong,
+    PushQuery,
+    PushReport,
     Query,
     SnapshotPage,
     SnapshotWanted,
@@ -72,7 +74,7 @@ from node.protocol.model.quorum import quorum
 from node.protocol.recovery.founding import cluster_id
 from node.protocol.unset import Unset
 
-GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, StageFile, Transaction, Download)
+GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, StageFile, Transaction, PushQuery, Download)
 QUICK = (Ping, Query, Transaction)
 """Request types that are answered immediately by a healthy peer. Only these requests are used to detect slow peers."""
 IDENTITY_LEVEL = 3
@@ -270,6 +272,8 @@ class Peers:
     async def request(self, to: NodeId, message: TreeHashes, *, timeout_s: float) -> TreePage: ...
     @overload
     async def request(self, to: NodeId, message: Transaction, *, timeout_s: float) -> TransactionReport: ...
+    @overload
+    async def request(self, to: NodeId, message: PushQuery, *, timeout_s: float) -> PushReport: ...
     @overload
     async def request(self, to: NodeId, message: HookMarks, *, timeout_s: float) -> HookMarkPage: ...
     @overload

@@ -239,8 +239,9 @@ class Journal(Protocol):
         """Finds the committed change that contains this transaction. With ``retries``, also matches ``txn.2`` and so on."""
         ...
 
-    async def find_key(self, repository: RepoId, key: str) -> HistoryEntry | None:
-        """The committed change that contains a request with this ``Idempotency-Key``."""
+    async def find_key(self, repository: RepoId, key: str, *, flush: bool = True) -> HistoryEntry | None:
+        """The first committed change that contains a request with this idempotency key. Without ``flush``, the query causes no
+        write, and may miss a commit that is still queued (J3)."""
         ...
 
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:

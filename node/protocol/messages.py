@@ -680,6 +680,32 @@ class TransactionReport:
 
 
 @dataclass(frozen=True, slots=True)
+class PushQuery:
+    """Asks a voter about earlier copies of a push that may be a repeat (T3, T4). It is sent only from level 4."""
+
+    repository: RepoId
+    key: str
+    """The push's idempotency key."""
+    client: str
+    """A digest of the push's credential."""
+
+    def __post_init__(self) -> None:
+        check_repo_id(self.repository)
+
+
+@dataclass(frozen=True, slots=True)
+class PushReport:
+    """The reply to ``PushQuery``."""
+
+    pending: bool
+    """Whether a push with that key is being checked, is queued or is in doubt on the answering node."""
+    advertised: int
+    """The highest version that the node remembers having advertised to that client for a push, or 0."""
+    forgotten_to: int
+    """The node may have forgotten advertisements up to this version."""
+
+
+@dataclass(frozen=True, slots=True)
 class Download:
     """Asks for this pack, or its index, starting at ``offset`` (O1). The reply is a byte stream, not a message."""
 
@@ -810,6 +836,7 @@ DirectRequest = (
     | Summaries
     | TreeHashes
     | Transaction
+    | PushQuery
     | Download
     | DownloadFile
     | Enrol
@@ -830,6 +857,7 @@ DirectReply = (
     | SummaryPage
     | TreePage
     | TransactionReport
+    | PushReport
     | Enrolment
     | AcceptorPage
     | HookMarkPage

@@ -11,9 +11,9 @@ task. Most callers can use a version once it is applied, but git must wait until
 
 import asyncio
 import math
-from collections import deque
-from collections.abc import Collection, Mapping
-from contextlib import AbstractAsyncContextManager
+from collections import Counter, deque
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import AbstractAsyncContextManager, contextmanager
 from dataclasses import replace
 
 import structlog
@@ -63,13 +63,25 @@ from node.protocol.events import (
     Suspected,
     Tick,
 )
-from node.protocol.messages import Commit, Moved, Promise, Refused, Status, TransportReply, TransportRequest, refused
+from node.protocol.messages import (
+    Commit,
+    Moved,
+    Promise,
+    PushQuery,
+    PushReport,
+    Refused,
+    Status,
+    TransportReply,
+    TransportRequest,
+    refused,
+)
 from node.protocol.model.change import MAINTENANCE, ChangeKind
 from node.protocol.model.ids import NodeId, Oid, Position, RepoId, TxnId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.reads.staleness import Confirmation
 from node.protocol.replica import Replica, machines
+from node.replica.advertisements import Advertisements
 from node.replica.applier import Applier
 from node.replica.catch_up import CatchingUp
 from node.replica.commits import Commits
@@ -112,6 +124,9 @@ class ReplicaHost:
         """When a majority last confirmed this copy. Bounded reads use it to compute staleness."""
         self.rounds_ended: RoundsEnded | None = None
         """The latest result of ``end_rounds``."""
+        self.advertisements = Advertisements(loaded.register.position.version)
+        self._receiving = Counter[str]()
+        """The idempotency keys of the pushes that this node is receiving, checking or waiting for."""
         self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
         config = env.config
         self.voter, self.coordinator = machines(
@@ -192,7 +207,7 @@ class ReplicaHost:
     def busy(self) -> bool:
         """Whether this replica must stay in memory. For example, it may have an alarm that is not in the journal yet."""
         waiting = self._messaging.owed or self._answers or self._writer.pending or self._tasks or self.readers or self.aside
-        return bool(waiting) or self._applier.busy or self.coordinator.busy or self.voter.record.in_doubt is not None
+        return bool(waiting or self._receiving) or self._applier.busy or self.coordinator.busy or self.in_doubt
 
     @property
     def in_doubt(self) -> bool:
@@ -210,6 +225,24 @@ class ReplicaHost:
         """Returns this node's answer to a reader's query (R5)."""
         status = self.voter.status(self.applied, str(self.aside or "")[:REASON_SHOWN_MAX])
         return replace(status, committed=self._departure.committed) if self._departure and not self.has_copy else status
+
+    @contextmanager
+    def receiving(self, key: str) -> Iterator[None]:
+        """Within the context, ``report`` says that a push with this idempotency key is pending."""
+        self._receiving[key] += 1
+        try:
+            yield
+        finally:
+            self._receiving[key] -= 1
+            if not self._receiving[key]:
+                del self._receiving[key]
+
+    def report(self, query: PushQuery) -> PushReport:
+        """Returns what this node knows about earlier copies of a push, apart from its history (T3, T4)."""
+        key, doubt = query.key, self.voter.record.in_doubt
+        in_doubt = doubt is not None and any(request.key == key for request in doubt.requests)
+        pending = key in self._receiving or self._answers.has_key(key) or in_doubt
+        return PushReport(pending, self.advertisements.shown_to(query.client), self.advertisements.forgotten_to)
 
     def request(self, sender: NodeId, number: str, message: TransportRequest, obstacle: str = "") -> None:
         """Handle a peer's verified claim, prepare, abort or commit. The reply is sent once its effects are durable."""

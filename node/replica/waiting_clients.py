@@ -40,6 +40,9 @@ class WaitingClients:
     def submitted(self, txn: TxnId) -> Submitted | None:
         return self._waiting[txn][0] if txn in self._waiting else None
 
+    def has_key(self, key: str) -> bool:
+        return any(submitted.request.key == key for submitted, _ in self._waiting.values())
+
     def forget(self, txn: TxnId) -> None:
         """Drop the waiter of a request that was not submitted after all."""
         self._waiting.pop(txn, None)

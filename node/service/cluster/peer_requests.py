@@ -41,6 +41,7 @@ from node.protocol.messages import (
     Ping,
     Pong,
     Prepare,
+    PushQuery,
     Query,
     SnapshotWanted,
     Stage,
@@ -204,6 +205,8 @@ class PeerService:
             case Transaction(txn):
                 self._registry.check()
                 return TransactionReport(txn, await self._records.report(txn))
+            case PushQuery(repository):
+                return (await self._registry.get(repository)).report(message)
             case Enrol(incarnation, epoch):
                 return await self._rejoins.enrol(sender, incarnation, epoch)
             case AcceptorRecords():

@@ -170,7 +170,7 @@ class Pushes:
         """Handles a push, from the first byte of its pack to its outcome. ``pack`` might not be read to its end, and is
         ``EMPTY_PACK`` if the client sends none. ``shallow`` lists the commits at which the client's history is cut off.
         ``options`` come from ``git push -o``. ``progress`` receives periodic status lines, and ``say`` receives the output of
-        ``Config.pre_receive``. ``key`` is recorded for ``pushed_with``. In a push without commands, ``stores`` names an object
+        ``Config.pre_receive``. ``key`` is the idempotency key. In a push without commands, ``stores`` names an object
         of the pack, which is kept as if a ref to it had just been deleted (K3). ``txn`` is an ID chosen by a forwarding node,
         which reports it to the client if this node stops answering.
 
@@ -346,7 +346,11 @@ class Pushes:
                 break
             push.unswept, push.txn = True, push.txn if push.forwarded else self._env.entropy.txn_id()
             push.watch = Stopwatch("judge", self._env.clock.now())
-        return replace(outcome, rejections=(*push.refusals.items(), *outcome.rejections)) if push.refusals else outcome
+        if push.refusals:
+            outcome = replace(outcome, rejections=(*push.refusals.items(), *outcome.rejections))
+            if outcome.kind is OutcomeKind.COMMITTED:  # a repeat of this push takes the reasons from the record (T2)
+                await self._writes.amend(outcome.txn, outcome)
+        return outcome
 
     async def _lacking_files(self, push: _Push, quarantine: Quarantine) -> set[Digest]:
         """Returns the push's large files that are neither in this repository nor in a related one the client may read (L4)."""

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
@@ -13,14 +14,15 @@ from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.maintenance.housekeeping.garbage_collection import obstacle_to_sweep
 from node.maintenance.housekeeping.gc_roots import oldest_kept
 from node.maintenance.repair.read_repair import ReadRepair
-from node.ports.errors import AccessRefused, Busy, HistorySkipped, NodeError, ReadRefused, RepositoryAbsent
+from node.ports.errors import AccessRefused, Busy, HistorySkipped, NodeError, ReadRefused, RepositoryAbsent, StorageError
 from node.protocol.consensus.batch import Pending, form
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.consensus.proposal import refusal
 from node.protocol.events import Submitted
 from node.protocol.levels import too_low
+from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import ChangeKind, Request
-from node.protocol.model.ids import RefName
+from node.protocol.model.ids import RefName, TxnId
 from node.protocol.model.names import RepositoryName, check_name_level
 from node.protocol.model.object_format import FORMAT_LEVEL, ObjectFormat
 from node.protocol.model.register import LABELED_MEANWHILE
@@ -35,6 +37,7 @@ from node.service.access.authorizer import Access
 from node.service.disk import Disk
 from node.service.read.reads import Consistency, Reads
 from node.service.routing import current
+from node.service.write.repeats import Repeats
 
 Admit = Callable[[], Awaitable[object]]
 """Raises ``AccessRefused`` unless this change is allowed now."""
@@ -71,6 +74,7 @@ class Writes:
         self._disk = disk
         self._read_repair = read_repair
         self._batcher = Batcher()
+        self.repeats = Repeats(env, storage.journal, cluster.peers, registry, reads, self._as_committed)
         config = env.config
         self.limiter = ConcurrencyLimiter(
             "writes",
@@ -193,6 +197,10 @@ class Writes:
         txn = next(request.txn for request in entry.change.requests if request.key == key)
         if kind is not (ChangeKind.DELETE if entry.change.kind is ChangeKind.LABEL else entry.change.kind):
             return Outcome(OutcomeKind.REJECTED, txn, reason="idempotency key was used for another request", sent=False)
+        return await self._as_committed(name, entry, txn)
+
+    async def _as_committed(self, name: RepositoryName, entry: HistoryEntry, txn: TxnId) -> Outcome:
+        """Rebuilds the outcome of a committed transaction from history and from its record."""
         certificate = entry.certificate
         record = await self._records.find(txn)
         votes = record.votes if record else ()
@@ -206,6 +214,7 @@ class Writes:
             position=entry.change.position,
             change=entry.change,
             certificate=certificate,
+            rejections=record.rejections if record else (),
         )
 
     # ------------------------------------------------------------ shared with pushes
@@ -219,6 +228,11 @@ class Writes:
         if done is None and (skipped or not written):
             raise HistorySkipped(name.key, skipped.start if skipped else version)
         return done
+
+    async def amend(self, txn: TxnId, outcome: Outcome) -> None:
+        """Replaces the outcome in the record of a transaction that this node has submitted."""
+        with suppress(StorageError):
+            await self._transactions.end_again(txn, outcome)
 
     def check(self, name: RepositoryName) -> None:
         """Raises ``Busy`` if the queue of writes is full. It is called when a client lists refs before a push."""

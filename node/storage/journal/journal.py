@@ -362,8 +362,11 @@ class SqliteJournal:
     async def find(self, txn: TxnId, *, retries: bool = False) -> tuple[RepoId, HistoryEntry] | None:
         return await self._query_history(lambda db: reads.find(db, txn, retries=retries))
 
-    async def find_key(self, repository: RepoId, key: str) -> HistoryEntry | None:
-        return await self._query_history(lambda db: reads.find_key(db, repository, key), repository)
+    async def find_key(self, repository: RepoId, key: str, *, flush: bool = True) -> HistoryEntry | None:
+        def question(db: sqlite3.Connection) -> HistoryEntry | None:
+            return reads.find_key(db, repository, key)
+
+        return await (self._query_history(question, repository) if flush else self._query(question))
 
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:
         return await self._query_history(lambda db: reads.repositories(db, after, limit))

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from api.git.first_send import FIRST_SEND
 from api.git.pkt import pkt
 from api.git.smart_http import SmartHttp
 from node.ports.errors import ReadUnavailable
@@ -73,7 +74,11 @@ class Behind:
     async def push(self, new: str, pack: bytes) -> Answer:
         body = push_body([(ZERO_OID, new, "refs/heads/x")], pack, "report-status")
         headers = ("Content-Type", PUSH_TYPE), ("User-Agent", "git/2.39.5")
-        return await ask(self.app, "POST", f"/{NAME}.git/git-receive-pack", body, headers)
+
+        async def after_advertisement(scope, receive, send):
+            await self.app({**scope, "state": {FIRST_SEND: True}}, receive, send)
+
+        return await ask(after_advertisement, "POST", f"/{NAME}.git/git-receive-pack", body, headers)
 
 
 def _only_when_asked(sender: NodeId, to: NodeId, message: Message) -> float | None:

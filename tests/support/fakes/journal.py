@@ -278,8 +278,9 @@ class MemoryJournal:
             ((name, entry) for name, entry, each in tries if each == txn or (retries and each.startswith(f"{txn}."))), None
         )
 
-    async def find_key(self, repository: RepoId, key: str) -> HistoryEntry | None:
-        self._read_history(repository)
+    async def find_key(self, repository: RepoId, key: str, *, flush: bool = True) -> HistoryEntry | None:
+        if flush:
+            self._read_history(repository)
         history = (entry for _, entry in sorted((self._rows.get(repository) or Row()).history.items()))
         return next((entry for entry in history if any(r.key == key for r in entry.change.requests)), None)
 

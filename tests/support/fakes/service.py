@@ -148,7 +148,16 @@ class FakeService:
     _numbers: "count[int]" = field(default_factory=lambda: count(1))
 
     status = reads = directory = inspector = writes = pushes = outcomes = property(lambda self: self)
-    names = forks = edits = access_log = status
+    names = forks = edits = access_log = repeats = status
+
+    async def once(self, arrival, push):
+        return await push()
+
+    async def committed(self, arrival):
+        return None
+
+    def advertised(self, register, by, *, confirmed):
+        pass
 
     async def trash(self, by, after, limit, owner=""):
         return []

@@ -47,7 +47,7 @@ class GitNode:
         self.fetches_closed = 0
         self.reads = _Recorded(self, "reads", read=self.read)
         self.fetches = _Recorded(self, "fetches", upload_pack=self.upload_pack)
-        self.writes = _Recorded(self, "writes", set_head=self.set_head)
+        self.writes = _Recorded(self, "writes", set_head=self.set_head, repeats=cluster[A].service.writes.repeats)
         self.pushes = _Recorded(self, "pushes", push=self.push)
 
     def __getattr__(self, name: str) -> Any:

@@ -1,0 +1,261 @@
+"""A repeated push is answered as its first copy was, on any node, and is never refused while that copy may commit (T1–T4)."""
+
+import asyncio
+from dataclasses import replace
+from functools import partial
+
+import pytest
+
+from node.access.rules import Credential
+from node.ports.errors import Busy, PreReceiveFailed
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.levels import Levels
+from node.protocol.messages import Abort, Commit, Prepare, Vote
+from node.replica import advertisements
+from node.service.write import repeats
+from node.service.write.command import Command
+from node.service.write.repeats import Arrival, digest_of_client, key_of
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, simulated, stream
+from tests.support.waiting import until
+from tests.unit.replica.test_settling import lose
+
+COMMITTED, REJECTED, UNKNOWN = OutcomeKind.COMMITTED, OutcomeKind.REJECTED, OutcomeKind.UNKNOWN
+TOPIC, ADA, BOB = "refs/heads/topic", Credential("ada"), Credential("bob")
+CREATE, DELETE, ADVANCE = Command(TOPIC, oid(0), oid(7)), Command(TOPIC, oid(7), oid(0)), Command(MAIN, oid(1), oid(2))
+
+
+class Cluster(InProcessCluster):
+    """Holds a repository whose main branch is at object 1, at version 2."""
+
+    def __init__(self, level=4):
+        super().__init__()
+        for box in self.boxes.values():
+            box.journal.levels.current = Levels(level)
+
+    async def __aenter__(self):
+        await super().__aenter__()
+        await self.create()
+        await self.push(A, 1)
+        return self
+
+    async def send(self, node, *commands, by=ADA, first=False, atomic=False, before=None, **arrived):
+        """Sends one POST. ``before`` runs in the place of the push's checks."""
+        service, client = self[node].service, digest_of_client(by)
+        arrival = replace(Arrival(NAME, commands, client, key_of(client, commands, ()), first, from_git=True), **arrived)
+
+        async def push():
+            if before:
+                await before()
+            return await service.pushes.push(NAME, commands, stream(b""), by=by, atomic=atomic, key=arrival.key)
+
+        return await service.writes.repeats.once(arrival, push)
+
+    async def advertise(self, node, by=ADA, *, confirmed=True):
+        self[node].service.writes.repeats.advertised(await self.read(node), by, confirmed=confirmed)
+
+    async def git_push(self, node, *commands, **options):
+        await self.advertise(node, options.get("by", ADA))
+        return await self.send(node, *commands, first=True, **options)
+
+    async def version(self):
+        return (await self.read(C)).position.version
+
+
+def same(repeat, first):
+    return repeat.kind is COMMITTED and (repeat.txn, repeat.position, repeat.rejections) == (first.txn, first.position, ())
+
+
+async def fail(error):
+    raise error
+
+
+@pytest.mark.parametrize("level", [3, 4])
+@simulated
+async def test_a_repeat_gets_the_first_answer_on_every_node_even_after_the_ref_has_moved_on(level):
+    async with Cluster(level) as cluster:
+        first = await cluster.git_push(A, ADVANCE, CREATE, atomic=True)
+        assert same(await cluster.send(B, ADVANCE, CREATE, atomic=True), first)
+        await cluster.push(C, 3, 2)
+        deletion = await cluster.git_push(A, DELETE)
+        for node in (A, B, C):
+            assert same(await cluster.send(node, ADVANCE, CREATE, atomic=True), first)
+            assert same(await cluster.send(node, DELETE), deletion)
+        assert await cluster.version() == 5
+
+
+@simulated
+async def test_a_partly_refused_push_is_repeated_with_its_reasons():
+    commands = CREATE, Command(MAIN, oid(5), oid(6)), Command("refs/stash", oid(0), oid(7))
+    async with Cluster() as cluster:
+        first = await cluster.git_push(A, *commands)
+        repeat = await cluster.send(B, *commands)
+        assert (repeat.txn, len(first.rejections), dict(repeat.rejections)) == (first.txn, 2, dict(first.rejections))
+        await cluster[A].crash()
+        assert set(dict((await cluster.send(B, *commands)).rejections).values()) == {repeats.REFUSED_BEFORE}
+
+
+@pytest.mark.parametrize("level", [3, 4])
+@simulated
+async def test_a_push_that_is_only_stale_is_refused(level):
+    async with Cluster(level) as cluster:
+        await cluster.git_push(A, ADVANCE)
+        assert (await cluster.send(B, Command(MAIN, oid(1), oid(3)))).kind is REJECTED
+        assert (await cluster.send(B, ADVANCE, by=BOB)).kind is REJECTED
+        assert (await cluster.send(B, ADVANCE, first=True)).kind is REJECTED
+        assert bool(cluster.network.sent[B, "PushQuery"]) == (level == 4)
+
+
+@simulated
+async def test_a_new_push_asks_no_peer_and_flushes_nothing(monkeypatch):
+    async with Cluster() as cluster:
+        monkeypatch.setattr(cluster[A].journal, "_read_history", lambda *_: pytest.fail("the history was flushed"))
+        before = cluster.network.sent.copy()
+        assert (await cluster.send(A, ADVANCE, proxied=True)).kind is COMMITTED
+        assert {kind for _, kind in cluster.network.sent - before} == {"Prepare", "Vote", "Commit"}
+        monkeypatch.undo()
+
+
+@simulated
+async def test_a_ref_that_was_moved_back_is_written_again_only_if_it_was_advertised_since():
+    async with Cluster() as cluster:
+        for version in (3, 5):
+            await cluster.advertise(C)
+            first = await cluster.send(A, CREATE, proxied=True)
+            assert first.position.version == version
+            await cluster.git_push(B, DELETE)
+            await cluster.advertise(B, BOB)
+            for node in (A, B, C):
+                assert same(await cluster.send(node, CREATE), first)
+            assert TOPIC not in (await cluster.read(C)).refs
+
+
+@pytest.mark.parametrize("case", ["level 3", "unconfirmed refs", "not git", "no advertisement", "long ago"])
+@simulated
+async def test_a_push_is_written_again_if_nothing_proves_it_a_repeat(case, monkeypatch):
+    async with Cluster(3 if case == "level 3" else 4) as cluster:
+        if case != "no advertisement":
+            await cluster.advertise(C, confirmed=case != "unconfirmed refs")
+        await cluster.send(A, CREATE)
+        await cluster.send(A, DELETE)
+        if case == "long ago":
+            monkeypatch.setattr(repeats, "SEARCHED_MAX", 1)
+        assert (await cluster.send(A, CREATE, from_git=case != "not git")).position.version == 5
+
+
+@pytest.mark.parametrize("case", ["dead", "restarted", "evicted"])
+@simulated
+async def test_a_moved_back_ref_is_left_alone_while_an_advertisement_may_be_forgotten(case, monkeypatch):
+    monkeypatch.setattr(advertisements, "CLIENTS_MAX", 1)
+    async with Cluster() as cluster:
+        await cluster.git_push(B, CREATE)
+        await cluster.git_push(B, DELETE)
+        await cluster.advertise(A)
+        await (cluster.advertise(A, BOB) if case == "evicted" else cluster[A].crash())
+        if case == "restarted":
+            await cluster[A].start()
+            await asyncio.sleep(3)
+        assert (await cluster.send(B, CREATE)).kind is UNKNOWN
+        assert await cluster.version() == 4
+        await cluster.advertise(C)
+        assert (await cluster.send(B, CREATE)).position.version == 5
+
+
+@simulated
+async def test_an_old_identical_push_does_not_excuse_a_stale_one():
+    async with Cluster() as cluster:
+        await cluster.git_push(A, ADVANCE)
+        await cluster.push(A, 1, 2)
+        await cluster.advertise(C)
+        await cluster.push(A, 3, 1)
+        assert (await cluster.send(B, ADVANCE, proxied=True)).kind is REJECTED
+
+
+@pytest.mark.parametrize("level", [3, 4])
+@pytest.mark.parametrize("node", [A, B])
+@simulated
+async def test_copies_that_run_at_the_same_time_make_one_change(level, node):
+    async with Cluster(level) as cluster:
+        cluster.network.rule = lambda *_: 0.01
+        busy = cluster.push(A, 2, 1)  # both copies wait for this change, and then meet in one batch
+        _, *answers = await asyncio.gather(busy, cluster.send(A, CREATE, first=True), cluster.send(node, CREATE))
+        assert answers[1].kind is COMMITTED
+        history = await cluster[A].journal.history(NAME.key, 0, 10)
+        assert sum(request.key is not None for entry in history for request in entry.change.requests) == 1
+
+
+@pytest.mark.parametrize("lost", [Vote, Commit])
+@simulated
+async def test_a_repeat_learns_the_outcome_from_a_node_that_died_in_between(lost):
+    async with Cluster() as cluster:
+        dropped = []
+        lose(cluster, lambda _, __, message: isinstance(message, lost) and not dropped.append(message))
+        txn, first = cluster[A].next_txn, asyncio.create_task(cluster.git_push(A, ADVANCE))
+        await until(lambda: dropped, 1, 0.001)
+        await cluster[A].crash()
+        await first
+        lose(cluster)
+        repeat = await cluster.send(B, ADVANCE)
+        assert (repeat.kind, repeat.txn, await cluster.version()) == (COMMITTED, txn, 3)
+
+
+@pytest.mark.parametrize("error", [Busy("too many pushes"), PreReceiveFailed("it was pushed before")])
+@simulated
+async def test_a_repeat_that_fails_a_check_waits_for_the_first_copy(error):
+    async with Cluster() as cluster:
+        first = asyncio.create_task(cluster.git_push(A, ADVANCE, before=partial(asyncio.sleep, 1)))
+        await asyncio.sleep(0.1)
+        assert same(await cluster.send(B, ADVANCE, before=partial(fail, error)), await first)
+        with pytest.raises(type(error)):
+            await cluster.send(B, CREATE, before=partial(fail, error))
+
+
+@simulated
+async def test_a_repeat_is_not_refused_while_the_first_copy_is_stuck():
+    async with Cluster() as cluster:
+        first = asyncio.create_task(cluster.git_push(A, ADVANCE, before=partial(asyncio.sleep, 60)))
+        await asyncio.sleep(0.1)
+        assert (await cluster.send(B, ADVANCE, before=partial(fail, Busy("too many pushes")))).kind is UNKNOWN
+        assert (await first).kind is COMMITTED
+
+
+@simulated
+async def test_a_node_without_a_majority_refuses_only_what_cannot_be_a_repeat():
+    async with Cluster() as cluster:
+        lose(cluster, lambda sender, to, _: B in (sender, to))
+        await cluster.git_push(A, ADVANCE)
+        await asyncio.sleep(10)
+        repeat = await cluster.send(B, ADVANCE)
+        assert (repeat.kind, repeat.txn) == (UNKNOWN, "")
+        assert "quorum not reachable" in repeat.reason
+        assert (await cluster.send(B, ADVANCE, first=True)).kind is OutcomeKind.ABORTED
+        assert (await cluster.send(B, ADVANCE, from_git=False)).kind is OutcomeKind.ABORTED
+
+
+@simulated
+async def test_a_silent_node_makes_a_refusal_unknown_except_behind_a_proxy():
+    async with Cluster() as cluster:
+        await cluster[A].crash()
+        await asyncio.sleep(10)
+        assert (await cluster.send(B, DELETE)).kind is UNKNOWN
+        assert (await cluster.send(B, DELETE, proxied=True)).kind is REJECTED
+
+
+@simulated
+async def test_an_unknown_outcome_of_a_possible_repeat_warns_that_its_transaction_is_not_the_only_one():
+    async with Cluster() as cluster:
+        lose(cluster, lambda _, __, message: isinstance(message, Prepare | Abort))
+        told = await cluster.send(A, ADVANCE)
+        assert (told.kind, bool(told.base)) == (UNKNOWN, True)
+        assert "an earlier copy" in told.reason
+
+
+@simulated
+async def test_a_ref_that_the_first_copy_wrote_is_not_refused_when_the_repeat_writes_another():
+    async def first_copy():
+        await cluster.git_push(A, CREATE, later)
+        await cluster.push(A, 2, 1)
+
+    later = Command(MAIN, oid(2), oid(3))
+    async with Cluster() as cluster:
+        repeat = await cluster.send(B, CREATE, later, before=first_copy)
+        assert (repeat.position.version, repeat.rejections) == (5, ())
