@@ -1,4 +1,4 @@
-"""Tells whether the POST of a push is certainly not a repeat (T1).
+"""Tells whether the POST of a push is certainly not a repeat (D1).
 
 git sends the POST on the connection that has just served its advertisement, and curl sends a repeat on a new connection. A
 proxy shares its connections among clients and requests, so its connections prove nothing.

@@ -681,7 +681,7 @@ class TransactionReport:
 
 @dataclass(frozen=True, slots=True)
 class PushQuery:
-    """Asks a voter about earlier copies of a push that may be a repeat (T3, T4). It is sent only from level 4."""
+    """Asks a voter about earlier copies of a push that may be a repeat (D3, D4). It is sent only from level 4."""
 
     repository: RepoId
     key: str

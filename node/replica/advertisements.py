@@ -1,4 +1,4 @@
-"""Remembers which versions of one repository this node has advertised to clients that were about to push (T3).
+"""Remembers which versions of one repository this node has advertised to clients that were about to push (D3).
 
 The memory lasts as long as the replica stays loaded. It may overstate a version, but never understates one.
 """

@@ -238,7 +238,7 @@ class ReplicaHost:
                 del self._receiving[key]
 
     def report(self, query: PushQuery) -> PushReport:
-        """Returns what this node knows about earlier copies of a push, apart from its history (T3, T4)."""
+        """Returns what this node knows about earlier copies of a push, apart from its history (D3, D4)."""
         key, doubt = query.key, self.voter.record.in_doubt
         in_doubt = doubt is not None and any(request.key == key for request in doubt.requests)
         pending = key in self._receiving or self._answers.has_key(key) or in_doubt

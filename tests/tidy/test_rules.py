@@ -7,7 +7,7 @@ from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-RULE = re.compile(r"(?<![\w-])([BCFGHIJKLMNOPRSUVW])(\d{1,2})(?:–[BCFGHIJKLMNOPRSUVW](\d+))?(?![\w-])")
+RULE = re.compile(r"(?<![\w-])([BCDFGHIJKLMNOPRSUVW])(\d{1,2})(?:–[BCDFGHIJKLMNOPRSUVW](\d+))?(?![\w-])")
 """Matches a rule's label such as ``C4``, or a range such as ``C1–C8``."""
 
 

@@ -32,6 +32,8 @@ Digest = NewType("Digest", str)
 ZERO_OID = Oid("0" * 40)
 """Means "no object" in every object format. It is the old value of a new ref, and the new value of a deleted ref."""
 
+_FORWARDED = "ffff"
+
 ROUNDS_PER_SET = 10**12
 """Voter set n starts at round ``n * ROUNDS_PER_SET``. Ballots thus identify their set, and grow from set to set (P11)."""
 
@@ -95,3 +97,15 @@ ORIGIN = Position(0, Digest("0" * 64))
 def digest_of(*lines: str) -> Digest:
     """Return the SHA-256 of the lines, joined by newlines. No line may contain a newline; use ``json.dumps`` if in doubt."""
     return Digest(sha256("\n".join(lines).encode("utf-8", "surrogatepass")).hexdigest())
+
+
+def as_forwarded(txn: TxnId) -> TxnId:
+    """Marks the ID that a forwarding node chooses. Its client may look it up although later attempts have other IDs (C6). The
+    ID keeps its form, and 64 random bits."""
+    day, _, digits = txn.partition("-")
+    return TxnId(f"{day}-{_FORWARDED}{digits[-16:]}")
+
+
+def is_forwarded(txn: TxnId) -> bool:
+    """Whether this is the first attempt of a forwarded request. It is also true, harmlessly, of one in 65,536 other IDs."""
+    return txn.partition("-")[2].startswith(_FORWARDED) and "." not in txn

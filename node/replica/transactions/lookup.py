@@ -17,7 +17,7 @@ from node.ports.errors import StorageError, TransportError
 from node.ports.journal import Journal, TransactionRecord
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Transaction
-from node.protocol.model.ids import NodeId, TxnId
+from node.protocol.model.ids import NodeId, TxnId, is_forwarded
 from node.replica.transactions.recorder import Transactions, certain, first_try, from_history
 
 QUERY_TIMEOUT_S = 1.0
@@ -29,6 +29,14 @@ _FORGOTTEN: Mapping[str, Any] = {
     "reason": "its node stopped before it was decided; if it reached a voter it will be settled, otherwise it was never sent",
 }
 """Marks a transaction that was undecided at shutdown. Its outcome is unknown, because a peer may have accepted it (C6)."""
+
+_ONE_ATTEMPT: Mapping[str, Any] = {
+    "outcome": OutcomeKind.UNKNOWN,
+    "reason": "its first attempt was aborted, but its node may have made another one; fetch to see the refs",
+    "settled_at_ms": None,
+    "settled_by": "",
+}
+"""Replaces an abort of a forwarded request that was not reported by the node that makes the attempts (C6)."""
 
 
 async def _any(record: TransactionRecord) -> bool:
@@ -82,8 +90,10 @@ class Records:
     async def _own(self, txn: TxnId) -> TransactionRecord | None:
         running = self._trace.running(first_try(txn))
         kept = running or await self._journal.transaction(txn)
-        found = await self._journal.find(txn)
+        found = await self._journal.find(txn, retries=txn == first_try(txn))
         if found is None:
+            if kept is not None and kept.outcome is OutcomeKind.ABORTED and not kept.phases_ms and is_forwarded(txn):
+                return replace(kept, **_ONE_ATTEMPT)
             return kept if running or kept is None or kept.outcome is not None else replace(kept, **_FORGOTTEN)
         told = from_history(txn, *found)
         if kept is None:

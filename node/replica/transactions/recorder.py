@@ -279,8 +279,8 @@ def first_try(txn: TxnId) -> TxnId:
 
 
 def from_history(txn: TxnId, repository: RepoId, entry: HistoryEntry) -> TransactionRecord:
-    """Build a committed transaction's record from its history entry. This works on any node."""
-    request = next(request for request in entry.change.requests if request.txn == txn)
+    """Build a committed transaction's record from its history entry. ``txn`` may be the ID of its first attempt."""
+    request = next(request for request in entry.change.requests if txn in (request.txn, first_try(request.txn)))
     certificate = entry.certificate
     return TransactionRecord(
         txn,

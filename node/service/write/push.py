@@ -332,23 +332,25 @@ class Pushes:
 
     async def _decide(self, push: _Push, quarantine: Quarantine) -> Outcome:
         """Submits the push, and resubmits it if a sweep began while it was queued."""
-        for _ in range(MARKS_MAX):
+        for attempt in range(MARKS_MAX):
             if push.unswept:
                 await self._complete(push, quarantine)
             if (lacking := await self._lacking_files(push, quarantine)) and push.has_files:
                 lacks = refusal(lacking) + push.revalidation.lag_note
                 rejected = _rejected(push.txn, push.refusals | {update.ref: lacks for update in push.updates})
                 return rejected if push.updates else replace(rejected, reason=lacks)
-            outcome = await self._submit(push, quarantine)
+            outcome = await self._submit(push, quarantine, again=attempt > 0)
             if lacking and outcome.kind in (OutcomeKind.COMMITTED, OutcomeKind.UNKNOWN):
                 push.request.say(warning(lacking, push.request.name))
-            if outcome.kind is not OutcomeKind.REJECTED or outcome.reason != MARKED_MEANWHILE:
+            if outcome.kind is not OutcomeKind.REJECTED or outcome.reason != MARKED_MEANWHILE or attempt == MARKS_MAX - 1:
                 break
+            if push.forwarded:
+                await self._writes.reopen(push.txn)
             push.unswept, push.txn = True, push.txn if push.forwarded else self._env.entropy.txn_id()
             push.watch = Stopwatch("judge", self._env.clock.now())
         if push.refusals:
             outcome = replace(outcome, rejections=(*push.refusals.items(), *outcome.rejections))
-            if outcome.kind is OutcomeKind.COMMITTED:  # a repeat of this push takes the reasons from the record (T2)
+            if outcome.kind is OutcomeKind.COMMITTED:  # a repeat of this push takes the reasons from the record (D2)
                 await self._writes.amend(outcome.txn, outcome)
         return outcome
 
@@ -379,7 +381,7 @@ class Pushes:
             raise PackRefused(f"{error} (the repository is being swept: fetch, and push again)") from error
         push.checked_against(register)
 
-    async def _submit(self, push: _Push, quarantine: Quarantine) -> Outcome:
+    async def _submit(self, push: _Push, quarantine: Quarantine, *, again: bool) -> Outcome:
         name, atomic, watch = push.request.name, push.request.atomic, push.watch
         key = push.request.key
         # This key makes the object a garbage collection root. It needs a pack, because voters check the sweep mark only for
@@ -424,6 +426,7 @@ class Pushes:
                     after=push.deleted_at_version,
                     judged_head=push.head,
                     watch=watch,
+                    again=again,
                 )
         except (Busy, AccessRefused):
             raise

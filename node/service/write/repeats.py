@@ -1,4 +1,4 @@
-"""Answers a repeated push as its first copy was answered (T1–T4).
+"""Answers a repeated push as its first copy was answered (D1–D4).
 
 If a reused connection dies before the answer, curl sends git's POST again, and it may reach another node. The repeat has the
 same bytes as the first copy, and git adds nothing that identifies a push. So each push stores a digest of its credential and
@@ -65,7 +65,7 @@ class Arrival:
     key: str
     """See ``key_of``."""
     first: bool
-    """Whether the request is known not to be a repeat (T1)."""
+    """Whether the request is known not to be a repeat (D1)."""
     from_git: bool
     """Whether the client reads the refs before each push, and may send a request again without telling its user."""
     proxied: bool = False
@@ -152,7 +152,7 @@ class Repeats:
         return None
 
     async def _instead_of(self, arrival: Arrival, failure: Outcome | NodeError) -> Outcome | None:
-        """Returns the outcome to report instead of ``failure``, or ``None`` if the failure is true of every copy (T4)."""
+        """Returns the outcome to report instead of ``failure``, or ``None`` if the failure is true of every copy (D4)."""
         # An earlier copy need not have met such a failure, which belongs to one node or one moment.
         transient = isinstance(failure, Busy | StorageError | ReadUnavailable) or (
             isinstance(failure, Outcome) and failure.kind is OutcomeKind.ABORTED

@@ -234,6 +234,10 @@ class Writes:
         with suppress(StorageError):
             await self._transactions.end_again(txn, outcome)
 
+    async def reopen(self, txn: TxnId) -> None:
+        """Withdraws a rejection from the record of a request that will be submitted again under the same ID (C6)."""
+        await self.amend(txn, Outcome(OutcomeKind.UNKNOWN, txn, reason="it was to be checked again", sent=False))
+
     def check(self, name: RepositoryName) -> None:
         """Raises ``Busy`` if the queue of writes is full. It is called when a client lists refs before a push."""
         self.limiter.check(name.key)
@@ -251,9 +255,11 @@ class Writes:
         judged_head: RefName | None = None,
         watch: Stopwatch | None = None,
         listed: int | None = None,
+        again: bool = False,
     ) -> Outcome:
         """Submits a change once a write slot is free. Calls ``admit`` after the wait, since the client may have lost access.
-        ``watch`` times a push, and must be in its ``queue`` phase. A ``NodeError`` means that nothing was submitted."""
+        ``watch`` times a push, and must be in its ``queue`` phase. ``again`` means that the request was submitted before.
+        A ``NodeError`` means that nothing was submitted."""
         config, catalog = self._env.config, self._cluster.catalog
         watch = watch or Stopwatch("queue", self._env.clock.now())
         await self._read_repair.wait_in_service(name.key)
@@ -271,9 +277,11 @@ class Writes:
             try:
                 for stale in (False, True):  # retry once if the request was authorized against an outdated list (N5)
                     if stale:
-                        await catalog.refresh()
-                        if not ((routed := current()) and routed.via):  # a forwarded request must keep its transaction ID
+                        if (routed := current()) and routed.via:  # a forwarded request must keep its transaction ID
+                            await self.reopen(request.txn)
+                        else:
                             request = replace(request, txn=self._env.entropy.txn_id())
+                        await catalog.refresh()
                     if admit is not always:
                         listed = await catalog.confirm(name, register.labeled) if catalog.enabled else catalog.version
                     await admit()
@@ -285,7 +293,7 @@ class Writes:
                     details = atomic, created, inline_bytes, patient_until, after, judged_head
                     submitted = Submitted(kind, request, deadline_at, *details, listed=listed)
                     # Never hand off a retry. It may reuse the ID, so a late reply to the first attempt could be misattributed.
-                    if not stale and may_hand_off(self._storage, name.key, submitted):
+                    if not (stale or again) and may_hand_off(self._storage, name.key, submitted):
                         submitted = replace(submitted, may_hand_off=True)
                     outcome = await replica.submit(submitted, watch)
                     if outcome.reason != LABELED_MEANWHILE or admit is always:

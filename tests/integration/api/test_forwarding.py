@@ -241,7 +241,7 @@ async def test_a_lone_voter_serves_local_reads_and_explains_why_pushes_fail(site
         assert (await call(site, "GET", path, X_Gitquorum_Consistency="local")).status == 200
     assert site.forwarded == [last] * 6
     said = (await push(site, push_body("one"))).body
-    assert meaning(said)[0] is Fate.REFUSED
+    assert meaning(said)[0] is Fate.UNKNOWN, "a POST without its advertisement may be a repeat (D4)"
     assert all(f"{node} unreachable".encode() in said for node in others)
 
 

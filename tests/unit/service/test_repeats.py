@@ -1,4 +1,4 @@
-"""A repeated push is answered as its first copy was, on any node, and is never refused while that copy may commit (T1–T4)."""
+"""A repeated push is answered as its first copy was, on any node, and is never refused while that copy may commit (D1–D4)."""
 
 import asyncio
 from dataclasses import replace
@@ -187,6 +187,8 @@ async def test_copies_that_run_at_the_same_time_make_one_change(level, node):
 @simulated
 async def test_a_repeat_learns_the_outcome_from_a_node_that_died_in_between(lost):
     async with Cluster() as cluster:
+        await cluster.advertise(A)
+        await asyncio.sleep(0.1)
         dropped = []
         lose(cluster, lambda _, __, message: isinstance(message, lost) and not dropped.append(message))
         txn, first = cluster[A].next_txn, asyncio.create_task(cluster.git_push(A, ADVANCE))

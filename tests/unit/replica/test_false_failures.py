@@ -1,0 +1,72 @@
+"""A forwarded push keeps one ID through all its attempts. No failed attempt is reported as the outcome of the push (C6)."""
+
+import asyncio
+
+import pytest
+
+from node.access.rules import Credential
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.messages import Abort, Prepare, Vote
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.ids import TxnId, as_forwarded
+from node.protocol.model.register import LABELED_MEANWHILE, MARKED_MEANWHILE
+from node.service.routing import RoutedRequest
+from node.service.write.command import Command
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, simulated, stream
+from tests.support.waiting import until
+from tests.unit.replica.test_records import record_of, vanish
+from tests.unit.replica.test_settling import ABORTED, COMMITTED, UNKNOWN, lose
+
+TXN = as_forwarded(TxnId("20270101-5d0c41f2a6b97e83c1d4"))
+
+
+async def forwarded_push(cluster):
+    service = cluster[A].service
+    with RoutedRequest(service.routing, via=C):
+        return await service.pushes.push(NAME, [Command(MAIN, oid(0), oid(1))], stream(b""), by=Credential(), txn=TXN)
+
+
+@simulated
+async def test_the_abort_of_a_first_attempt_is_not_reported_for_a_push_whose_second_attempt_commits():
+    async with InProcessCluster() as cluster:
+        await cluster.create(A)
+        await cluster.settle(1)
+        a, b = await cluster[A].replica(), await cluster[B].replica()
+        lose(cluster, lambda sender, _, message: sender == A and isinstance(message, Prepare | Abort))
+        pushing = asyncio.create_task(forwarded_push(cluster))
+        await until(lambda: a.in_doubt, 1, 0.001)
+        # B stands in for a node that has settled the first attempt, while its own push takes that version.
+        await cluster[B].runtime.activity.transactions.settle(a.voter.record.in_doubt, ABORTED, "settled by node-2")
+        lose(cluster, lambda sender, to, message: A in (sender, to))
+        assert (await cluster.push(B, 5, ref="refs/heads/other")).kind is COMMITTED
+        lose(cluster, lambda _, to, message: to == A and isinstance(message, Vote) and b.in_doubt)
+        await until(lambda: b.in_doubt and b.voter.record.in_doubt.txns == (f"{TXN}.2",), 5, 0.001)
+        await vanish(cluster, pushing, A)
+        assert (await record_of(cluster, B, TXN)).outcome is UNKNOWN
+        await cluster.settle(8)
+        assert await cluster.main(C) == 1
+        for node in (B, C):
+            assert (await record_of(cluster, node, TXN)).outcome is COMMITTED
+
+
+@pytest.mark.parametrize("reason", [LABELED_MEANWHILE, MARKED_MEANWHILE], ids=["renamed", "swept"])
+@simulated
+async def test_a_push_that_is_checked_again_is_neither_reported_as_rejected_nor_handed_off(reason, monkeypatch):
+    """A late answer to the first hand-off could be taken for the answer to a second one, because both have one ID."""
+
+    async def rejecting_once(submitted, watch):
+        attempts.append(submitted.may_hand_off)
+        if len(attempts) > 1:
+            seen.append((await record_of(cluster, B, TXN)).outcome)
+            return await submit(submitted, watch)
+        recorder.begin(NAME.key, ChangeKind.UPDATE, submitted.request, watch)
+        recorder.end(TXN, rejected := Outcome(OutcomeKind.REJECTED, TXN, reason=reason, sent=False))
+        return rejected
+
+    async with InProcessCluster() as cluster:
+        await cluster.create(A)
+        replica, recorder, attempts, seen = await cluster[A].replica(), cluster[A].runtime.activity.transactions, [], []
+        submit = replica.submit
+        monkeypatch.setattr(replica, "submit", rejecting_once)
+        outcome = await forwarded_push(cluster)
+        assert (outcome.kind, outcome.txn, attempts, seen) == (COMMITTED, TXN, [True, False], [UNKNOWN])
