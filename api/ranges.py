@@ -1,27 +1,83 @@
-"""``Range`` requests for large files and bundles."""
+"""Lengths and ``Range`` requests (RFC 9110, section 14) for every download whose size is known."""
 
+import os
 import re
+from collections.abc import AsyncGenerator, Mapping
+from contextlib import aclosing
+from dataclasses import dataclass
+from http import HTTPStatus
 
 from api.problems import Problem, ProblemType
+from node.ports.errors import FetchFailed
+from node.ports.objects import Stored
 
 BAD_RANGE = ProblemType("bad-range", 416, "Range not satisfiable", "the range begins after the end of the file")
 
-_RANGE = re.compile(rb"bytes=([0-9]{1,18})-([0-9]{1,18})?")
+UNTRUSTED = ((b"x-content-type-options", b"nosniff"), (b"content-disposition", b"attachment"))
+"""Headers that stop browsers from rendering a file, which may be malicious and shares the web UI's origin."""
+
+_RANGE = re.compile(rb"bytes=(?:([0-9]{1,18})-([0-9]{1,18})?|-([0-9]{1,18}))")
+
+Pieces = AsyncGenerator[bytes | Stored, None]
 
 
-def range_of(header: bytes, size: int) -> tuple[int, int] | None:
-    """Parses ``bytes=N-`` or ``bytes=N-M`` into (first, end). Other forms are ignored (RFC 9110). Raises ``Problem``."""
-    found = _RANGE.fullmatch(header.strip())
-    if found is None or (found[2] and int(found[2]) < int(found[1])):
-        return None
-    if int(found[1]) >= size:
-        raise Problem(BAD_RANGE, headers={"Content-Range": f"bytes */{size}"})
-    return int(found[1]), min(int(found[2] or size) + 1, size)
+@dataclass(frozen=True, slots=True)
+class Part:
+    """The bytes of a file that a response contains: from ``first`` up to, but not including, ``end``."""
+
+    first: int
+    end: int
+    size_bytes: int
+    """The size of the whole file."""
+    status: HTTPStatus = HTTPStatus.PARTIAL_CONTENT
+
+    @property
+    def headers(self) -> list[tuple[bytes, bytes]]:
+        headers = [(b"accept-ranges", b"bytes"), (b"content-length", b"%d" % (self.end - self.first))]
+        if self.status is HTTPStatus.PARTIAL_CONTENT:
+            headers.append((b"content-range", b"bytes %d-%d/%d" % (self.first, self.end - 1, self.size_bytes)))
+        return headers
+
+    async def cut(self, pieces: Pieces, at: int) -> Pieces:
+        """Yields this part of ``pieces``, which begin at offset ``at``, and closes them. Raises ``NodeError``.
+
+        A client takes the last byte for success, and sends its next request at once. So that byte is held back until the
+        source is closed, and a source that is read to its end has had the chance to fail.
+        """
+        last = b""
+        async with aclosing(pieces):
+            async for piece in pieces:
+                start, stop = max(self.first - at, 0), min(self.end - at, len(piece))
+                at += len(piece)
+                if start < stop and at >= self.end:
+                    if isinstance(piece, Stored):
+                        last, stop = os.pread(piece.file.fileno(), 1, piece.at + stop - 1), stop - 1
+                    else:
+                        last, stop = piece[start:stop], start
+                if start < stop:
+                    yield Stored(piece.file, piece.at + start, stop - start) if isinstance(piece, Stored) else piece[start:stop]
+                if self.end <= at and self.end < self.size_bytes:
+                    break
+        if at < self.end:
+            raise FetchFailed(f"the file ended after {at:,} of {self.size_bytes:,} bytes")
+        if last:
+            yield last
 
 
-def file_headers(part: tuple[int, int] | None, size: int) -> list[tuple[bytes, bytes]]:
-    """Returns a download's headers. The file is untrusted and shares the web UI's origin, so browsers must never render it."""
-    first, end = part or (0, size)
-    headers = [(b"x-content-type-options", b"nosniff"), (b"content-disposition", b"attachment"), (b"accept-ranges", b"bytes")]
-    headers.append((b"content-length", b"%d" % (end - first)))
-    return [*headers, (b"content-range", b"bytes %d-%d/%d" % (first, end - 1, size))] if part else headers
+def part_of(headers: Mapping[bytes, bytes], size_bytes: int, etag: str) -> Part:
+    """Returns the requested part of the file that has this strong ``etag``. Raises ``Problem``.
+
+    That is the whole file if ``If-Range`` names another version, or if ``Range`` is anything but one valid range of bytes.
+    """
+    whole = Part(0, size_bytes, size_bytes, HTTPStatus.OK)
+    found = _RANGE.fullmatch(headers.get(b"range", b"").strip())
+    if found is None or headers.get(b"if-range", etag.encode()).strip() != etag.encode():
+        return whole
+    first, last, suffix = (int(each) if each else None for each in found.groups())
+    if first is None:
+        first = max(size_bytes - (suffix or 0), 0)
+    if (last is not None and last < first) or (suffix and not size_bytes):
+        return whole
+    if first >= size_bytes:
+        raise Problem(BAD_RANGE, headers={"Content-Range": f"bytes */{size_bytes}"})
+    return Part(first, size_bytes if last is None else min(last + 1, size_bytes), size_bytes)

@@ -16,7 +16,7 @@ from api.git.exchange import GitExchange, Header
 from api.git.pkt import FLUSH_PKT, pkt_lines
 from api.git.problems import git_problem
 from api.outpost_routing import region_of
-from api.ranges import file_headers, range_of
+from api.ranges import UNTRUSTED, Part, part_of
 from node.access.rules import Credential, Right, Ruling
 from node.config import Config
 from node.ports.errors import NodeError
@@ -63,20 +63,14 @@ async def send_bundle(exchange: GitExchange, service: Service, name: RepositoryN
     if names_etag(exchange.headers.get(b"if-none-match", b"").decode("latin-1"), etag):
         await exchange.start(HTTPStatus.NOT_MODIFIED, b"application/octet-stream", headers)
     else:
-        same = exchange.headers.get(b"if-range", etag.encode()) == etag.encode()
-        part = range_of(exchange.headers.get(b"range", b""), bundle.size_bytes) if same else None
-        await _send_bytes(exchange, bundle, part, headers)
+        await _send_bytes(exchange, bundle, part_of(exchange.headers, bundle.size_bytes, etag), headers)
     await exchange.end()
 
 
-async def _send_bytes(
-    exchange: GitExchange, bundle: SpooledBundle, part: tuple[int, int] | None, headers: list[Header]
-) -> None:
-    first, end = part or (0, bundle.size_bytes)
-    async with aclosing(bundle.read(first, first if exchange.method == "HEAD" else end)) as pieces:
+async def _send_bytes(exchange: GitExchange, bundle: SpooledBundle, part: Part, headers: list[Header]) -> None:
+    async with aclosing(bundle.read(part.first, part.first if exchange.method == "HEAD" else part.end)) as pieces:
         piece = await anext(pieces, b"")  # read before sending headers, so that a failure can still set the status
-        status = HTTPStatus.PARTIAL_CONTENT if part else HTTPStatus.OK
-        await exchange.start(status, b"application/octet-stream", [*headers, *file_headers(part, bundle.size_bytes)])
+        await exchange.start(part.status, b"application/octet-stream", [*headers, *UNTRUSTED, *part.headers])
         while piece:
             await exchange.write(piece)
             piece = await anext(pieces, b"")

@@ -11,9 +11,8 @@ from api.github.pushes import branch_ref, store, write_ref
 from api.github.request import JSON, NO_REV, NOT_OFFERED, ApiRequest
 from api.problems import problem
 from api.web.contents import run_page
-from api.web.downloads import ARCHIVES, TEXT, download
+from api.web.downloads import ARCHIVES, TEXT, Blob, download, download_archive
 from api.web.revisions import Rev
-from node.ports.object_reader import Export
 from node.protocol.model.ids import RefName
 from node.protocol.model.object_format import OID_PATTERN
 from node.workers.git import literal_pattern
@@ -149,7 +148,7 @@ async def archive(req: ApiRequest) -> ASGIApp:
         raise problem("content-absent", "Not Found: the archive format must be zip or tar.gz.")
     oid = await _commit_id(req)
     stem = f"{req.full_name(req.register).replace('/', '-')}-{oid[:7]}"
-    return await download(req, Export("zip" if form == "zip" else "tar.gz", oid, f"{stem}/"), ARCHIVES[form], f"{stem}.{form}")
+    return await download_archive(req, oid, form, stem, f"{req.api_url}/archive/{form}/{oid}")
 
 
 async def _commit_id(req: ApiRequest) -> str:
@@ -162,7 +161,8 @@ async def _commit_id(req: ApiRequest) -> str:
 async def _json_or_raw(req: ApiRequest, result: CallResult) -> ASGIApp:
     if not result.raw:
         return req.answer(result)
-    return await download(req, Export("blob", result.oid), f"application/vnd.github.raw{result.charset and '; charset=utf-8'}")
+    media_type = f"application/vnd.github.raw{result.charset and '; charset=utf-8'}"
+    return await download(req, Blob(result.oid, result.size_bytes), media_type)
 
 
 def _filters(req: ApiRequest) -> tuple[str, ...]:

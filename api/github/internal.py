@@ -11,6 +11,8 @@ from api.freshness import CONSISTENCY_HEADER
 from api.github.request import JSON, PREFIX, ApiRequest
 from api.problems import problem
 from api.request_log import log_entry_of
+from api.web.page_request import SPENT
+from node.workers.pool import Spent
 
 _CONSISTENCY = CONSISTENCY_HEADER.lower().encode()
 _INHERITED = frozenset(b"host authorization private-token job-token deploy-token traceparent user-agent".split()) | {
@@ -28,6 +30,7 @@ async def call(
     headers += [(b"content-type", JSON.encode()), *([(_CONSISTENCY, b"local")] if local else [])]
     scope = {name: outer.get(name) for name in ("type", "asgi", "http_version", "scheme", "server", "client")}
     scope |= {"method": method, "path": PREFIX + path, "raw_path": quote(PREFIX + path).encode(), "headers": headers}
+    scope[SPENT] = outer.setdefault(SPENT, Spent())  # the reads of one query share its time limit
     received, sent = asyncio.Queue[Message](), list[Message]()
     received.put_nowait({"type": "http.request", "body": content})
 

@@ -4,13 +4,12 @@ Reference: https://github.com/git-lfs/git-lfs/blob/main/docs/api/basic-transfers
 """
 
 from contextlib import aclosing
-from http import HTTPStatus
 
 from api.git.exchange import NO_CACHE
 from api.incomplete import require_complete
 from api.lfs.call import Call
 from api.lfs.problems import lfs_problem
-from api.ranges import file_headers, range_of
+from api.ranges import UNTRUSTED, part_of
 from node.access.rules import Right
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
@@ -36,16 +35,13 @@ async def download(call: Call, sha256: str) -> None:
     file = (await call.service.files.relatives.find(register, [name], call.by)).get(name)
     if file is None:  # a hash alone must not give access to another repository's file (L3)
         raise lfs_problem("file-absent")
-    size = file.size_bytes
-    part = range_of(exchange.headers.get(b"range", b""), size)
-    first, end = part or (0, size)
-    headers = [*NO_CACHE, *file_headers(part, size)]
-    left = 0 if exchange.method == "HEAD" else end - first
-    async with aclosing(call.service.files.download(file, first)) as pieces:
-        piece = await anext(pieces, b"") if left else b""  # read first, so that a failure can still set the status
-        await exchange.start(HTTPStatus.PARTIAL_CONTENT if part else HTTPStatus.OK, b"application/octet-stream", headers)
+    etag = f'"{sha256}"'
+    part = part_of(exchange.headers, file.size_bytes, etag)
+    headers = [*NO_CACHE, *UNTRUSTED, (b"etag", etag.encode()), *part.headers]
+    async with aclosing(part.cut(call.service.files.download(file, part.first), part.first)) as pieces:
+        piece = b"" if exchange.method == "HEAD" else await anext(pieces, b"")  # read first, so a failure can set the status
+        await exchange.start(part.status, b"application/octet-stream", headers)
         while piece:
-            await exchange.write(piece[:left])
-            left -= len(piece)
-            piece = await anext(pieces, b"") if left > 0 else b""
+            await exchange.write(piece)
+            piece = await anext(pieces, b"")
     await exchange.end()

@@ -30,16 +30,16 @@ class Address:
     needs: Needs
     answer: Handler
     method: str = "GET"
-    download: bool = False
-    """Whether the route is a download. Downloads ignore ``Accept``, and also accept a token in a header."""
+    for_programs: bool = False
+    """Whether scripts and build tools use the route. If so, it ignores ``Accept``, and also accepts a token in a header."""
 
 
 def _site(path: str, needs: Needs, answer: Handler, method: str = "GET") -> Address:
     return Address(re.compile(path), needs, answer, method)
 
 
-def _of(path: str, needs: Needs, answer: Handler, method: str = "GET", *, download: bool = False) -> Address:
-    return Address(re.compile(f"/(?P<repository>[^/]+/[^/]+){path}", re.DOTALL), needs, answer, method, download)
+def _of(path: str, needs: Needs, answer: Handler, method: str = "GET", *, for_programs: bool = False) -> Address:
+    return Address(re.compile(f"/(?P<repository>[^/]+/[^/]+){path}", re.DOTALL), needs, answer, method, for_programs)
 
 
 ADDRESSES = (
@@ -70,24 +70,25 @@ ADDRESSES = (
     _site("/(?P<owner>[^/]+)/?", VISITOR, repositories.index),
     _of("/?", FETCH, contents.front),
     _of("/files/(?P<location>.+)", FETCH, contents.files),
-    _of("/(?P<form>blob|tree|src)/(?P<location>.+)", FETCH, contents.of_other_servers),
-    _of("/(?:raw|media)/(?P<location>.+)", FETCH, downloads.raw, download=True),
+    _of("/(?P<form>blob|tree|src)/(?P<location>.+)", FETCH, contents.of_other_servers, for_programs=True),
+    _of("/(?:raw|media)/(?P<location>.+)", FETCH, downloads.raw, for_programs=True),
     _of("/(?:log|commits)(?:/(?P<location>.+))?", FETCH, contents.log),
-    _of(r"/commit/(?P<rev>.+)\.patch", FETCH, downloads.patch, download=True),
+    _of(r"/commit/(?P<rev>.+)\.patch", FETCH, downloads.patch, for_programs=True),
     _of("/commit/(?P<rev>.+)", FETCH, contents.commit),
     _of(r"/compare/(?:(?P<base>.+)\.\.\.)?(?P<rev>.+)", FETCH, contents.compare),
     _of("/(?:refs|branches|tags)", FETCH, contents.refs),
     _of("/settings", ADMIN, settings.show),
     _of("/settings", ADMIN, settings.change, "POST"),
-    _of("/releases/?", FETCH, releases.index),
-    _of("/releases/(?:latest|tag/(?P<tag>.+))", FETCH, releases.one),
-    _of("/releases/(?:latest/download|download/(?P<tag>.+))/(?P<name>[^/]+)", FETCH, releases.asset, download=True),
+    _of("/releases/?", FETCH, releases.index, for_programs=True),
+    _of("/releases/(?:latest|tag/(?P<tag>.+)|(?P<bare_tag>[^/]+))", FETCH, releases.one, for_programs=True),
+    _of("/releases/(?:latest/download|download/(?P<tag>.+))/(?P<name>[^/]+)", FETCH, releases.asset, for_programs=True),
     _of("/pushes", READ, pushes.of_repository),
     _of("/restore", WRITE, undo.ask),
     _of("/restore", WRITE, undo.restore, "POST"),
     _of("/find/(?P<location>.+)", READ, contents.find),
     _of("/blame/(?P<location>.+)", READ, contents.blame),
-    _of(r"/archive/(?P<rev>.+)\.(?P<form>tar\.gz|zip)", FETCH, downloads.archive, download=True),
+    _of(r"/archive/(?P<rev>.+)\.(?P<form>tar\.gz|zip)", FETCH, downloads.archive, for_programs=True),
+    _of("/(?P<form>tarball|zipball)(?:/(?P<rev>.+))?", FETCH, downloads.archive, for_programs=True),
 )
 
 

@@ -1,6 +1,6 @@
 """The web UI as an ASGI application: finds the route, authorizes the request, and wraps the result in the page layout.
 
-It handles downloads, static files, and browser requests for HTML on any path that is not a REST path.
+It handles static files, the routes that programs use, and browser requests for HTML on any path that is not a REST path.
 """
 
 import asyncio
@@ -52,7 +52,7 @@ class Web:
         if any(name == b"accept" and b"text/html" in value for name, value in scope["headers"]):
             return True
         found = addresses.find(scope["method"], path)
-        return found is not None and found[0].download
+        return found is not None and found[0].for_programs
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         check_host(scope, self._config)
@@ -86,7 +86,7 @@ class Web:
         try:
             await authorization.admit(req, address, self._rate_limiter, self._watchers)
         except NotFound:
-            if address and address.download and not (req.signed_in or req.from_browser):
+            if address and address.for_programs and not (req.signed_in or req.from_browser):
                 # wget, Maven and urllib send a password only after a 401. Private and missing repositories get the same 401.
                 raise problem("unauthenticated", "Send a token, either as the password or as a Bearer token.") from None
             raise

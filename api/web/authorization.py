@@ -74,7 +74,7 @@ def _is_repeat_visit(req: PageRequest, watchers: Watchers) -> bool:
 async def _identify(req: PageRequest, address: Address | None) -> None:
     """Identifies the viewer. An invalid session token makes the viewer anonymous. An invalid token in a header is refused."""
     access, request = req.service.access, req.request
-    secret = secret_of(authorizations(request), basic=True) if address and address.download else ""
+    secret = secret_of(authorizations(request), basic=True) if address and address.for_programs else ""
     by = await access.credential(secret) if secret else access.session(request.cookies.get(COOKIE, ""))
     if address and address.needs is EVERYBODY and not (access.known or by.operator):
         return

@@ -126,7 +126,7 @@ async def _unless_gone(req: PageRequest, job: Job[R]) -> R:
         async with asyncio.timeout(None) as limit:
             watching = asyncio.create_task(watch())
             try:
-                return await req.workers.run(job, req.client if req.signed_in else None, watching.cancel)
+                return await req.workers.run(job, req.client if req.signed_in else None, watching.cancel, req.spent)
             finally:
                 watching.cancel()
     except TimeoutError:

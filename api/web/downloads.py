@@ -5,9 +5,9 @@ A file may be malicious and shares the web UI's origin, so it is always sandboxe
 
 import asyncio
 import re
-from collections.abc import AsyncGenerator
+import unicodedata
 from contextlib import aclosing
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from http import HTTPStatus
 from pathlib import PurePosixPath
 from urllib.parse import quote
@@ -18,25 +18,38 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from api.etags import is_cached
 from api.git.exchange import ClientStalled, GitExchange
 from api.problems import problem
+from api.ranges import Part, Pieces, part_of
 from api.web.contents import run_page
 from api.web.frame import GUARDS
 from api.web.page_request import Page, PageRequest
-from api.web.revisions import rev_and_path, rev_of
+from api.web.revisions import Rev, rev_and_path, rev_of
 from node.ports.errors import Busy, FetchFailed, NodeError, TooSlow
 from node.ports.object_reader import Export
-from node.ports.objects import Stored
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
+from node.protocol.model.object_format import ObjectFormat
 from node.service.lfs.archive_formats import Form
 from node.workers.html.job import PageResult
 from node.workers.jobs import BEYOND_GIT, IMAGES
-from node.workers.revisions import short_name
+from node.workers.revisions import FULL_ID, short_name
 
 TEXT = "text/plain; charset=utf-8"
 POLICY = "default-src 'none'; style-src 'unsafe-inline'; sandbox; frame-ancestors 'none'"
 ARCHIVES = {"tar.gz": "application/gzip", "zip": "application/zip"}
 BEGIN_S = 30.0
 """How long a download may take to start, including queuing. Until the first write, a client's disconnect goes unnoticed."""
+
+_JOINERS = "\u200c\u200d"
+"""These characters are invisible, but they are part of the spelling in Persian, in Indic scripts and in emoji."""
+_LABEL = re.compile(r"[^/\\\x00-\x20\x7f]+")
+
+
+@dataclass(frozen=True, slots=True)
+class Blob:
+    """A file in a Git tree."""
+
+    oid: str
+    size_bytes: int
 
 
 async def raw(req: PageRequest) -> Page | ASGIApp:
@@ -55,7 +68,7 @@ async def raw(req: PageRequest) -> Page | ASGIApp:
     media_type = IMAGES.get(file.suffix.lower()) or (
         f"text/plain; charset={result.charset.lower()}" if result.charset and not large else ""
     )
-    wanted = large or Export("blob", result.oid)
+    wanted = large or Blob(result.oid, result.size_bytes)
     return await download(req, wanted, media_type or "application/octet-stream", "" if media_type else file.name)
 
 
@@ -65,19 +78,42 @@ async def patch(req: PageRequest) -> Page | ASGIApp:
 
 
 async def archive(req: PageRequest) -> Page | ASGIApp:
-    rev, form = rev_of(req.register, req.parts["rev"]), req.parts["form"]
+    form = {"tarball": "tar.gz", "zipball": "zip"}.get(req.parts["form"], req.parts["form"])
+    rev, label = _archived(req)
     result = await run_page(req, "archive", rev)
     if not result.oid:
         return _absent(result)
-    stem = f"{req.name.name}-{short_name(rev.word).replace('/', '-')}"
-    export = Export("zip" if form == "zip" else "tar.gz", result.oid, f"{stem}/")
-    return await download(req, export, ARCHIVES[form], f"{stem}.{form}")
+    path = result.oid if label == result.oid else f"{result.oid}/{quote(label)}"
+    permanent_url = f"{req.site_url}/{req.name}/archive/{path}.{form}"
+    return await download_archive(req, result.oid, form, f"{req.name.name}-{label}", permanent_url)
+
+
+def _archived(req: PageRequest) -> tuple[Rev, str]:
+    """Returns the revision, and the label in the names of the archive and its top folder. ``ID/LABEL`` states both."""
+    word = req.parts["rev"] or "HEAD"
+    oid, _, label = word.partition("/")
+    if FULL_ID.fullmatch(oid) and len(oid) == req.register.object_format.oid_digits and _LABEL.fullmatch(label):
+        return rev_of(req.register, oid), label
+    rev = rev_of(req.register, word)
+    return rev, short_name(rev.word).replace("/", "-")
+
+
+async def download_archive(req: PageRequest, oid: str, form: str, stem: str, permanent_url: str) -> ASGIApp:
+    """Serves a commit's archive. ``permanent_url`` must yield the same archive after any later push.
+
+    Nix locks that URL instead of the requested one (https://nix.dev/manual/nix/latest/protocols/tarball-fetcher). It reports
+    ``rev`` as the flake's revision, where it expects a SHA-1.
+    """
+    query = f"?rev={oid}" if req.register.object_format is ObjectFormat.SHA1 else ""
+    export = Export("zip" if form == "zip" else "tar.gz", oid, f"{stem}/")
+    return await download(req, export, ARCHIVES[form], f"{stem}.{form}", f'<{permanent_url}{query}>; rel="immutable"')
 
 
 def _attachment(name: str) -> str:
     """Builds an RFC 6266 header, with ``filename`` for curl. Control and bidi characters are replaced to prevent spoofing."""
-    name = "".join(each if each.isprintable() else "_" for each in name)
-    fallback = re.sub(r"[^A-Za-z0-9.+-]", "_", name)
+    name = "".join(each if each.isprintable() or each in _JOINERS else "_" for each in name)
+    unaccented = "".join(each for each in unicodedata.normalize("NFD", name) if not unicodedata.combining(each))
+    fallback = re.sub(r"[^A-Za-z0-9.+-]", "_", unaccented)
     return f"attachment; filename=\"{fallback}\"; filename*=UTF-8''{quote(name, safe='')}"
 
 
@@ -85,19 +121,26 @@ def _absent(result: PageResult) -> Page:
     return Page(result.title, result.html, result.status)
 
 
-async def download(req: PageRequest, wanted: Export | LargeFile, media_type: str, save_as: str = "") -> ASGIApp:
-    """Returns a response that streams the download. The ``ETag`` is the object id or hash, which identifies the content. An
-    archive with large files has no ``ETag``, because its content changes when a missing file is uploaded."""
-    name = wanted.oid if isinstance(wanted, Export) else wanted.sha256
-    headers = {**GUARDS, "content-security-policy": POLICY}
+async def download(
+    req: PageRequest, wanted: Export | Blob | LargeFile, media_type: str, save_as: str = "", link: str = ""
+) -> ASGIApp:
+    """Returns a response that streams the download. The ``ETag`` is the object id or hash, which identifies the content.
+
+    A file has a length and ranges. An ``Export`` has neither, and only a weak ``ETag``, because its bytes depend on the version
+    of git. An archive with large files has no ``ETag``, because its content changes when a missing file is uploaded.
+    """
+    etag = f'"{wanted.sha256 if isinstance(wanted, LargeFile) else wanted.oid}"'
+    headers = {**GUARDS, "content-security-policy": POLICY, **({"link": link} if link else {})}
     filled = isinstance(wanted, Export) and wanted.form in ARCHIVES and req.service.archives.enabled(req.register)
     if not filled:
-        headers["etag"] = f'W/"{name}"'
-        if is_cached(req.request, headers["etag"]):
+        headers["etag"] = f"W/{etag}" if isinstance(wanted, Export) else etag
+        if is_cached(req.request, etag):
             return Response(None, 304, headers)
+    part = None if isinstance(wanted, Export) else part_of(dict(req.request.headers.raw), wanted.size_bytes, etag)
     if save_as:
         headers["content-disposition"] = _attachment(save_as)
-    sent = [(name.encode(), value.encode()) for name, value in headers.items()]
+    sent = [(name.encode(), value.encode()) for name, value in headers.items()] + (part.headers if part else [])
+    status = part.status if part else HTTPStatus.OK
 
     async def stream(scope: Scope, receive: Receive, send: Send) -> None:
         exchange = GitExchange(scope, receive, send, req.config)
@@ -109,7 +152,7 @@ async def download(req: PageRequest, wanted: Export | LargeFile, media_type: str
             if exchange.method != "HEAD":
                 await stream_to(exchange)
             if not exchange.started:
-                await exchange.start(HTTPStatus.OK, media_type.encode(), sent)
+                await exchange.start(status, media_type.encode(), sent)
             await exchange.end()
         except (ClientStalled, TooSlow) as error:
             exchange.log_entry.record("left", str(error))
@@ -121,10 +164,11 @@ async def download(req: PageRequest, wanted: Export | LargeFile, media_type: str
                 raise
             exchange.log_entry.record("refused" if beyond else "failed", f"the answer was cut short: {error}")
 
-    def content() -> AsyncGenerator[bytes | Stored, None]:
+    def content() -> Pieces:
         service = req.service
-        if isinstance(wanted, LargeFile):
-            return service.files.download(wanted, 0)
+        if not isinstance(wanted, Export):
+            assert part is not None
+            return _part_of_file(req, wanted, part)
         if not filled:
             return service.contents.export(req.register, wanted, client=req.client)
         tar = service.contents.export(req.register, replace(wanted, form="tar"), client=req.client)
@@ -138,9 +182,16 @@ async def download(req: PageRequest, wanted: Export | LargeFile, media_type: str
                     piece = await anext(pieces, None)
             except TimeoutError:
                 raise Busy("this download did not begin in time; try again, or clone the repository") from None
-            await exchange.start(HTTPStatus.OK, media_type.encode(), sent)
+            await exchange.start(status, media_type.encode(), sent)
             while piece is not None:
                 await exchange.write(piece)
                 piece = await anext(pieces, None)
 
     return stream
+
+
+def _part_of_file(req: PageRequest, file: Blob | LargeFile, part: Part) -> Pieces:
+    """Git cannot seek in a blob, so the bytes before the part are read and dropped."""
+    if isinstance(file, LargeFile):
+        return part.cut(req.service.files.download(file, part.first), part.first)
+    return part.cut(req.service.contents.export(req.register, Export("blob", file.oid), client=req.client), 0)

@@ -1,6 +1,7 @@
 """Turns exceptions into error pages."""
 
 from api.authorization import refusal
+from api.ranges import BAD_RANGE
 from api.request_log import log_entry_of
 from api.server.middleware import noted
 from api.web.page_request import NotFound, Page, PageRequest
@@ -46,6 +47,8 @@ def page(req: PageRequest, error: Exception) -> Page:
     )
     if what.kind.retry_after_s is not None:
         made.headers["retry-after"] = what.headers.get("Retry-After", str(what.kind.retry_after_s))
+    if what.kind is BAD_RANGE:
+        made.headers["content-range"] = what.headers["Content-Range"]
     if what.kind.status == 401:
         made.headers["www-authenticate"] = "Bearer" if req.from_browser else 'Basic realm="gitquorum"'
     return made

@@ -23,7 +23,10 @@ from node.protocol.model.register import Register
 from node.services import Service
 from node.workers.html.formatting import environment
 from node.workers.links import Links
-from node.workers.pool import Workers
+from node.workers.pool import Spent, Workers
+
+SPENT = "gitquorum.spent"
+"""The key of ``PageRequest.spent`` in the ASGI scope."""
 
 FORM_BYTES_MAX = 16 * 1024
 FIELDS_MAX = 64
@@ -101,6 +104,15 @@ class PageRequest:
     def name(self) -> RepositoryName:
         """The repository's current name. The ``key`` attribute is the repository's id."""
         return self.service.access.snapshot.lists.named(self.register)
+
+    @property
+    def spent(self) -> Spent:
+        """The time that workers have spent on this request. A write gets a new limit for each job, because it repeats its job
+        after losing a race, and a busy branch must not make a commit seem too large."""
+        if self.request.method not in ("GET", "HEAD"):
+            return Spent()
+        spent: Spent = self.request.scope.setdefault(SPENT, Spent())
+        return spent
 
     @property
     def links(self) -> Links:

@@ -1,16 +1,22 @@
 """Release pages and asset downloads. Drafts are visible only to viewers with write access."""
 
+from contextlib import suppress
+from http import HTTPStatus
+
 from markupsafe import Markup
-from starlette.responses import RedirectResponse
+from starlette.responses import JSONResponse, RedirectResponse
 from starlette.types import ASGIApp
 
 from api.problems import problem
 from api.web.contents import PAGES_MAX, run_page
 from api.web.downloads import download
+from api.web.frame import GUARDS
 from api.web.page_request import Page, PageRequest
 from api.web.revisions import rev_of
 from node.access.rules import Right
+from node.ports.errors import Busy
 from node.service.metadata.releases import Asset, Release, latest_of, read_releases
+from node.workers.jobs import RESULT_BYTES_MAX
 
 SHOWN = 10
 
@@ -31,7 +37,9 @@ async def one(req: PageRequest) -> Page | ASGIApp:
     if not (release := _named(req, releases)):
         raise problem("content-absent", "This release does not exist.")
     if not req.parts["tag"]:
-        return RedirectResponse(req.links.release(release.address), 302)
+        return RedirectResponse(req.links.release(release.address), 302, GUARDS)
+    if req.request.headers.get("accept") == "application/json":  # GoReleaser's install scripts read the tag from this answer
+        return JSONResponse({"id": release.id, "tag_name": release.tag}, headers=GUARDS)
     return await _page(req, f"Release {release.name or release.tag}", [release], latest_of(releases), page=1, more=False)
 
 
@@ -51,14 +59,23 @@ async def download_asset(req: PageRequest, asset: Asset) -> ASGIApp:
 
 def _named(req: PageRequest, releases: list[Release]) -> Release | None:
     """Returns the release whose tag is in the URL. If the URL has no tag, returns the latest release."""
-    tag = req.parts["tag"]
+    tag = req.parts["tag"] or req.parts.get("bare_tag")
     return next((each for each in releases if each.address == tag), None) if tag else latest_of(releases)
 
 
 async def _page(req: PageRequest, title: str, shown: list[Release], latest: Release | None, *, page: int, more: bool) -> Page:
-    notes = {}
-    for release in shown:
-        rev = rev_of(req.register, release.target if release.draft else f"refs/tags/{release.tag}")
-        html = (await run_page(req, "notes", rev, text=release.body)).html if release.body else b""
-        notes[release.id] = Markup(html.decode())
+    notes = await _rendered_notes(req, shown)
     return req.page("releases.html", title, tab="releases", releases=shown, notes=notes, latest=latest, page=page, more=more)
+
+
+async def _rendered_notes(req: PageRequest, releases: list[Release]) -> dict[int, Markup]:
+    """Renders notes within the page's limits on time and size, the shortest first. The page shows the others as plain text."""
+    notes, left_bytes = {}, RESULT_BYTES_MAX
+    with suppress(Busy):
+        for release in sorted((each for each in releases if each.body), key=lambda each: len(each.body or "")):
+            rev = rev_of(req.register, release.target if release.draft else f"refs/tags/{release.tag}")
+            result = await run_page(req, "notes", rev, text=release.body)
+            if result.status == HTTPStatus.OK and len(result.html) <= left_bytes:
+                notes[release.id] = Markup(result.html.decode())
+                left_bytes -= len(result.html)
+    return notes

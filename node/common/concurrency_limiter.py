@@ -76,13 +76,13 @@ class ConcurrencyLimiter:
             self._refuse(f"{self._at_once} {self._what} are running on this node and {self._waiting_max} queued")
 
     @asynccontextmanager
-    async def turn(self, key: RepoId, client: str = "") -> AsyncIterator[None]:
-        """Wait for a turn, and hold it within the context.
+    async def turn(self, key: RepoId, client: str = "", waited_s: float = 0.0) -> AsyncIterator[None]:
+        """Wait for a turn, and hold it within the context. ``waited_s`` is how long the request has waited for earlier turns.
 
         Raises:
             Busy: at once if the queue is full, or after waiting for ``wait_s``.
         """
-        await self._acquire(key, client)
+        await self._acquire(key, client, waited_s)
         try:
             yield
         finally:
@@ -98,7 +98,7 @@ class ConcurrencyLimiter:
         here = sum(waiter.client == client for waiter in self._waiters if waiter.key == key)
         return here >= share or waits >= self._waiting_each
 
-    async def _acquire(self, key: RepoId, client: str) -> None:
+    async def _acquire(self, key: RepoId, client: str, waited_s: float) -> None:
         self.check(key, client)
         if self._free(key):
             # Skipping the queue is fair here, because every waiting request is blocked by its own repository's limit.
@@ -109,7 +109,7 @@ class ConcurrencyLimiter:
         self._waiting_by_key[key] += 1
         self._waiting_by_client[client] += 1
         try:
-            async with asyncio.timeout(self._wait_s):
+            async with asyncio.timeout(self._wait_s - waited_s):
                 await waiter.turn
         except TimeoutError:
             self._abandon(waiter)

@@ -12,6 +12,7 @@ from asyncio.subprocess import PIPE, Process
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 from math import inf
 from typing import Any, cast
 
@@ -37,6 +38,14 @@ CACHE_BYTES_MAX = 32 * 1024**2
 ENTRY_BYTES = 2048
 
 
+@dataclass(slots=True)
+class Spent:
+    """The time that the jobs of one request have taken so far. Together they get the limits of a single job."""
+
+    waiting_s: float = 0.0
+    running_s: float = 0.0
+
+
 class Workers:
     """Runs jobs in worker processes until ``close``. The workers run with ``environment``, which contains no secrets."""
 
@@ -50,17 +59,28 @@ class Workers:
         """The cached results and their expiry times, ordered from least to most recently used."""
         self._cache_bytes = 0
 
-    async def run(self, job: Job[R], client: str | None, begins: Callable[[], object] = lambda: None) -> R:
+    async def run(
+        self, job: Job[R], client: str | None, begins: Callable[[], object] = lambda: None, spent: Spent | None = None
+    ) -> R:
         """Returns the job's result. ``client`` is ``None`` for anonymous users. Calls ``begins`` when the job leaves the queue.
 
         The caller must have checked the access rights. Raises ``Busy``.
         """
         if (result := self._cached(job)) is not None:
             return result
-        who = "strangers" if client is None else f"account {client}"
-        async with self.limiter.turn(RepoId(who), who):
+        spent, now = spent or Spent(), asyncio.get_running_loop().time
+        if spent.running_s >= JOB_S:
+            return job.too_large()
+        who, queued_at, waited_s = "strangers" if client is None else f"account {client}", now(), spent.waiting_s
+        async with self.limiter.turn(RepoId(who), who, waited_s):
+            spent.waiting_s = max(spent.waiting_s, waited_s + now() - queued_at)  # concurrent waits count once
             begins()
-            result = self._cached(job) or await self._run_in_process(job)
+            shortened = spent.running_s > 0
+            result = self._cached(job) or await self._run_in_process(job, spent)
+        if result is None:
+            result = job.too_large()
+            if shortened:  # with the whole limit, the job might finish
+                return result
         if result.fault:
             raise RuntimeError(f"a worker failed:\n{result.fault}")
         if result.cache_s and not result.unreadable and job not in self._cache:
@@ -75,19 +95,23 @@ class Workers:
 
     # ------------------------------------------------------------ processes
 
-    async def _run_in_process(self, job: Job[R]) -> R:
-        process = await self._acquire_process()
+    async def _run_in_process(self, job: Job[R], spent: Spent) -> R | None:
+        """Returns ``None`` if the time runs out."""
+        if spent.running_s >= JOB_S:  # a concurrent job has used the rest
+            return None
+        process, now = await self._acquire_process(), asyncio.get_running_loop().time
         assert process.stdin is not None
-        result = None
+        result, began_at = None, now()
         try:
             process.stdin.write(framed(job))
-            async with asyncio.timeout(JOB_S):
+            async with asyncio.timeout(JOB_S - spent.running_s):
                 result = cast(R, msgspec.msgpack.decode(await _read_frame(process), type=job.result_type))
         except TimeoutError:
-            return job.too_large()
+            return None
         except asyncio.IncompleteReadError as error:
             raise Busy("the worker process exited unexpectedly; try again") from error
         finally:
+            spent.running_s += now() - began_at
             if result is None:
                 self._end(process)
             else:

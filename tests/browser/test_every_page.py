@@ -11,7 +11,7 @@ import pytest
 from axe_playwright_python.base import AXE_SCRIPT
 from playwright.sync_api import Browser, Page
 
-from api.web import addresses, contents, sign_in
+from api.web import addresses, contents, downloads, releases, sign_in
 from tests.browser.chromium import tab
 from tests.browser.scene import HOSTILE, HOSTILE_BRANCH, LONG, SCRIPT, Scene
 
@@ -131,7 +131,8 @@ def examine(page: Page, views: Sequence[tuple[int, str, object]] = VIEWS) -> Non
 
 
 def test_the_tests_visit_every_page_route() -> None:
-    showing = {each for each in addresses.ADDRESSES if each.method == "GET" and not each.download}
+    files = {downloads.raw, downloads.patch, downloads.archive, releases.asset}
+    showing = {each for each in addresses.ADDRESSES if each.method == "GET" and each.answer not in files}
     visited = {addresses.find("GET", unquote(urlsplit(each.path).path))[0] for each in VISITS.values()}
     need_an_issuer = {sign_in.go_to_issuer, sign_in.return_from_issuer}  # test_company_login.py visits these routes
     assert {each.answer for each in showing - visited} - need_an_issuer == {contents.of_other_servers}  # a redirect, not a page

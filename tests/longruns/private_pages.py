@@ -46,7 +46,7 @@ OF_THE_SITE += ("/-/admin/groups", "/-/admin/groups/town", "/-/admin/webhooks")
 OF_A_REPOSITORY = (
     *("", "/files/main:", "/files/main:drill.txt", "/files/main:none", "/blob/main/drill.txt", "/raw/main:drill.txt", "/log"),
     *("/commit/main", "/commit/main.patch", "/compare/main...main", "/refs", "/pushes", "/settings", "/find/main:?q=e"),
-    *("/blame/main:drill.txt", "/archive/main.tar.gz", "/restore"),
+    *("/blame/main:drill.txt", "/archive/main.tar.gz", "/zipball/main", "/restore"),
     *("/releases", "/releases/latest", "/releases/download/v1/app.zip"),
 )
 

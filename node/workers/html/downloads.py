@@ -12,7 +12,7 @@ def blob(git: Git, job: PageJob) -> PageResult:
         raise Absent("The requested path is not a file.")
     head = git.blob(entry.oid, SAMPLE_BYTES)
     charset = "" if is_binary(head) else charset_of(sample(head))
-    return PageResult(oid=entry.oid, charset=charset, large_file=file_named_by(head) or "")
+    return PageResult(oid=entry.oid, size_bytes=entry.size, charset=charset, large_file=file_named_by(head) or "")
 
 
 def patch(git: Git, job: PageJob) -> PageResult:

@@ -15,6 +15,8 @@ class PageResult(Result):
     """The full id of the displayed commit."""
     oid: str = ""
     """The id of the object to download."""
+    size_bytes: int = 0
+    """The size of a raw file."""
     large_file: str = ""
     """If the object is a Git LFS pointer, the large file that it points to."""
     charset: str = ""

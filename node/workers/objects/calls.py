@@ -40,6 +40,7 @@ class CallResult(Result):
     oid: str = ""
     """The id of the main object that a write created. If ``raw`` is set, it is the id of the blob to stream."""
     raw: bool = False
+    size_bytes: int = 0
     charset: str = ""
     pack: bytes = b""
     problem: str = ""

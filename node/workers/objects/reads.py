@@ -127,12 +127,12 @@ def _file(git: Git, call: Call, entry: Entry) -> CallResult:
 
 
 def _raw(git: Git, entry: Entry) -> CallResult:
-    """Returns the id and charset of a file to stream. A binary file gets no charset, so that clients do not corrupt it."""
+    """Returns the id, size and charset of a file to stream. A binary file gets no charset, or clients would corrupt it."""
     content, charset = git.blob(entry.oid, CONTENT_BYTES_MAX), ""
     with suppress(UnicodeDecodeError):
         if "\0" not in getincrementaldecoder("utf-8")().decode(content, final=len(content) == entry.size):
             charset = "utf-8"
-    return CallResult(oid=entry.oid, raw=True, charset=charset)
+    return CallResult(oid=entry.oid, raw=True, size_bytes=entry.size, charset=charset)
 
 
 def _base64(git: Git, entry: Entry) -> Json:

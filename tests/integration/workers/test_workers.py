@@ -100,6 +100,24 @@ async def test_a_hanging_process_is_killed_together_with_its_git_child(
     assert (await workers.run(replace(job, page=3), None)).status == 200
 
 
+async def test_the_jobs_of_one_request_share_one_limit(workers: Workers, job: PageJob, tmp_path: Path) -> None:
+    spent = module.Spent()
+    assert (await workers.run(job, None, spent=spent)).status == 200
+    assert spent.running_s > 0
+    (tmp_path / "hold").touch()
+    spent.running_s = module.JOB_S - 0.2
+    assert (await workers.run(replace(job, page=2), None, spent=spent)).status == 422
+    (tmp_path / "hold").unlink()
+    assert [(await workers.run(replace(job, page=page), None, spent=spent)).status for page in (1, 3)] == [200, 422]
+    await until(lambda: not running(), every_s=0.05)
+    assert (await workers.run(replace(job, page=2), None)).status == 200, "another request does not inherit the failure"
+    async with workers.limiter.turn("strangers"):
+        queued = asyncio.create_task(workers.run(replace(job, page=4), None, spent=module.Spent(waiting_s=1e6)))
+        for _ in range(10):
+            await asyncio.sleep(0)
+        assert isinstance(queued.exception(), Busy)
+
+
 async def test_a_process_that_was_killed_is_replaced(workers: Workers, job: PageJob) -> None:
     await workers.run(job, None)
     running()[0].send_signal(signal.SIGKILL)

@@ -138,7 +138,8 @@ async def test_ranges_are_served(site: LfsNode) -> None:
         ("3-", 206, LOGO[3:]),
         ("0-3", 206, LOGO[:4]),
         ("8-99", 206, LOGO[8:]),
-        ("-3", 200, LOGO),
+        ("-3", 206, LOGO[-3:]),
+        ("0-1,4-5", 200, LOGO),
         ("10-", 416, None),
     ):
         answer = await site.ask("bob", "GET", f"objects/{OID}", Range=f"bytes={asked}")

@@ -34,6 +34,7 @@ OPEN = {
     "/releases/latest": 404,
     "/releases/download/v1/app.zip": 404,
     "/archive/main.tar.gz": 200,
+    "/zipball/main": 200,
 }
 """The pages of a public repository that an anonymous visitor may see."""
 SIGNED_IN = {

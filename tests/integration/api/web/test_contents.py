@@ -222,7 +222,7 @@ async def test_a_raw_file_is_never_served_as_html(here: WebSite, you: Visitor) -
         headers = (await you.get(f"/{WEB}/raw/main:{name}")).headers
         assert (headers["content-type"].partition(";")[0], headers["x-content-type-options"]) == (kind, "nosniff")
         assert "sandbox" in headers["content-security-policy"].split("; ")
-    assert headers["content-disposition"] == "attachment; filename=\"a__.bin\"; filename*=UTF-8''a%22%C3%BC.bin"
+    assert headers["content-disposition"] == "attachment; filename=\"a_u.bin\"; filename*=UTF-8''a%22%C3%BC.bin"
 
 
 async def test_a_file_is_shown_as_plain_text_if_pygments_hangs(here: WebSite, you: Visitor) -> None:
