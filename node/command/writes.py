@@ -12,6 +12,9 @@ from node.command.client import TIMEOUT_S, NodeAnswer, NodeSilent, refuse, reque
 from node.command.cluster.transactions import command_for
 from node.command.output import CommandError, Exit
 
+GATEWAY_ERRORS = (502, 504)
+"""A proxy or a forwarding node sends these if it has passed a request on and got no answer. The request may take effect."""
+
 
 def write(
     url: str,
@@ -43,7 +46,7 @@ def settled(answer: NodeAnswer, failed: str) -> dict[str, Any]:
     if answer.status == 202:
         command = command_for(answer.location or str(body.get("transaction_id")))
         raise CommandError(f"outcome unknown, the write is still being settled; check with: {command}", Exit.UNKNOWN)
-    if body.get("type") == "/problems/no-answer":
+    if answer.status in GATEWAY_ERRORS:
         raise CommandError(f"outcome unknown: {answer.reason}", Exit.UNKNOWN)
     if not answer.ok:
         raise refuse(answer, failed)

@@ -59,6 +59,13 @@ def test_an_unknown_outcome_exits_with_5_and_names_the_transaction(server: Serve
         repos.create(server.url, "alice/project", Recorder())
 
 
+@pytest.mark.parametrize("status", [502, 504])
+def test_a_write_that_a_proxy_gives_up_on_is_reported_as_unknown(server: Server, status: int) -> None:
+    server.answer("POST /repos", status, b"<h1>Gateway</h1>")
+    with refused(Exit.UNKNOWN, f"outcome unknown: HTTP {status}"):
+        repos.create(server.url, "alice/project", Recorder())
+
+
 def test_an_unanswered_write_is_reported_as_unknown_not_failed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(writes, "request", partial(client.request, timeout_s=0.3))
     with socket.create_server(("127.0.0.1", 0)) as silent:

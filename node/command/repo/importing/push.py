@@ -17,6 +17,7 @@ from api.git.report_status import ATOMIC_FAILED
 from node.command.client import NodeSilent, authorization
 from node.command.output import CommandError, Exit, Output
 from node.command.transfers import Connection
+from node.command.writes import GATEWAY_ERRORS
 from node.protocol.model.metadata_refs import RESTORE_OPTION, is_metadata
 from node.protocol.model.object_format import ObjectFormat, is_zero
 
@@ -60,6 +61,8 @@ def push(
     body = _Body(head, pack, output)
     try:
         with connection.request("POST", f"/{name}.git/git-receive-pack", headers, body) as answer:
+            if answer.status in GATEWAY_ERRORS:
+                raise NodeSilent(f"a proxy returned HTTP {answer.status}", sent=True)
             if answer.status != 200:
                 said = answer.read(1000).decode("utf-8", "replace").strip()
                 raise CommandError(said or f"the node returned HTTP {answer.status}")

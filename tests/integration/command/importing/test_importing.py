@@ -219,13 +219,14 @@ def latest(node: Server, name: str) -> str:
     return str(get(address(node), f"/repos/{name}/history").body["changes"][-1]["requests"][0]["transaction_id"])
 
 
-def test_a_truncated_push_report_counts_as_an_unknown_outcome(node: Server) -> None:
-    path = source_of(node, "broken")
+@pytest.mark.parametrize(("status", "body"), [(200, b"0005\x01001f\x01000eunpack"), (504, b"<h1>Gateway Timeout</h1>")])
+def test_a_push_without_a_whole_report_has_an_unknown_outcome(node: Server, status: int, body: bytes) -> None:
+    path = source_of(node, f"broken-{status}")
     with answering(Answers()) as server:
         server.answer("POST /repos", 201, {"version": 1})
         server.answer("GET /repos/team/broken", 200, {})
         server.answer("GET /repos/team/broken/refs?limit=1000", 200, {"refs": [], "next": None})
-        server.answer("POST /team/broken.git/git-receive-pack", 200, b"0005\x01001f\x01000eunpack")
+        server.answer("POST /team/broken.git/git-receive-pack", status, body)
         with pytest.raises(CommandError, match="outcome unknown") as unknown:
             import_(server.url, str(path), "team/broken", Recorder())
     assert unknown.value.code is Exit.UNKNOWN
