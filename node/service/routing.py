@@ -15,7 +15,7 @@ from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.peers.fencing import Fence
 from node.peers.majority import VotersChanged
 from node.ports.errors import Busy, NodeError
-from node.protocol.model.ids import NodeId, RepoId, TxnId
+from node.protocol.model.ids import NodeId, RepoId, TxnId, as_forwarded
 from node.replica.host import ReplicaHost
 from node.replica.parts import ClusterView, Environment
 from node.replica.registry import Registry
@@ -206,7 +206,7 @@ class NodeRouting:
 
     def sign(self, to: NodeId, content: bytes) -> tuple[str, TxnId]:
         """Returns a single-use signature for the recipient node, and the new transaction ID covered by the signature."""
-        txn = self._env.entropy.txn_id()
+        txn = as_forwarded(self._env.entropy.txn_id())
         me, cluster = self._env.config.me, self._env.config.cluster
         words = (me, to, txn, sha256(content).hexdigest())
         return _FORM.seal(words, cluster, me, self._now_s + SIGNATURE_S, self._env.signer.sign), txn
