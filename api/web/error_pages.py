@@ -31,7 +31,7 @@ def page(req: PageRequest, error: Exception) -> Page:
                 f"This node {alone}cannot check permissions. Try another node. Operators can run:",
                 "gitquorum open",
             )
-        case AccessRefused() if not req.signed_in:
+        case AccessRefused() if not req.signed_in and error.decision.answer is not Ruling.UNKNOWN:
             title, message = (
                 "Sign in",
                 "Sign in to see this page." if req.from_browser and not req.by.sha256 else refusal(error.decision).detail,

@@ -10,7 +10,8 @@ from typing import Any, NamedTuple
 import jwt
 from cryptography.exceptions import UnsupportedAlgorithm
 
-from node.access.rules import Credential, Login
+from node.access.rules import UNDECIDED_EXPIRY, Credential, Login
+from node.protocol.model.times import Now
 
 ALGORITHMS = frozenset(["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"])
 """Only asymmetric algorithms are allowed, so that nobody can sign a JWT with an issuer's published keys."""
@@ -59,7 +60,7 @@ def usable(key_set: Iterable[Mapping[str, Any]]) -> Keys:
     return keys
 
 
-def credential(secret: str, name: str, url: str, audience: str, key: jwt.PyJWK, now_s: int) -> Credential:
+def credential(secret: str, name: str, url: str, audience: str, key: jwt.PyJWK, now: Now) -> Credential:
     """Verifies a JWT that claims to come from the issuer ``name`` at ``url``, and returns its credential."""
     try:
         claims = jwt.decode(
@@ -80,8 +81,10 @@ def credential(secret: str, name: str, url: str, audience: str, key: jwt.PyJWK, 
         return Credential(flaw=f"this login of {name} is not valid for this cluster ({error}): sign in again")
     if not claims["sub"].isprintable():
         return Credential(flaw=f"this login of {name} has a subject that cannot be printed")
-    if problem := _out_of_time(claims, now_s):
+    if problem := _out_of_time(claims, now):
         return Credential(flaw=f"this login of {name} {problem}")
+    if not (now.passed(1000 * (_begins(claims) - CLOCKS_S)) and now.ahead(1000 * (claims["exp"] + CLOCKS_S))):
+        return Credential(unsure=UNDECIDED_EXPIRY)
     # Rules contain only strings, so numbers and booleans are compared in their JSON spelling: 42, true.
     words = frozenset(
         (claim, value if isinstance(value, str) else json.dumps(value))
@@ -91,14 +94,19 @@ def credential(secret: str, name: str, url: str, audience: str, key: jwt.PyJWK, 
     return Credential(login=Login(name, claims["sub"], words))
 
 
-def _out_of_time(claims: Mapping[str, Any], now_s: int) -> str:
-    """Returns why the JWT's times are invalid, or an empty string. The comparisons are written so that NaN is refused."""
+def _begins(claims: Mapping[str, Any]) -> float:
+    begins: float = max(claims["iat"], claims.get("nbf", claims["iat"]))
+    return begins
+
+
+def _out_of_time(claims: Mapping[str, Any], now: Now) -> str:
+    """Returns why the JWT's times are certainly invalid, or an empty string. The comparisons also refuse NaN."""
     made, ends, begins = claims["iat"], claims["exp"], claims.get("nbf", claims["iat"])
     if not all(type(time) in (int, float) for time in (made, ends, begins)):
         return "has timestamps that are not numbers: sign in again"
-    if not max(made, begins) <= now_s + CLOCKS_S:
+    if not _begins(claims) <= now.latest_ms / 1000 + CLOCKS_S:
         return "is from the future: synchronize the clocks, or try again later"
-    if not ends > now_s - CLOCKS_S:
+    if not ends > now.earliest_ms / 1000 - CLOCKS_S:
         return "has expired: sign in again"
     if not ends - made <= LIFETIME_S_MAX:
         return "is valid for more than 24 hours: configure the issuer for a shorter lifetime"

@@ -4,6 +4,9 @@ before the first account exists and after the last token is lost.
 The key signs a secret that is valid for a few minutes, either on one node or on all nodes. Commands send a different secret to
 each node. If another process listens on a stopped node's port, it therefore captures a secret that no other node accepts. The
 secret grants no new power, because whoever holds the key can already vote.
+
+Operators must be able to repair a node whose clocks cannot decide. Such a node therefore also accepts a secret that is valid by
+its own clock. No other credential has this exception.
 """
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
@@ -13,6 +16,7 @@ from datetime import UTC, datetime
 from node.access.rules import Credential
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import NameRefused, check_node_id
+from node.protocol.model.times import Now
 
 PREFIX = "gqo_"
 VALID_S = 600
@@ -30,7 +34,7 @@ def secret(cluster: str, node: NodeId, now_s: int, sign: Callable[[bytes], bytes
     return PREFIX + urlsafe_b64encode(b"%b %d %b %b" % (node.encode(), now_s, to.encode(), signature)).decode()
 
 
-def credential(text: str, cluster: str, me: NodeId, now_s: int, verify: Callable[[NodeId, bytes, bytes], bool]) -> Credential:
+def credential(text: str, cluster: str, me: NodeId, now: Now, verify: Callable[[NodeId, bytes, bytes], bool]) -> Credential:
     """Returns the credential of a secret that begins with ``PREFIX``. ``me`` is this node; ``verify`` checks a signature."""
     try:
         if len(text) > LENGTH_MAX:
@@ -45,12 +49,12 @@ def credential(text: str, cluster: str, me: NodeId, now_s: int, verify: Callable
         return Credential(flaw="operators sign in to the web UI with the code from gitquorum open, which works nowhere else")
     if to not in ("", me):
         return Credential(flaw=f"this operator's secret is for {to}, and this is {me}: make one with gitquorum token operator")
-    if abs(now_s - at_s) > (PAGE_VALID_S if me == PAGE else VALID_S):
-        made, here = (datetime.fromtimestamp(time_s, UTC).strftime("%Y-%m-%d %H:%M:%S UTC") for time_s in (at_s, now_s))
-        return Credential(
-            flaw=f"this operator's secret was made at {made}, but this node's time is {here}: make a new one, or fix the clocks"
-        )
-    return Credential(operator=node)
+    at_ms, valid_ms = 1000 * at_s, 1000 * (PAGE_VALID_S if me == PAGE else VALID_S) + 999
+    if any(abs(now_ms - at_ms) <= valid_ms for now_ms in (now.latest_ms, now.best_ms)):
+        return Credential(operator=node)
+    made, here = (datetime.fromtimestamp(each, UTC).strftime("%Y-%m-%d %H:%M:%S UTC") for each in (at_s, now.best_ms // 1000))
+    reason = f"this operator's secret was made at {made}, but this node's time is {here}: make a new one, or fix the clocks"
+    return Credential(flaw=reason) if now.passed(at_ms + valid_ms) or now.ahead(at_ms - valid_ms) else Credential(unsure=reason)
 
 
 def _statement(cluster: str, node: NodeId, at_s: int, to: str) -> bytes:

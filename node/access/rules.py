@@ -20,6 +20,7 @@ from node.access.tokens import Token, sha256_of
 from node.catalog.repositories import requested_name
 from node.protocol.model.ids import NodeId, OwnerId, RepoId
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.times import UNDECIDED
 
 CLUSTER = OwnerId("*")
 """A placeholder for the whole cluster, used where a repository, an account or a group is expected."""
@@ -29,6 +30,8 @@ SELF = OwnerId("-")
 
 Target = Name | RepositoryName
 """The object on which a right is required. A repository is given by its id, or as a name returned by ``Access.resolve``."""
+
+UNDECIDED_EXPIRY = f"{UNDECIDED}, so it accepts and issues no credentials that expire: try again, or use another node"
 
 WARNING_DAYS = 14
 """Pushes print a warning when the token expires within this many days."""

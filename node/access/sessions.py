@@ -8,9 +8,10 @@ For a company login, the cookie contains the issuer and the subject. The linked 
 from urllib.parse import quote, unquote
 
 from node.access.logins import CLOCKS_S
-from node.access.rules import Credential, Login
+from node.access.rules import UNDECIDED_EXPIRY, Credential, Login
 from node.access.signed import Form, Sign, Verify
 from node.protocol.model.ids import NodeId
+from node.protocol.model.times import Now
 
 ACCOUNT_S = 30 * 86_400
 OPERATOR_S = 3600
@@ -42,10 +43,17 @@ def begin(credential: Credential, cluster: str, node: NodeId, now_s: int, sign: 
     return _LOGIN.seal((credential.sha256, login.issuer, quote(login.subject)), cluster, node, ends_s, sign)
 
 
-def credential(cookie: str, cluster: str, now_s: int, verify: Verify) -> Credential:
+def credential(cookie: str, cluster: str, now: Now, verify: Verify) -> Credential:
     """Returns the credential that the cookie refers to. A forged or expired cookie yields an anonymous credential."""
-    if words := _FORM.open(cookie, cluster, now_s, verify):
-        return Credential(operator=NodeId(words[1])) if words[1] else Credential(words[0])
-    if words := _LOGIN.open(cookie, cluster, now_s, verify):
-        return Credential(words[0], login=Login(words[1], unquote(words[2]), frozenset()))
-    return Credential()
+    if payload := _FORM.open(cookie, cluster, now.earliest_ms, verify):
+        sha256, operator = payload.words
+        by = Credential(operator=NodeId(operator)) if operator else Credential(sha256)
+    elif payload := _LOGIN.open(cookie, cluster, now.earliest_ms, verify):
+        sha256, issuer, subject = payload.words
+        by = Credential(sha256, login=Login(issuer, unquote(subject), frozenset()))
+    else:
+        return Credential()
+    if payload.ends_ms > now.latest_ms + 1000 * (lifetime_s(by) + CLOCKS_S):  # a fast clock has issued the cookie
+        return Credential()
+    by_own_clock = by.operator and 0 < payload.ends_ms - now.best_ms <= 1000 * (OPERATOR_S + CLOCKS_S)  # see ``operators.py``
+    return by if now.ahead(payload.ends_ms) or by_own_clock else Credential(unsure=UNDECIDED_EXPIRY)

@@ -3,6 +3,7 @@
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import check_node_id
@@ -11,6 +12,14 @@ LENGTH_MAX = 4096
 
 Sign = Callable[[bytes], bytes]
 Verify = Callable[[NodeId, bytes, bytes], bool]
+
+
+class Payload(NamedTuple):
+    """The content of a payload whose signature is valid."""
+
+    words: list[str]
+    ends_ms: int
+    """The first moment at which the payload is invalid."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,14 +34,15 @@ class Form:
         said = " ".join((node, str(ends_s), *words)).encode()
         return urlsafe_b64encode(b"%b %b" % (said, sign(self._statement(cluster, said)))).decode().rstrip("=")
 
-    def open(self, text: str, cluster: str, now_s: int, verify: Verify) -> list[str] | None:
-        """Returns the signed words, or ``None`` if the text is forged or has expired."""
+    def open(self, text: str, cluster: str, now_ms: int, verify: Verify) -> Payload | None:
+        """Returns the payload, or ``None`` if the text is forged or had expired by ``now_ms``."""
         try:
             *said, signature = urlsafe_b64decode(text[:LENGTH_MAX] + "==").split(b" ", 2 + self.words)
             node, ends_s, *words = (word.decode("ascii") for word in said)
-            if len(words) != self.words or now_s > int(ends_s):
+            if len(words) != self.words or now_ms >= (ends_ms := 1000 * (int(ends_s) + 1)):
                 return None
-            return words if verify(check_node_id(node), self._statement(cluster, b" ".join(said)), signature) else None
+            genuine = verify(check_node_id(node), self._statement(cluster, b" ".join(said)), signature)
+            return Payload(words, ends_ms) if genuine else None
         except ValueError:
             return None
 

@@ -2,9 +2,10 @@
 ticket was issued for. Only the repository's Git LFS endpoints accept the ticket. These endpoints also serve large files from
 the repository's forks and parents, if the credential may read those repositories (L3)."""
 
-from node.access.rules import Credential, Right
+from node.access.rules import UNDECIDED_EXPIRY, Credential, Right
 from node.access.signed import Form, Sign, Verify
 from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.times import Now
 
 PREFIX = "gqs_"
 LIFETIME_S = 3600
@@ -21,8 +22,10 @@ def issue(by: Credential, repository: RepoId, right: Right, cluster: str, node: 
     return PREFIX + _FORM.seal(words, cluster, node, now_s + LIFETIME_S, sign)
 
 
-def credential(ticket: str, cluster: str, now_s: int, verify: Verify) -> Credential:
-    if (words := _FORM.open(ticket.removeprefix(PREFIX), cluster, now_s, verify)) is None:
+def credential(ticket: str, cluster: str, now: Now, verify: Verify) -> Credential:
+    if (payload := _FORM.open(ticket.removeprefix(PREFIX), cluster, now.earliest_ms, verify)) is None:
         return Credential(flaw="this ticket has expired, or is not from this cluster: run the command again")
-    sha256, key, operator, repository, right = words
+    if not now.ahead(payload.ends_ms):
+        return Credential(unsure=UNDECIDED_EXPIRY)
+    sha256, key, operator, repository, right = payload.words
     return Credential(sha256, NodeId(operator) if operator else None, key=key, only=(RepoId(repository), Right[right]))

@@ -96,6 +96,15 @@ def deleted(access: Snapshot, repository: RepoId, step: Transition) -> Tags:
     return tags | {tag_of(before.key): None} if before.state == "live" else tags
 
 
+def redated(lists: Lists, repository: RepoId, at_ms: int) -> Tags:
+    """Moves a deletion that is dated after ``at_ms`` back to that time. Its time in the trash keeps its length."""
+    before = lists.get(repository)
+    if before is None or before.state != "trash" or before.pending or before.last is None or before.last.at_ms <= at_ms:
+        return {}
+    until_ms = before.until_ms - before.last.at_ms + at_ms
+    return listed(lists, repository, replace(before, last=replace(before.last, at_ms=at_ms), until_ms=until_ms))
+
+
 def undeleted(access: Snapshot, repository: RepoId, name: RepositoryName, step: Transition) -> Tags:
     """Restores a repository from the trash. Its keys and tokens are dropped if another holder has them by now.
     Raises ``NameTaken`` and ``Unfinished``."""

@@ -12,8 +12,10 @@ from itertools import islice
 from math import inf
 
 from node.access.hooks import Hook
+from node.ports.hooks import RETRY_AFTER_S_MAX
 from node.protocol.messages import HookPause
 from node.protocol.model.ids import RepoId
+from node.protocol.model.times import AGREE_MS
 
 AT_ONCE = 4
 PAUSE_S, PAUSE_S_MAX = 1.0, 600.0
@@ -74,7 +76,8 @@ class Backlog:
 
     def paused(self, now_ms: int) -> str:
         """Returns why the receiver has paused the hook, or an empty string."""
-        return self.pause.reason if self.pause.until_ms is None or now_ms < self.pause.until_ms else ""
+        until_ms, longest_ms = self.pause.until_ms, 1000 * RETRY_AFTER_S_MAX + AGREE_MS  # only a fast clock sets a later end
+        return self.pause.reason if until_ms is None or 0 < until_ms - now_ms <= longest_ms else ""
 
     def set_pause(self, now_ms: int, until_ms: int | None, reason: str) -> None:
         self.merge_pause(HookPause(self.id, max(now_ms, self.pause.at_ms + 1), until_ms, reason))

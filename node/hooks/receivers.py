@@ -12,10 +12,9 @@ from email.utils import mktime_tz, parsedate_tz
 import aiohttp
 from yarl import URL
 
-from node.ports.hooks import Reception
+from node.ports.hooks import RETRY_AFTER_S_MAX, Reception
 
 ANSWER_S = 10.0
-RETRY_AFTER_S_MAX = 3600.0
 
 
 class HttpReceivers:

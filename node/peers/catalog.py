@@ -163,10 +163,10 @@ class Catalog:
                     after = page[-1]
             await asyncio.sleep(0)
 
-    async def expired(self, now_ms: int) -> AsyncIterator[RepoId]:
-        """Yields the repositories whose time in the trash has ended, oldest first."""
-        after = ""
-        while (page := self.index.page(Kind.EXPIRY, after, 1)) and int(after := page[0][0]) <= now_ms:
+    async def expiring(self, after_ms: int, until_ms: float) -> AsyncIterator[RepoId]:
+        """Yields the repositories whose time in the trash ends in this period, oldest first."""
+        after = f"{after_ms:020}"
+        while (page := self.index.page(Kind.EXPIRY, after, 1)) and int(after := page[0][0]) <= until_ms:
             for repository in await self.having(Kind.EXPIRY, after):
                 yield repository
             await asyncio.sleep(0)

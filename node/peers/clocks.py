@@ -3,10 +3,13 @@
 Every answer to a heartbeat is a *reading* of the peer's clock. The node advances a reading with its boot clock, so a jump of
 its own wall clock does not affect it, and a peer that is down still counts. A reading can outlast the correction of a wrong
 clock by one heartbeat. Decisions that cannot be undone therefore use ``confirmed``, which reads the clocks again.
+
+A node that starts during a partition may never hear a majority. It then adopts the bounds of a peer that has heard one.
 """
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from typing import NamedTuple
 
 from node.peers.nodes import Nodes
@@ -16,12 +19,15 @@ from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import majority
 from node.protocol.model.times import AGREE_MS, Now, now_of
 from node.protocol.reads.staleness import Instant
+from node.protocol.unset import UNSET, Unset
 
 TIMEOUT_S = 2.0
+SHARING_LEVEL = 4
+"""The cluster level from which heartbeats carry a node's bounds."""
 
 
 class _Reading(NamedTuple):
-    """Bounds on the peer's wall time when this machine's boot clock read zero. They differ by the round trip."""
+    """Bounds on a wall time at the moment when this machine's boot clock read zero."""
 
     lowest_ms: float
     highest_ms: float
@@ -33,6 +39,8 @@ class ClusterClock:
     def __init__(self, local: Clock, nodes: Nodes) -> None:
         self._local, self._nodes = local, nodes
         self._readings: dict[NodeId, _Reading] = {}
+        self._adopted: _Reading | None = None
+        self._sorted: tuple[list[float], list[float]] | None = None
         self.ping: Callable[[NodeId, float], Awaitable[bool]]
         """Pings a peer with a timeout, and returns whether it answered. ``Peers`` sets this and ``silent``."""
         self.silent: Callable[[], frozenset[NodeId]]
@@ -54,42 +62,106 @@ class ClusterClock:
 
     def bounds(self) -> Now:
         """Returns the time according to the latest readings, without waiting."""
-        return self._bounds_of(self._peers)
+        self._sorted = self._sorted or self._sort(self._peers)
+        own_ms, boot_ms = self.own_ms(), self._boot_ms()
+        now = now_of(own_ms, *self._sorted, self._needed, boot_ms)
+        if now.known or self._adopted is None:
+            return now
+        return Now.between(self._adopted.lowest_ms + boot_ms, own_ms, self._adopted.highest_ms + boot_ms)
 
     async def confirmed(self) -> Now:
         """Returns the time according to new readings. Raises ``ReadUnavailable`` unless a majority answers."""
-        responsive = self._peers - self.silent()
-        asked = sorted(responsive if len(responsive) + 1 >= self.needed else self._peers)
-        answers = await asyncio.gather(*(self.ping(peer, TIMEOUT_S) for peer in asked))
-        answered = [peer for peer, answer in zip(asked, answers, strict=True) if answer]
-        if not (now := self._bounds_of(answered)).known:
-            raise ReadUnavailable(f"cannot check the age of data: {self.needed} clocks needed, {len(answered) + 1} answered")
+        responsive, answered = self._peers - self.silent(), list[NodeId]()
+
+        def so_far() -> Now:
+            return now_of(self.own_ms(), *self._sort(answered), self._needed, self._boot_ms())
+
+        async def ask(peer: NodeId) -> None:
+            if await self.ping(peer, TIMEOUT_S):
+                answered.append(peer)
+
+        async with asyncio.TaskGroup() as group:
+            asked = responsive if len(responsive) + 1 >= self._needed else self._peers
+            waiting = {group.create_task(ask(peer)) for peer in sorted(asked)}
+            while waiting and not so_far().agreed:
+                _, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
+            for task in waiting:
+                task.cancel()
+        if not (now := so_far()).known:
+            raise ReadUnavailable(f"cannot check the age of data: {self._needed} clocks needed, {len(answered) + 1} answered")
         return now
+
+    async def refreshed(self) -> Now:
+        """Like ``confirmed``, but falls back to ``bounds``. It is for work that must go on during a partition."""
+        with suppress(ReadUnavailable):
+            return await self.confirmed()
+        return self.bounds()
+
+    def among_known(self) -> Now:
+        """Applies the rule to the known clocks, as if there were no other members. The result may therefore be wrong."""
+        lowest_ms, highest_ms = self._sort(self._peers)
+        return now_of(self.own_ms(), lowest_ms, highest_ms, majority(len(lowest_ms) + 1), self._boot_ms())
+
+    def wall_ms_of(self, peer: NodeId) -> int:
+        """Estimates what ``wall_ms`` returns on a peer."""
+        now, reading = self.bounds(), self._readings.get(peer)
+        at_ms = now.best_ms if reading is None else int(reading.lowest_ms + self._boot_ms())
+        return Now.between(now.earliest_ms, at_ms, now.latest_ms).best_ms
 
     @property
     def skew_s(self) -> float:
         """How far this node's clock is ahead of the time that a majority agrees on. It is 0 within the bounds."""
         return round((self.own_ms() - self.wall_ms()) / 100) / 10
 
-    def observe(self, peer: NodeId, at_ms: int, asked_at: Instant) -> None:
-        """Records a peer's clock, from the answer to a ping that was sent at ``asked_at``."""
+    @property
+    def offsets_s(self) -> dict[NodeId, float | None]:
+        """How far each clock that counts is ahead of this node's clock, or ``None`` if the clock is unknown."""
+        own_ms, offsets_s = self.own_ms() - self._boot_ms(), dict[NodeId, float | None].fromkeys(sorted(self._peers))
+        for peer in self._peers.intersection(self._readings):
+            lowest_ms, highest_ms = self._readings[peer]
+            offsets_s[peer] = round((min(max(own_ms, lowest_ms), highest_ms) - own_ms) / 100) / 10
+        return offsets_s
+
+    # ------------------------------------------------------------ readings
+
+    def shared(self, level: int) -> tuple[int, int] | Unset:
+        """Returns the value for ``Pong.time``. With up to three members, the two ends of a heartbeat are a majority."""
+        if level < SHARING_LEVEL or self._needed <= 2 or not (now := self.bounds()).agreed:
+            return UNSET
+        return now.earliest_ms, now.latest_ms
+
+    def observe(self, peer: NodeId, at_ms: int, shared: tuple[int, int] | Unset, asked_at: Instant) -> None:
+        """Records a peer's clock and its bounds, from the answer to a ping that was sent at ``asked_at``."""
+
+        def reading(lowest_ms: int, highest_ms: int) -> _Reading:
+            return _Reading(lowest_ms - self._boot_ms(), highest_ms + 1 - 1000 * asked_at.boot_s)
+
         if at_ms:
-            self._readings[peer] = _Reading(at_ms - 1000 * self.instant().boot_s, at_ms + 1 - 1000 * asked_at.boot_s)
+            self._readings[peer], self._sorted = reading(at_ms, at_ms), None
+        if shared:
+            new, old = reading(*shared), self._adopted
+            # Two nodes may adopt each other's bounds in turn, and each adoption adds a round trip.
+            if old is None or not new.lowest_ms <= old.lowest_ms <= old.highest_ms <= new.highest_ms:
+                self._adopted = new
 
     def lose(self, peer: NodeId) -> None:
         """Forgets the clock of a peer that does not answer, unless a majority agrees with it. A wrong clock may be corrected
         while its node is down, and must not outvote the right ones together with the next wrong clock."""
         if (reading := self._readings.get(peer)) is not None:
-            now, at_ms = self.bounds(), reading.lowest_ms + 1000 * self.instant().boot_s
+            now, at_ms = self.bounds(), reading.lowest_ms + self._boot_ms()
             if max(now.latest_ms - at_ms, at_ms - now.earliest_ms) > AGREE_MS:
                 del self._readings[peer]
+                self._sorted = None
 
     def on_nodes_changed(self) -> None:
         self._peers = frozenset(self._nodes.others).difference(self._nodes.current.having("joining"))
-        self.needed = majority(len(self._peers) + 1)
+        self._needed = majority(len(self._peers) + 1)
         self._readings = {peer: reading for peer, reading in self._readings.items() if peer in self._nodes.others}
+        self._sorted = None
 
-    def _bounds_of(self, peers: Iterable[NodeId]) -> Now:
-        readings, boot_ms = [self._readings[peer] for peer in peers if peer in self._readings], 1000 * self.instant().boot_s
-        lowest_ms = [int(reading.lowest_ms + boot_ms) for reading in readings]
-        return now_of(self.own_ms(), lowest_ms, [int(reading.highest_ms + boot_ms) for reading in readings], self.needed)
+    def _sort(self, peers: Iterable[NodeId]) -> tuple[list[float], list[float]]:
+        readings = [self._readings[peer] for peer in peers if peer in self._readings]
+        return sorted(each.lowest_ms for each in readings), sorted(each.highest_ms for each in readings)
+
+    def _boot_ms(self) -> float:
+        return 1000 * self._local.instant().boot_s

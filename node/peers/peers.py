@@ -299,7 +299,7 @@ class Peers:
         if isinstance(reply, Pong) and asked_at:
             if refusal := await self.observe(to, reply):
                 raise PeerUnreachable(refusal)
-            self.clock.observe(to, reply.at_ms, asked_at)
+            self.clock.observe(to, reply.at_ms, reply.time, asked_at)
             if reply.voucher:
                 await self.identity.keep_voucher(to, reply.voucher)
         return reply

@@ -6,6 +6,8 @@ from typing import Protocol
 
 from node.protocol.messages import HookMark
 
+RETRY_AFTER_S_MAX = 3600.0
+
 
 @dataclass(frozen=True, slots=True)
 class Reception:

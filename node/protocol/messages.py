@@ -448,6 +448,8 @@ class Pong:
     """Proof of the asking node's membership. The asking node saves it in case the answering node forgets this member (I6)."""
     access: tuple[int, float] | Unset = UNSET
     """The last version of ``gitquorum/access`` confirmed by a majority read, and the seconds since that read started."""
+    time: tuple[int, int] | Unset = UNSET
+    """The earliest and the latest time, if the answering node knows a majority of the clocks and they agree."""
 
 
 @dataclass(frozen=True, slots=True)

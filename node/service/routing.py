@@ -29,7 +29,7 @@ FRESH_BEATS = 1.5
 """A peer that has answered within this many heartbeat intervals is assumed to be reachable, and is not probed."""
 
 SIGNATURE_S = 600
-"""How long a signature is valid. This allows for the same clock skew as an operator's secret."""
+"""How long a signature is valid, by the recipient's time. Forwarding therefore works even if the clocks disagree."""
 USED_MAX = 32_768
 _FORM = Form("forwarded", 4)
 
@@ -208,21 +208,18 @@ class NodeRouting:
         """Returns a single-use signature for the recipient node, and the new transaction ID covered by the signature."""
         txn = as_forwarded(self._env.entropy.txn_id())
         me, cluster = self._env.config.me, self._env.config.cluster
+        ends_s = self._env.clock.wall_ms_of(to) // 1000 + SIGNATURE_S
         words = (me, to, txn, sha256(content).hexdigest())
-        return _FORM.seal(words, cluster, me, self._now_s + SIGNATURE_S, self._env.signer.sign), txn
+        return _FORM.seal(words, cluster, me, ends_s, self._env.signer.sign), txn
 
     def verify(self, signature: str, content: bytes) -> tuple[NodeId, TxnId] | None:
         """Returns the signer and the transaction ID, or ``None`` for a forged, expired, reused or misdirected signature."""
         config = self._env.config
-        match _FORM.open(signature, config.cluster, self._now_s, self._env.signer.verify):
-            case [sender, config.me, txn, digest] if digest == sha256(content).hexdigest() and txn not in self._used:
+        match _FORM.open(signature, config.cluster, self._env.clock.wall_ms(), self._env.signer.verify):
+            case [[sender, config.me, txn, digest], _] if digest == sha256(content).hexdigest() and txn not in self._used:
                 self._used[txn] = None
                 return NodeId(sender), TxnId(txn)
         return None
-
-    @property
-    def _now_s(self) -> int:
-        return self._env.clock.wall_ms() // 1000
 
 
 @dataclass(slots=True)

@@ -16,7 +16,7 @@ from api.problems import KINDS, problem
 from api.rest.answers import answer
 from api.rest.openapi import COMMON_PROBLEMS, documented
 from api.rest.parameters import only
-from api.rest.schemas.nodes import Alive, Broker, Health, Peer, Ready
+from api.rest.schemas.nodes import Alive, Broker, Health, Peer, Ready, TimeBounds
 from api.rest.schemas.problems import ProblemKind
 from node.common.platform.machine import Sampler
 from node.common.platform.system import VERSION
@@ -69,7 +69,10 @@ class HealthRoutes:
     async def health(self, request: Request) -> Response:
         """This node's view of itself, its peers and its broker."""
         state, sample = self._service.status.state(), self._sampler.last
-        pulse = Health(status=status_of(state), ready=state.ready, write_ready=state.write_ready, timestamp=datetime.now(UTC))
+        time = TimeBounds(earliest=state.time.earliest, latest=state.time.latest) if state.time else None
+        pulse = Health(
+            status=status_of(state), ready=state.ready, write_ready=state.write_ready, timestamp=datetime.now(UTC), time=time
+        )
         if not await sees_all(self._service.access, by(request)):
             return answer(pulse, given_only=True)
         peers = [
@@ -114,6 +117,7 @@ class HealthRoutes:
             ssh=state.ssh,
             history_whole=state.history_whole,
             clock_skew_s=state.clock_skew_s,
+            clock_offsets_s=dict(state.clock_offsets_s),
             repositories=state.repositories,
             without_quorum=state.without_quorum,
             region=state.region,

@@ -34,8 +34,16 @@ class Broker(BaseModel):
     )
 
 
+class TimeBounds(BaseModel):
+    """Bounds that contain the true time if a majority of the members' clocks is right."""
+
+    model_config = example({"earliest": TIME, "latest": TIME})
+    earliest: datetime = Field(description="The latest time that a majority of the clocks has reached.")
+    latest: datetime = Field(description="The earliest time that a majority of the clocks has not passed.")
+
+
 class Health(BaseModel):
-    """A node's health. Cluster admins see all fields, and other callers see only status, ready, write_ready and timestamp."""
+    """A node's health. Cluster admins see all fields. Other callers see only status, ready, write_ready, timestamp and time."""
 
     model_config = example(
         {
@@ -47,6 +55,7 @@ class Health(BaseModel):
             "peers": [Peer.model_config["json_schema_extra"]["example"]],  # type: ignore[index]
             "broker": {"name": "rabbitmq", "state": "up", "detail": "127.0.0.1:5672", "fallback": []},
             "timestamp": TIME,
+            "time": TimeBounds.model_config["json_schema_extra"]["example"],  # type: ignore[index]
             "cluster": "gitquorum",
             "incarnation": 1,
             "quorum": 2,
@@ -72,6 +81,7 @@ class Health(BaseModel):
             "ssh": "open",
             "history_whole": True,
             "clock_skew_s": 0.0,
+            "clock_offsets_s": {"node-2": 0.0},
             "repositories": 7512,
             "without_quorum": 0,
             "region": "",
@@ -88,6 +98,7 @@ class Health(BaseModel):
     ready: bool = Field(description="Whether the node has finished starting, and serves requests.")
     write_ready: bool = Field(description="Whether a quorum is reachable.")
     timestamp: datetime = Field(description="The current time on this node's clock.")
+    time: TimeBounds | None = Field(default=None, description="The cluster's time. Null while too few clocks are known.")
     node_id: str = ""
     cpu_percent: float = Field(default=0.0, description="CPU use of the whole machine, sampled every two seconds.")
     memory_percent: float = 0.0
@@ -122,7 +133,10 @@ class Health(BaseModel):
     open_to_network: bool = Field(default=False, description="Warning: other machines can read and write without a token.")
     ssh: Literal["off", "open", "closed"] = Field(default="off", description="The state of ssh_port.")
     history_whole: bool = Field(default=True, description="False while this node lacks part of the history of changes.")
-    clock_skew_s: float = Field(default=0.0, description="Seconds that this clock is ahead of the median of all members.")
+    clock_skew_s: float = Field(default=0.0, description="Seconds that this clock is ahead of the time of a majority.")
+    clock_offsets_s: dict[str, float | None] = Field(
+        default={}, description="Seconds that each peer's clock is ahead of this one. Null if the clock is unknown."
+    )
     repositories: int | None = Field(default=None, description="How many repositories this node votes on. Null until counted.")
     without_quorum: int = Field(default=0, description="How many of this node's repositories have no reachable quorum.")
     region: str = Field(default="", description="Empty if the cluster has only one.")

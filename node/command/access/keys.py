@@ -3,7 +3,7 @@
 import re
 import sys
 from contextlib import nullcontext
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Annotated
 
@@ -13,6 +13,7 @@ from node.access.protect import full_pattern
 from node.access.ssh_keys import fingerprint_of_line, public_key
 from node.command.access.records import Record, change, record
 from node.command.access.tokens import Holder, Refs, scope_of, whose
+from node.command.client import get, refuse
 from node.command.options import Confirm, From, NodeUrl
 from node.command.output import CommandError, Exit, Output, table
 from node.common.text.files import decode, read_limited
@@ -69,7 +70,7 @@ def add(
         raise CommandError(
             f"{holder.name} has a key {name} already: choose another --name, or run: gitquorum key remove {name}{holder.option}"
         )
-    ends = days and (datetime.now(UTC).date() + timedelta(days=days)).isoformat()
+    ends = days and _last_day(url, days)
     refs = list(map(full_pattern, refs or ()))
     patch = {holder.name: {"keys": {name: {"key": key, "may": may, "ends": ends, "refs": refs or None}}}}
     change(url, patch, f"{holder.name} has no new key", check_with=f"gitquorum key list{holder.option}")
@@ -105,3 +106,15 @@ def remove(
     if not change(url, {holder.name: {"keys": {name: None}}}, f"{holder.name}'s key {name} still works", check_with=check_with):
         raise CommandError(f"{holder.name} has no key {name}; see: {check_with}", Exit.NOT_FOUND)
     output.result({"removed": f"{holder.name}/{name}"}, f"{holder.name}'s key {name} is removed")
+
+
+def _last_day(url: str, days: int) -> str:
+    """Counts from the cluster's earliest time, because this machine's clock may be wrong."""
+    if (answer := get(url, "/health")).status != 200:
+        raise refuse(answer, "no key was added")
+    own = answer.body["timestamp"]
+    if time := answer.body.get("time", {"earliest": own, "latest": own}):  # nodes before 0.5.0 report only their own clock
+        earliest, latest = (datetime.fromisoformat(time[bound]).date() for bound in ("earliest", "latest"))
+        if (ends := earliest + timedelta(days=days)) >= latest:
+            return ends.isoformat()
+    raise CommandError("no key was added, because too few of the nodes' clocks answer and agree: run gitquorum doctor")

@@ -1,19 +1,54 @@
-"""Checks that the nodes' clocks agree."""
+"""Checks that the nodes' clocks agree, and that each node knows enough of them to tell the time."""
+
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any
 
 from node.command.doctor.check import Check, Statuses
 
 SKEW_S_MAX = 5
 """The maximum clock skew. The ``ClockSkew`` alert uses the same limit."""
 
+_SYNCHRONIZE = "on each node's machine: timedatectl set-ntp true"
+
 
 def clocks_agree(statuses: Statuses) -> list[Check]:
-    found = []
+    found, undecided = [], dict[str, Mapping[str, Any]]()
     for node, state in statuses.items():
-        skew_s = (state["health"] or {}).get("clock_skew_s", 0)
-        if abs(skew_s) > SKEW_S_MAX:
-            detail = f"the clock of {node.id} is {_duration(abs(skew_s))} {'ahead of' if skew_s > 0 else 'behind'} its peers"
-            found.append(Check("clock", "problem", detail, "on each node's machine: timedatectl set-ntp true"))
-    return found
+        health = state["health"] or {}
+        if abs(skew_s := health.get("clock_skew_s", 0)) > SKEW_S_MAX:
+            found.append(Check("clock", "problem", f"the clock of {node.id} is {_offset(skew_s)} its peers", _SYNCHRONIZE))
+        if "clock_offsets_s" in health and _is_undecided(health):
+            undecided[node.id] = health
+    return [*found, _why_undecided(undecided)] if undecided else found
+
+
+def _is_undecided(health: Mapping[str, Any]) -> bool:
+    """A slow answer also widens the bounds for a moment, so a clock must really differ."""
+    if (time := health["time"]) is None:
+        return True
+    doubt = datetime.fromisoformat(time["latest"]) - datetime.fromisoformat(time["earliest"])
+    offset_s = max((abs(each or 0) for each in health["clock_offsets_s"].values()), default=0)
+    return bool(min(doubt.total_seconds(), offset_s) > SKEW_S_MAX)
+
+
+def _why_undecided(undecided: Mapping[str, Mapping[str, Any]]) -> Check:
+    """Describes the clocks as the first of these nodes sees them."""
+    node, health = next(iter(undecided.items()))
+    offsets_s = health["clock_offsets_s"]
+    unknown = ", ".join(peer for peer, offset_s in offsets_s.items() if offset_s is None)
+    off = [f"{peer} is {_offset(each)} {node}" for peer, each in offsets_s.items() if abs(each or 0) > SKEW_S_MAX]
+    causes = [*off, *[f"{node} does not hear {unknown}"] * bool(unknown)]
+    detail = (
+        f"{', '.join(undecided)} cannot tell the time, because no majority of the clocks agrees: {'; '.join(causes)}. "
+        "The trash and garbage collection wait, and credentials that may have expired are refused with 503"
+    )
+    fixes = [*[f"start {unknown}, or restore the connection"] * bool(unknown), *[_SYNCHRONIZE] * bool(off)]
+    return Check("clock", "problem", detail, "; ".join(fixes))
+
+
+def _offset(seconds: float) -> str:
+    return f"{_duration(abs(seconds))} {'ahead of' if seconds > 0 else 'behind'}"
 
 
 def _duration(seconds: float) -> str:

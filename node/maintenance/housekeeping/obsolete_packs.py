@@ -45,6 +45,8 @@ class ObsoletePackRemoval:
         self._keep_s = env.config.replaced_packs_keep_s
         self._swept_go_at = BoundedDict[RepoId, float](SWEPT_MAX)
         """For each repository, the deadline for deleting swept packs (K3). A bitmap build is aborted at this deadline."""
+        self._hidden_at = BoundedDict[RepoId, dict[str, float]](SWEPT_MAX)
+        """When this process hid each pack, by the monotonic clock. A jump of the wall clock falsifies the files' ages."""
 
     async def has_unlisted(self, register: Register) -> bool:
         """Whether the repository's folder contains packs that are not listed in ``register``. Does not load the replica."""
@@ -64,7 +66,9 @@ class ObsoletePackRemoval:
         if needed is None:
             raise RemovalDeferred("the repository's files do not match the journal yet")
         hide = files.shown - needed
-        hidden_s = {name: age_s for name, age_s in files.hidden_s.items() if name not in needed}
+        hidden_at = {name: at for name, at in self._hidden_at.get(repository, {}).items() if name in files.hidden_s}
+        ages_s = {**files.hidden_s, **{name: min(files.hidden_s[name], began_at - at) for name, at in hidden_at.items()}}
+        hidden_s = {name: age_s for name, age_s in ages_s.items() if name not in needed}
         delete = {name for name, age_s in hidden_s.items() if age_s >= self._keep_s}
         if bitmap_due := await self.bitmaps.due(
             register
@@ -75,6 +79,7 @@ class ObsoletePackRemoval:
         if hide or delete:
             await self._durable(register)
             await self._step(register, hide, delete)
+            self._hidden_at[repository] = hidden_at | dict.fromkeys(hide, self._clock.now())
         if urgent():
             self._swept_go_at[repository] = self._clock.now() + self._keep_s + BITMAP_LATER_S
         spent_s = self._clock.now() - began_at

@@ -1,15 +1,16 @@
 """How old this node's copy of the access rights is, and whether it may still be used to authorize requests.
 
 A region that must keep working during a partition needs a long ``access_max_age_s``. Machines may sleep or restart within that
-time, so with a long limit the age is measured with two clocks (B2), and is stored on disk.
+time, so with a long limit the age is measured with two clocks (B2), and is stored on disk. A node that restarts and then
+hears no majority checks expiry times by the same measure, so an expired token lasts no longer than a revoked one.
 
 In a large cluster, a node may adopt a peer's confirmation together with its age (B6). The voters of the access records are then
 not queried by every node.
 """
 
 from node.config import LONG_ACCESS_AGE_S
-from node.peers.peers import Peers
 from node.ports.system import Stamp, StampFile
+from node.protocol.model.times import AGREE_MS, Now
 from node.protocol.reads.staleness import Confirmation, Instant
 from node.protocol.unset import UNSET, Unset
 from node.replica.parts import Environment
@@ -18,16 +19,18 @@ from node.replica.parts import Environment
 class AccessAge:
     """Tracks when a majority last confirmed this node's copy of the access rights."""
 
-    def __init__(self, env: Environment, peers: Peers, file: StampFile | None) -> None:
+    def __init__(self, env: Environment, file: StampFile | None) -> None:
         self.confirmed_at = float("-inf")
         """The time of the last confirmation, by the event loop's clock."""
-        self._clock, self._peers = env.clock, peers
+        self._clock = env.clock
         self._max_s = env.config.access_max_age_s
         self._long = self._max_s > LONG_ACCESS_AGE_S
         self._file = file if self._long else None
         self._confirmation = Confirmation()
         self._version = 0
         """This version includes every change that was acknowledged before the last confirmation."""
+        self._resumed_ms: tuple[float, float] | None = None
+        """The bounds that the stored confirmation puts on the wall time at which the boot clock read zero."""
 
     @property
     def acceptable(self) -> bool:
@@ -36,10 +39,19 @@ class AccessAge:
             return False
         return clock.now() - self.confirmed_at <= self._max_s
 
+    def time(self) -> Now:
+        """Returns the bounds for credentials: the cluster's if it has any, or else those of a resumed confirmation."""
+        now = self._clock.bounds()
+        if now.known or self._resumed_ms is None or not self.acceptable:
+            return now
+        earliest_ms, latest_ms = (each + 1000 * self._clock.instant().boot_s for each in self._resumed_ms)
+        return Now.between(earliest_ms, now.best_ms, max(latest_ms, now.best_ms))
+
     async def renew(self, asked_at: Instant, version: int) -> None:
-        """Record that a majority, queried at ``asked_at``, has confirmed ``version``."""
+        """Record that a majority, queried at ``asked_at``, has confirmed ``version``. A wrong clock stores no stamp."""
         self._record(asked_at, version)
-        if self._file is not None:
+        now = self._clock.bounds()
+        if self._file is not None and now.agreed and abs(self._clock.own_ms() - now.best_ms) <= AGREE_MS:
             await self._file.save(Stamp(version, asked_at.wall_s))
 
     @property
@@ -68,8 +80,9 @@ class AccessAge:
         """Restore the confirmation that was saved before a restart. This node must have applied its version. The age depends
         on wall-clock time, so the peers' clocks are consulted too. A timestamp in the future counts as expired."""
         clock = self._clock
-        now, median_s = clock.instant(), self._peers.clock.wall_ms() / 1000
+        now, latest_s = clock.instant(), clock.among_known().latest_ms / 1000
         if self._confirmation.asked_at is None and stamp.wall_s <= now.wall_s:
-            age_s = max(now.wall_s, median_s) - stamp.wall_s
+            age_s = max(now.wall_s, latest_s) - stamp.wall_s
             self._confirmation.renew(Instant(now.boot_s - age_s, stamp.wall_s))
             self.confirmed_at = clock.now() - age_s
+            self._resumed_ms = 1000 * (stamp.wall_s - now.boot_s), 1000 * (stamp.wall_s + age_s - now.boot_s)

@@ -8,13 +8,14 @@ A decision needs no other node, except in two cases:
   query starts after the request arrived, and all waiters share it. The limit is ten queries per second, plus one per change.
 
 If the query fails, the node answers "unknown" instead of refusing the client, because git forgets a password that was refused.
+It does the same if a credential's end lies between the earliest and the latest time that the clocks allow.
 """
 
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from datetime import UTC, datetime
+from datetime import datetime
 from itertools import islice
 from math import isinf
 from urllib.parse import quote, unquote
@@ -24,7 +25,7 @@ import structlog
 from node.access import logins, operators, rules, sessions
 from node.access import tickets as lfs_tickets
 from node.access.records import REGISTER
-from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Target, Who
+from node.access.rules import CLUSTER, UNDECIDED_EXPIRY, Credential, Decision, Right, Ruling, Target, Who
 from node.access.signed import Form
 from node.access.snapshot import Snapshot
 from node.catalog.repositories import ENABLED_TAG, ENTRY_PREFIX, IN_MEMORY_MAX, LIST_PREFIXES, Entries, Lists, Resolved
@@ -40,6 +41,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import EMPTY
 from node.protocol.model.register import Register
+from node.protocol.model.times import Now
 from node.protocol.reads.staleness import Instant
 from node.protocol.unset import UNSET, Unset
 from node.replica.parts import ClusterView, Environment, Storage
@@ -100,12 +102,12 @@ class Access:
         self.open = env.config.access == "open"
         self._tasks = Tasks()
         self.issuers = Issuers(env.config.issuers, env.clock, self._tasks)
-        self._now = float("-inf"), datetime.fromtimestamp(0, UTC)
+        self._time = float("-inf"), Now.exactly(0), Now.exactly(0).latest
         self._loaded = 0, 0
         """The incarnation in which the records were read, and their version."""
         self._unread: frozenset[RefName] = frozenset()
         self._started_at = env.clock.now()
-        self._age = AccessAge(env, cluster.peers, stamp)
+        self._age = AccessAge(env, stamp)
         self._queried_at = float("-inf")
         self._querying, self._applying = asyncio.Lock(), asyncio.Lock()
         self._next: asyncio.Task[bool] | None = None
@@ -131,18 +133,20 @@ class Access:
         if not secret:
             return Credential()
         if tickets and secret.startswith(lfs_tickets.PREFIX):
-            return lfs_tickets.credential(secret, self._env.config.cluster, self._wall_ms // 1000, self._env.signer.verify)
+            return lfs_tickets.credential(secret, self._env.config.cluster, self.time, self._env.signer.verify)
         if secret.startswith(operators.PREFIX):
             config, signer = self._env.config, self._env.signer
             called = request.via if (request := current()) and request.via else config.me
-            return operators.credential(secret, config.cluster, called, self._wall_ms // 1000, signer.verify)
+            return operators.credential(secret, config.cluster, called, self.time, signer.verify)
         if logins.is_jwt(secret):
-            return await self.issuers.credential(secret, self._wall_ms // 1000)
+            return await self.issuers.credential(secret, self.time)
         return Credential.of(secret)
 
     def ticket(self, credential: Credential, repository: RepoId, right: Right) -> str:
-        """Issues a Git LFS ticket, which may be empty. See ``access/tickets.py``."""
-        config, now_s = self._env.config, self._wall_ms // 1000
+        """Issues a Git LFS ticket, which may be empty. See ``access/tickets.py``. Raises ``AccessRefused``."""
+        if (credential.only or not credential.key) and self.time.doubt_ms >= 1000 * lfs_tickets.LIFETIME_S:
+            return ""  # an HTTP client can repeat its own credential instead
+        config, now_s = self._env.config, self._issued_at_s(lfs_tickets.LIFETIME_S)
         repository = self._catalog.lists.home_id(repository)
         return lfs_tickets.issue(credential, repository, right, config.cluster, config.me, now_s, self._env.signer.sign)
 
@@ -151,29 +155,36 @@ class Access:
         if not secret.startswith(operators.PREFIX):
             return Credential.of(secret)
         cluster, verify = self._env.config.cluster, self._env.signer.verify
-        return operators.credential(secret, cluster, operators.PAGE, self._wall_ms // 1000, verify)
+        return operators.credential(secret, cluster, operators.PAGE, self.time, verify)
 
     def begin_session(self, credential: Credential) -> str:
-        """Returns a session cookie for the credential."""
+        """Returns a session cookie for the credential. Raises ``AccessRefused``."""
         config = self._env.config
-        return sessions.begin(credential, config.cluster, config.me, self._wall_ms // 1000, self._env.signer.sign)
+        now_s = self.time.best_ms // 1000 if credential.operator else self._issued_at_s(sessions.lifetime_s(credential))
+        return sessions.begin(credential, config.cluster, config.me, now_s, self._env.signer.sign)
 
     def session(self, cookie: str) -> Credential:
         """Returns a cookie's credential. A forged or expired cookie is anonymous. Only the web UI accepts cookies."""
         if not cookie:
             return Credential()
         config = self._env.config
-        by = sessions.credential(cookie, config.cluster, self._wall_ms // 1000, self._env.signer.verify)
+        by = sessions.credential(cookie, config.cluster, self.time, self._env.signer.verify)
         return Credential() if by.login and all(each.name != by.login.issuer for each in config.issuers) else by
 
     def seal(self, form: Form, words: Sequence[str], lifetime_s: int) -> str:
         """Returns a signed cookie that contains ``words``. Any node can read it with ``unseal`` until it expires."""
-        config, ends_s = self._env.config, self._wall_ms // 1000 + lifetime_s
+        config, ends_s = self._env.config, self._issued_at_s(lifetime_s) + lifetime_s
         return form.seal([quote(word) for word in words], config.cluster, config.me, ends_s, self._env.signer.sign)
 
     def unseal(self, form: Form, cookie: str) -> list[str] | None:
-        words = form.open(cookie, self._env.config.cluster, self._wall_ms // 1000, self._env.signer.verify)
-        return words and [unquote(word) for word in words]
+        payload = form.open(cookie, self._env.config.cluster, self.time.latest_ms, self._env.signer.verify)
+        return payload and [unquote(word) for word in payload.words]
+
+    def _issued_at_s(self, lifetime_s: int) -> int:
+        """Returns the start of a new credential's lifetime. Raises ``AccessRefused`` if this node would not accept it."""
+        if (time := self.time).doubt_ms >= 1000 * lifetime_s:
+            raise undecided()
+        return time.earliest_ms // 1000
 
     async def resolve(self, name: RepositoryName, by: Credential) -> RepositoryName:
         """Returns the repository's current name, with its ID as ``key``. Every entry point must call this method first, because
@@ -255,7 +266,13 @@ class Access:
 
     def judge(self, credential: Credential, right: Right, on: Target) -> Decision:
         """Decides from the local records, without refreshing them."""
-        return rules.decide(self.snapshot, credential, self.now, right, on)
+        time, latest = self._cached_time()
+        decision = rules.decide(self.snapshot, credential, latest, right, on)
+        if decision.answer is Ruling.UNIDENTIFIED and decision.who.problem and (decision.who.ends or decision.who.expires_at):
+            if not (who := rules.identify(self.snapshot, credential, time.earliest)).problem:
+                return Decision(Ruling.UNKNOWN, decision.who, UNDECIDED_EXPIRY)
+            return decision._replace(reason=who.problem)
+        return decision
 
     @property
     def known(self) -> bool:
@@ -282,16 +299,20 @@ class Access:
 
     @property
     def now(self) -> datetime:
-        """The current time. It is cached for ``NOW_S``, because each push reads it seven times."""
-        now = self._env.clock.now()
-        if now >= self._now[0]:
-            self._now = now + NOW_S, datetime.fromtimestamp(self._wall_ms / 1000, UTC)
-        return self._now[1]
+        """The current time, for display."""
+        return self._cached_time()[0].best
 
     @property
-    def _wall_ms(self) -> int:
-        """The members' median clock. One wrong clock must not reject a login, because git would then forget the password."""
-        return self._env.clock.wall_ms()
+    def time(self) -> Now:
+        """The bounds by which credentials are issued and checked."""
+        return self._age.time()
+
+    def _cached_time(self) -> tuple[Now, datetime]:
+        """Returns the bounds and the latest time. They are cached for ``NOW_S``, because each push reads them seven times."""
+        if (now := self._env.clock.now()) >= self._time[0] or not self._time[1].known:
+            time = self._age.time()
+            self._time = now + NOW_S, time, time.latest
+        return self._time[1:]
 
     # ------------------------------------------------------------ the records
 
@@ -465,6 +486,11 @@ class Access:
             return stored.updated(read)
         except ValueError as error:
             raise ReadUnavailable(f"this node cannot read the list of repositories: {error}") from error
+
+
+def undecided() -> AccessRefused:
+    """Returns the refusal to issue a credential while the clocks cannot decide."""
+    return AccessRefused(Decision(Ruling.UNKNOWN, rules.ANONYMOUS, UNDECIDED_EXPIRY))
 
 
 def _with_entries(snapshot: Snapshot, entries: Entries) -> Snapshot:

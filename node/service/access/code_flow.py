@@ -18,6 +18,7 @@ from oauthlib.oauth2 import WebApplicationClient
 from node.access import logins
 from node.access.rules import Login
 from node.config import Issuer, is_protected
+from node.protocol.model.times import Now
 from node.service.access.issuers import BadAnswer, Issuers, KeysUnknown, Metadata, client_session, read_json
 
 REDEEM_S = 10.0
@@ -65,7 +66,7 @@ async def start(issuers: Issuers, issuer: Issuer, redirect_uri: str, *, again: b
     return attempt, endpoint._replace(query=urlsplit(url).query).geturl()
 
 
-async def finish(issuers: Issuers, issuer: Issuer, attempt: Attempt, query: Fields, now_s: int) -> tuple[Login, Fields]:
+async def finish(issuers: Issuers, issuer: Issuer, attempt: Attempt, query: Fields, now: Now) -> tuple[Login, Fields]:
     """Redeems the code in the callback's ``query``. Returns the verified login and the person's claims."""
     if attempt.issuer != issuer.name or not secrets.compare_digest(query.get("state", "").encode(), attempt.state.encode()):
         raise SignInRefused("this response does not belong to the last sign-in started in this browser: sign in again")
@@ -77,7 +78,7 @@ async def finish(issuers: Issuers, issuer: Issuer, attempt: Attempt, query: Fiel
     try:
         async with asyncio.timeout(REDEEM_S), client_session() as session:
             tokens = await _redeem(session, issuer, metadata, attempt, query["code"])
-            login, claims = await _verify(issuers, issuer, attempt, str(tokens.get("id_token")), now_s)
+            login, claims = await _verify(issuers, issuer, attempt, str(tokens.get("id_token")), now)
             needed = {issuer.name_claim: issuer.create_accounts, issuer.groups_claim: issuer.groups}
             if metadata.userinfo_endpoint and any(used and claim not in claims for claim, used in needed.items()):
                 headers = {"Authorization": f"Bearer {tokens.get('access_token')}"}
@@ -125,9 +126,9 @@ async def _redeem(session: aiohttp.ClientSession, issuer: Issuer, metadata: Meta
     return tokens
 
 
-async def _verify(issuers: Issuers, issuer: Issuer, attempt: Attempt, id_token: str, now_s: int) -> tuple[Login, Fields]:
+async def _verify(issuers: Issuers, issuer: Issuer, attempt: Attempt, id_token: str, now: Now) -> tuple[Login, Fields]:
     """Validates an ID token (OpenID Connect Core 1.0, section 3.1.3.7)."""
-    by, claimed = await issuers.credential(id_token, now_s, id_token_of=issuer), logins.claimed(id_token)
+    by, claimed = await issuers.credential(id_token, now, id_token_of=issuer), logins.claimed(id_token)
     if by.login is None or claimed is None:
         raise SignInUnavailable(by.unsure) if by.unsure else SignInRefused(by.flaw)
     if claimed.claims.get("nonce") != attempt.nonce or claimed.claims.get("azp", issuer.client_id) != issuer.client_id:

@@ -18,6 +18,7 @@ from node.access.rules import Credential
 from node.common.tasks import Tasks
 from node.config import Issuer, is_protected
 from node.ports.system import Clock
+from node.protocol.model.times import Now
 
 REFRESH_S = 600.0
 KEPT_S = 24 * 3600.0
@@ -71,7 +72,7 @@ class Issuers:
         """Returns the issuer's discovery document. Raises ``KeysUnknown``."""
         return await self._by_url[issuer.url][1].metadata()
 
-    async def credential(self, secret: str, now_s: int, *, id_token_of: Issuer | None = None) -> Credential:
+    async def credential(self, secret: str, now: Now, *, id_token_of: Issuer | None = None) -> Credential:
         """Verifies a JWT and returns its credential. If ``id_token_of`` is set, the JWT must be an ID token of that issuer."""
         claimed = logins.claimed(secret)
         if claimed is None:
@@ -86,7 +87,7 @@ class Issuers:
         if key is None:
             return Credential(flaw=f"this login was not signed with a current key of {issuer.name}: sign in again")
         audience = issuer.client_id if id_token_of else issuer.audience
-        return logins.credential(secret, issuer.name, issuer.url, audience, key, now_s)
+        return logins.credential(secret, issuer.name, issuer.url, audience, key, now)
 
 
 class IssuerKeys:

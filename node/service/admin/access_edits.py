@@ -31,8 +31,9 @@ from node.access.records import KEYS_TAG, Name, RecordRefused, check_level, chec
 from node.access.rules import CLUSTER, Credential, Right, Ruling, Target, Who, client_of, right_of
 from node.access.snapshot import Snapshot
 from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
-from node.catalog.repository_edits import Tags, touched
+from node.catalog.repository_edits import DAY_MS, Tags, touched
 from node.hooks.exchange import Exchange
+from node.peers.clocks import ClusterClock
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadUnavailable, RepositoryAbsent
 from node.ports.levels import LevelStore
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -40,7 +41,7 @@ from node.protocol.model.ids import RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import Ref
-from node.service.access.authorizer import Access
+from node.service.access.authorizer import Access, undecided
 from node.service.admin.lists import ListWriter
 from node.service.read.reads import Consistency, Reads
 from node.service.write.writes import Writes
@@ -97,6 +98,7 @@ class AccessEdits:
 
     def __init__(
         self,
+        clock: ClusterClock,
         access: Access,
         reads: Reads,
         writes: Writes,
@@ -105,6 +107,7 @@ class AccessEdits:
         hooks: Exchange,
         levels: LevelStore,
     ) -> None:
+        self._clock = clock
         self._hooks = hooks
         self._levels = levels
         self._access = access
@@ -152,14 +155,16 @@ class AccessEdits:
     async def create_token(self, by: Credential, wish: TokenRequest) -> NewToken:
         """Raises the same errors as ``edit``, and also ``TokenExists``."""
         secret, holder = new_secret(secrets.token_bytes(RANDOM_BYTES)), check_name(await self.present_name(by, wish.holder))
-        made: list[Token] = []
+        made, time = list[Token](), await self._clock.refreshed()
 
         def wished(access: Snapshot, who: Who) -> Changed:
-            tokens, now = tokens_of(access.records.get(holder)), self._access.now
+            tokens, now = tokens_of(access.records.get(holder)), time.earliest
             old = tokens.get(wish.name)
             if old is not None and not wish.rotate and not old.ended(now):
                 raise TokenExists(f"{holder} has a token {wish.name} already: choose another name, or replace the token")
             made[:] = [_new_token(wish, secret, old if wish.rotate else None, who, now)]
+            if made[0].ended(time.latest) or (wish.rotate and time.doubt_ms >= DAY_MS):  # a replaced token lasts a day
+                raise undecided()
             # If each CI job gets its own token, expired tokens would soon fill the record.
             expired = {name: None for name, token in tokens.items() if token.expires_at and token.ended(now)}
             new = added(wish.name, made[0], None if wish.name in expired else old, now)

@@ -14,14 +14,18 @@ from node.access.rules import CLUSTER, SELF, Credential, Right, Ruling, Who, rig
 from node.access.snapshot import Snapshot
 from node.hooks.backlog import id_of
 from node.hooks.sender import COUNTED_MAX, Sender
-from node.ports.errors import AccessRefused, Busy
+from node.peers.clocks import ClusterClock
+from node.ports.errors import AccessRefused, Busy, ReadUnavailable
 from node.ports.hooks import Reception
-from node.ports.system import Clock
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.ids import OwnerId, RepoId
+from node.protocol.model.times import UNDECIDED
 from node.replica.parts import ClusterView
 from node.service.access.authorizer import Access
 from node.service.admin.access_edits import AccessEdits
+
+START_DOUBT_MS_MAX = 3_600_000
+"""A hook starts at the earliest time that the clocks allow, so that it misses no push. It may report pushes this much older."""
 
 TESTS_MAX = 8
 """The maximum number of concurrent hook tests on a node. Each hook creator may run only one at a time."""
@@ -51,7 +55,7 @@ class HookState:
 class HookService:
     """Manages the hooks of a cluster. Each method may raise ``AccessRefused`` and ``NameRefused``."""
 
-    def __init__(self, clock: Clock, cluster: ClusterView, access: Access, edits: AccessEdits, sender: Sender) -> None:
+    def __init__(self, clock: ClusterClock, cluster: ClusterView, access: Access, edits: AccessEdits, sender: Sender) -> None:
         self._clock, self._cluster = clock, cluster
         self._access = access
         self._edits = edits
@@ -69,7 +73,9 @@ class HookService:
 
         def wished(access: Snapshot, who: Who) -> Changed:
             maker = OPERATOR if who.holder == CLUSTER else who.holder
-            now_ms = self._clock.wall_ms()
+            if (now := self._clock.bounds()).doubt_ms > START_DOUBT_MS_MAX:
+                raise ReadUnavailable(f"{UNDECIDED}, so the hook was not added: try again, or use another node")
+            now_ms = now.earliest_ms
             made[:] = [self._with_fields(new_hook(access, record, url, repos, maker, now_ms, format_), {"url": url, **fields})]
             return {record: made[0]}
 

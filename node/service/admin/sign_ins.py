@@ -56,8 +56,7 @@ class SignIns:
         if self._redeeming.locked():
             raise SignInUnavailable(f"{REDEEMING_MAX} sign-ins are in progress: try again in a moment")
         async with self._redeeming:
-            now_s = int(self._access.now.timestamp())
-            login, claims = await code_flow.finish(self._access.issuers, issuer, attempt, query, now_s)
+            login, claims = await code_flow.finish(self._access.issuers, issuer, attempt, query, self._access.time)
         if issuer.create_accounts or issuer.groups:
             await self._enroll(issuer, login, claims)
         return await self._admit(Credential(login=login))

@@ -9,6 +9,7 @@ from typing import Literal
 from msgspec.structs import replace
 
 from node.access.records import REGISTER, RecordRefused
+from node.access.rules import UNDECIDED_EXPIRY
 from node.catalog import node_edits as edits
 from node.catalog.node_edits import NodeChangeRefused
 from node.catalog.nodes import CONTINUE_ADVICE, UNNAMED_HOME, Invitation, NodeList, NodeRecord
@@ -18,7 +19,7 @@ from node.crypto.invitations import InvitationText, JoinRequest
 from node.crypto.keys import read_public
 from node.membership.node_list import NodeListKeeper
 from node.membership.welcome import welcome
-from node.ports.errors import TransportError
+from node.ports.errors import ReadUnavailable, TransportError
 from node.protocol.levels import too_low
 from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId, RepoId
@@ -188,7 +189,9 @@ class NodeService:
             raise NodeChangeRefused('with access = "open", invitations would give anyone the shared keys: use --key instead')
         await self._begin()
         self._check_sole_founder()
-        own, now_s = self._nodes.records[self._config.me], self._now_s
+        if (now := self._clock.bounds()).doubt_ms >= 1000 * INVITATION_S:
+            raise ReadUnavailable(UNDECIDED_EXPIRY)
+        own, now_s = self._nodes.records[self._config.me], now.earliest_ms // 1000
         text = InvitationText(node, own.url, own.public_keys)
         invitation = Invitation(self._checked(node, record), text.public_key, now_s + INVITATION_S)
         await self._change(actor, partial(edits.invite, node=node, invitation=invitation, now_s=now_s))
@@ -199,11 +202,13 @@ class NodeService:
         node = NodeId(request.node_id)
 
         def redeem(nodes: NodeList) -> NodeList:
-            invitation = nodes.invitations.get(node)
-            if invitation is None or invitation.expires_at_s < self._now_s or not request.signed_by(invitation.public_key):
+            invitation, now = nodes.invitations.get(node), self._clock.bounds()
+            if invitation is None or now.passed(1000 * invitation.expires_at_s) or not request.signed_by(invitation.public_key):
                 raise NodeChangeRefused(
                     "the invitation has expired, or was used or revoked; create a new one with: gitquorum node add"
                 )
+            if not now.ahead(1000 * invitation.expires_at_s):
+                raise ReadUnavailable(UNDECIDED_EXPIRY)
             return edits.add(nodes, node, replace(invitation.record, public_keys=(request.public_key,)))
 
         own = redeem(self._nodes.current).nodes[node]  # rejects an invalid invitation before any peer is contacted

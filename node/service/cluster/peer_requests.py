@@ -256,6 +256,7 @@ class PeerService:
             unheard=tuple(sorted(self._peers.others.difference(self._peers.heartbeats.heard))),
             outposts=self._cluster.outposts.outgoing_reports or UNSET,
             at_ms=self._clock.own_ms(),
+            time=self._clock.shared(mine.levels.active),
             version=VERSION,
             http_fallback=self._peers.router.has_fallback,
             free_bytes=self._disk.free_bytes,

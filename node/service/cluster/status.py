@@ -18,6 +18,7 @@ from node.ports.large_files import Bucket
 from node.protocol.levels import FINAL, Levels
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import VoterSet
+from node.protocol.model.times import Now
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.service.access.authorizer import Access
 from node.service.disk import Disk
@@ -63,6 +64,9 @@ class NodeState:
     host_keys: tuple[str, ...] = ()
     """The public SSH host keys, in the format of ``known_hosts``."""
     clock_skew_s: float = 0.0
+    clock_offsets_s: tuple[tuple[NodeId, float | None], ...] = ()
+    time: Now | None = None
+    """The bounds on the current time, or ``None`` if too few clocks are known."""
     history_whole: bool = True
     """Whether this node has downloaded all the history that snapshots skipped (K10)."""
     repositories: int | None = None
@@ -216,6 +220,8 @@ class NodeStatus:
             unrestored=self._storage.fence.restoring,
             history_whole=self._backfill.complete,
             clock_skew_s=self._env.clock.skew_s,
+            clock_offsets_s=tuple(self._env.clock.offsets_s.items()),
+            time=now if (now := self._env.clock.bounds()).known else None,
             lfs_missing=self._reconciler.missing,
             lfs_store=config.lfs_store or "",
             lfs_store_problem=self._bucket.problem if self._bucket else "",

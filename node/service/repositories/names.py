@@ -129,15 +129,16 @@ class NameService:
         """Deletes a repository. Moves it to the trash if the trash is enabled and ``permanent`` is false."""
         admit = partial(self._access.require, by, Right.ADMIN, name)
         who = await admit()
-        actor = who.name
+        actor, now = who.name, await self._env.clock.refreshed()
 
         def edit(access: Snapshot) -> Tags:
             listing = _listing(access.lists, name, "live")
             if listing.key != requested_name(name).key:  # the caller may think that the old name is a separate copy
                 reason = f"the repository was renamed to {listing.name}, and can be deleted only by that name"
                 raise AccessRefused(Decision(Ruling.HIDDEN, who, reason))
-            kept = access.lists.trash_days and not permanent and name.owner_id != SYSTEM
-            return naming.deleted(access, name.key, self.transitions.step("trashed" if kept else "erased", listing, actor, key))
+            if access.lists.trash_days and not permanent and name.owner_id != SYSTEM:
+                return naming.deleted(access, name.key, self.transitions.trashing(listing, actor, key, now))
+            return naming.deleted(access, name.key, self.transitions.step("erased", listing, actor, key))
 
         try:
             await self._writer.prepare()

@@ -2,21 +2,25 @@
 
 The change is already committed in the list of repositories. Three idempotent steps remain, which any node may run: write the
 label, delete the repository if it is being erased, and clear ``pending``. Normally the node that got the request runs them.
+
+The time in the trash starts at the latest time that the clocks allow, and ends by the earliest. If a fast clock has put the
+start in the future, it is corrected once a majority agrees.
 """
 
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace
-from functools import partial
+from math import inf
 
 import structlog
+from msgspec import structs
 
 from node.access.records import SYSTEM
 from node.access.snapshot import Snapshot
 from node.catalog import repository_edits as naming
 from node.catalog.index import Kind
 from node.catalog.repositories import Action, Event, Listing, Transition
-from node.catalog.repository_edits import Tags, Unfinished
+from node.catalog.repository_edits import DAY_MS, Tags, Unfinished
 from node.ports.errors import Busy, NodeError, ReadUnavailable
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Label, Request
@@ -24,6 +28,7 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
+from node.protocol.model.times import AGREE_MS, UNDECIDED, Now
 from node.replica.parts import ClusterView, Environment
 from node.service.admin.lists import TRIES, ListWriter
 from node.service.write.writes import Admit, Writes, always
@@ -48,6 +53,13 @@ class Transitions:
     def step(self, action: Action, before: Listing, actor: str, key: str | None = None) -> Transition:
         """Builds a ``Transition`` that records the current time and the current version of the repository list."""
         return Transition(action, before.name, actor, self._env.clock.wall_ms(), self._catalog.version, key)
+
+    def trashing(self, before: Listing, actor: str, key: str | None, now: Now) -> Transition:
+        """Builds the step into the trash, dated so that the time there cannot be short. Raises ``ReadUnavailable``."""
+        if not now.known:
+            raise ReadUnavailable(f"{UNDECIDED}, so nothing was deleted: try again, or use another node")
+        step = self.step("trashed", before, actor, key)
+        return structs.replace(step, at_ms=max(step.at_ms, now.latest_ms))
 
     async def change(self, actor: str, edit: Callable[[Snapshot], Tags], admit: Admit = always) -> Outcome | None:
         """Calls ``ListWriter.change``. If an earlier transition blocks the change, finishes that transition first."""
@@ -110,22 +122,31 @@ class Transitions:
                 for repository, listing in before.items():
                     if catalog.get(repository) == listing:
                         await self._attend(repository)
-            async for repository in catalog.expired(self._env.clock.wall_ms()):
-                await self._attend(repository)
+            now = self._env.clock.bounds()
+            async for repository in catalog.expiring(0, now.earliest_ms):
+                await self._attend(repository, self._erased_if_due)
+            async for repository in catalog.expiring(now.latest_ms + catalog.lists.trash_days * DAY_MS, inf):
+                if (listing := catalog.get(repository)) and listing.last and now.ahead(listing.last.at_ms - AGREE_MS):
+                    await self._attend(repository, lambda each, access, now: naming.redated(access.lists, each, now.latest_ms))
 
-    async def _attend(self, repository: RepoId) -> None:
+    async def _attend(self, repository: RepoId, edit: Callable[[RepoId, Snapshot, Now], Tags] | None = None) -> None:
+        """Makes the edit by a confirmed time, and finishes any pending transition. One responsive node does this for all."""
         me, peers = self._env.config.me, self._cluster.peers
         alive = {me, *peers.others} - peers.suspected
         if preferred(repository, VoterSet.of(alive), alive) != me:
             return
         try:
-            await self.change(SYSTEM, partial(self._expired, repository))
+            if edit is None:
+                await self._catalog.refresh()
+            else:
+                now = await self._env.clock.confirmed()
+                await self.change(SYSTEM, lambda access: edit(repository, access, now))
             await self.finish(repository)
         except NodeError as error:
             log.info("rename or deletion not finished yet", repository=repository, reason=str(error))
 
-    def _expired(self, repository: RepoId, access: Snapshot) -> Tags:
+    def _erased_if_due(self, repository: RepoId, access: Snapshot, now: Now) -> Tags:
         listing = access.lists.get(repository)
-        if listing is None or listing.state != "trash" or listing.until_ms > self._env.clock.wall_ms():
+        if listing is None or listing.state != "trash" or not now.passed(listing.until_ms):
             return {}
         return {} if listing.outposts else naming.deleted(access, repository, self.step("erased", listing, SYSTEM))

@@ -1,6 +1,7 @@
 """A single wrong clock is reported, and never causes data to be removed."""
 
 import asyncio
+import os
 from pathlib import Path
 
 import pytest
@@ -8,7 +9,7 @@ import pytest
 from node.access.rules import Credential
 from node.command.doctor.clocks import clocks_agree
 from node.command.local.home import ClusterNode
-from node.maintenance.housekeeping import history_compaction, pack_scheduler
+from node.maintenance.housekeeping import history_compaction, obsolete_packs, pack_scheduler
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import History, Ping
 from tests.support.in_process.repacked import push
@@ -130,3 +131,21 @@ async def test_a_wrong_clock_is_reported_in_health_in_metrics_and_by_doctor(days
         assert [each.value for each in cluster[C].runtime.readings() if each.name == "clock_skew_seconds"] == [skews[C]]
     (check,) = clocks_agree({ClusterNode(node, 0, Path()): {"health": {"clock_skew_s": skews[node]}} for node in skews})
     assert (check.state, check.detail) == ("problem", f"the clock of {C} is {said} its peers")
+
+
+async def test_a_jump_of_the_clock_does_not_shorten_the_grace_period_of_obsolete_packs(tmp_path, monkeypatch):
+    monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
+    monkeypatch.setattr(obsolete_packs, "PAGES_S", 0.0)
+    async with InProcessCluster((C,), disks=tmp_path, replaced_packs_keep_s=600.0) as cluster:
+        await cluster.create(C)
+        await push(cluster, C, MAIN, None, main := history(1))
+        await push(cluster, C, "refs/heads/topic", None, history(1, b"topic", main[-1]))
+        await cluster[C].service.writes.mark(NAME, by=Credential(), now=True)
+        packs, remover = cluster[C].store.path(str(NAME)) / "objects" / "pack", cluster[C].runtime._packing._removal
+        await until(lambda: remover._hidden_at.get(NAME.key), 60, every_s=0.02)
+        hidden = set(packs.glob("*.replaced"))
+        for file in hidden:
+            os.utime(file, (0, 0))
+        await remover.round(NAME.key)
+        assert hidden
+        assert hidden <= set(packs.glob("*.replaced"))

@@ -331,7 +331,7 @@ async def test_paged_lists_show_only_readable_repositories(service: FakeService,
 
 async def test_anonymous_clients_see_only_readiness_in_the_health_response(service: FakeService, tmp_path: Path) -> None:
     app = app_of(service, tmp_path)
-    assert json.loads((await ask(app, "GET", "/health")).body).keys() == {"status", "ready", "write_ready", "timestamp"}
+    assert json.loads((await ask(app, "GET", "/health")).body).keys() == {"status", "ready", "write_ready", "timestamp", "time"}
     root = json.loads((await ask(app, "GET", "/health", headers=[("Authorization", "Bearer root-all")])).body)
     assert root["node_id"] == "node-1"
 

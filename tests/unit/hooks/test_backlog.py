@@ -28,3 +28,10 @@ def test_a_long_backlog_is_scanned_completely_in_batches() -> None:
     parts = [backlog.due(lambda repository: True, 0, 100) for _ in range(4)]
     assert [len(part) for part in parts] == [100, 100, 50, 100]
     assert {repository for part in parts for repository, _ in part} == backlog.waiting.keys()
+
+
+def test_a_pause_that_a_fast_clock_has_dated_does_not_hold_events_back() -> None:
+    backlog, now_ms = Backlog("ci", Hook("https://ci.example.org", ("acme/web",), "ada", 0)), 10**12
+    for ahead_ms, reason in ((0, "busy"), (500 * 86_400_000, "")):
+        backlog.set_pause(now_ms + ahead_ms, now_ms + ahead_ms + 60_000, "busy")
+        assert backlog.paused(now_ms) == reason

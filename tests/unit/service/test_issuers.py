@@ -15,6 +15,7 @@ from node.access.rules import Credential, Right, Ruling, decide
 from node.common.tasks import Tasks
 from node.config import Issuer
 from node.protocol.model.ids import OwnerId
+from node.protocol.model.times import Now
 from node.service.access.issuers import AGAIN_S, KEPT_S, REFRESH_S, Issuers
 from tests.support.fakes.issuer import KEY, NOW_S, FakeIssuer, issuer, jwk, other_key
 from tests.support.values.access import NOW, access, user
@@ -46,7 +47,7 @@ class Node:
         self._issuers = Issuers([Issuer(name="corp", url=corp.url, audience="gitquorum")], self.clock, self.tasks)
 
     async def shown(self, secret: str) -> Credential:
-        return await self._issuers.credential(secret, NOW_S)
+        return await self._issuers.credential(secret, Now.exactly(1000 * NOW_S))
 
     async def answer(self, secret: str) -> Ruling:
         """Authenticates with ``secret``, and decides whether the caller has admin rights for the account ``bob``."""

@@ -7,6 +7,7 @@ import pytest
 
 from node.access import operators, sessions
 from node.access.rules import Credential
+from node.protocol.model.times import Now
 from tests.support.asgi import ask
 from tests.support.in_process.runtime import A, B, C
 from tests.support.in_process.site import HOST, Visitor, WebSite, site
@@ -98,9 +99,9 @@ async def test_an_expired_or_altered_cookie_is_treated_as_anonymous(here: WebSit
     signer = here.cluster.signers[A]
     for by, lasts_s in ((Credential("a" * 64), 30 * 86400), (Credential(operator=A), 3600)):
         cookie = sessions.begin(by, "gitquorum", A, 1000, signer.sign)
-        assert sessions.credential(cookie, "gitquorum", 1000 + lasts_s, signer.verify) == by
-        assert sessions.credential(cookie, "gitquorum", 1001 + lasts_s, signer.verify) == Credential()
-        assert sessions.credential(cookie, "another", 1000, signer.verify) == Credential()
+        assert sessions.credential(cookie, "gitquorum", Now.exactly(1000 * (1000 + lasts_s)), signer.verify) == by
+        assert sessions.credential(cookie, "gitquorum", Now.exactly(1000 * (1001 + lasts_s)), signer.verify) == Credential()
+        assert sessions.credential(cookie, "another", Now.exactly(1_000_000), signer.verify) == Credential()
         changed = [cookie[:at] + ("A" if cookie[at] != "A" else "B") + cookie[at + 1 :] for at in range(len(cookie) - 1)]
         for each in (*changed, "", "ü", "=", cookie * 10):
-            assert sessions.credential(each, "gitquorum", 1000, signer.verify) == Credential()
+            assert sessions.credential(each, "gitquorum", Now.exactly(1_000_000), signer.verify) == Credential()

@@ -137,7 +137,7 @@ class Node:
         assert [key async for key in catalog.walk(Kind.OUTPOSTS)] == [key for key, each in listings.items() if each.outposts]
         pages = [page async for page in catalog.by_first_voters(lambda voters: len(voters.nodes) == 2)]
         assert [key for _, page in pages for key in page] == [key for key, each in listings.items() if len(each.nodes) == 2]
-        assert [key async for key in catalog.expired(39)] == [key for key, each in trash.items() if each.until_ms == 5]
+        assert [key async for key in catalog.expiring(0, 39)] == [key for key, each in trash.items() if each.until_ms == 5]
         assert await catalog.having(Kind.TRASH_OWNER, "a") == [key for key, each in trash.items() if each.key.startswith("a/")]
         assert await catalog.having(Kind.ALIAS, "a/x") == sorted(key for key in entries if entries[key].leads_to == "a/x")
 
