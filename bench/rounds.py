@@ -1,4 +1,4 @@
-"""Times small workloads in interleaved rounds, for ``bench.distance`` and ``bench.regions``.
+"""Times small workloads in interleaved rounds, for ``bench.distance``, ``bench.metadata`` and ``bench.regions``.
 
 A workload is a generator: it prepares a round, and yields the work that is timed. Every push brings new objects, and a
 repository gets a push before each read, so no node answers from a cache.
@@ -23,13 +23,13 @@ Key = TypeVar("Key")
 Work = Callable[[], object]
 
 
-def measure(works: Mapping[Key, Iterator[Work]], rounds: int) -> dict[Key, list[float]]:
+def measure(works: Mapping[Key, Iterator[Work]], rounds: int, quiet_s: float = QUIET_S) -> dict[Key, list[float]]:
     """Returns the seconds of each round, by workload. The order is shuffled for each round, and a warm-up round is dropped."""
     times: dict[Key, list[float]] = {name: [] for name in works}
     for _ in range(1 + rounds):
         for name in random.sample(list(works), len(works)):
             work = next(works[name])
-            time.sleep(QUIET_S)
+            time.sleep(quiet_s)
             began = time.perf_counter()
             work()
             times[name].append(time.perf_counter() - began)

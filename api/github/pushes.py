@@ -94,8 +94,10 @@ async def push_release(req: ApiRequest, commands: Sequence[Command], pack: bytes
     name, output, pushes = await req.target(), _HookOutput(), req.service.pushes
     pusher = ReleasePusher(req.service.access, pushes.protector, name, req.by, output.add)
     await pusher.admit()
-    # The option keeps a lost file of another release from blocking this one.
-    request = PushRequest(name, commands, _chunks(pack), atomic=True, options=(MISSING_FILES_OPTION,), by=req.by)
+    # The node has built the pack, so a client's size limit does not apply, and another release's lost file is no obstacle.
+    request = PushRequest(
+        name, commands, _chunks(pack), atomic=True, options=(MISSING_FILES_OPTION,), by=req.by, source_bytes=len(pack)
+    )
     with _as_problems():
         outcome = await pushes.run(request, pusher, take_txn(req.request.scope))
     return replace(outcome, reason=output.explain(outcome).rstrip(".")) if outcome.kind is OutcomeKind.REJECTED else outcome

@@ -13,7 +13,7 @@ from api.github.internal import call
 from api.github.pushes import require_committed
 from api.github.request import PREFIX, ApiRequest, from_terraform
 from api.github.settings import fixed
-from api.problems import problem
+from api.problems import Problem, problem
 from node.access.records import Group
 from node.access.rules import CLUSTER, Right
 from node.config import Config
@@ -24,6 +24,8 @@ from node.protocol.model.register import Register
 from node.workers.objects.shapes import Json, timestamp
 
 PERMISSIONS = {"pull": Right.FETCH, "triage": Right.WRITE, "push": Right.WRITE, "maintain": Right.ADMIN, "admin": Right.ADMIN}
+README_BYTES = 2048
+"""An upper bound on the pack and the index that ``auto_init`` writes."""
 _PROFILE = {
     **dict.fromkeys(("public_repos", "public_gists", "followers", "following"), 0),
     **dict.fromkeys(("created_at", "updated_at"), timestamp(0)),
@@ -113,17 +115,31 @@ async def create(req: ApiRequest) -> Response:
         fixed.check({name: value for name, value in fixed.fields(req).items() if value and name in _UNSUPPORTED}, {})
     asked = req.decode_body(_NewRepository)
     name = RepositoryName.new(f"{req.parts.get('owner') or _own_name(req)}/{asked.name}")
+    if asked.auto_init:
+        await req.service.access.require(req.by, Right.ADMIN, name.owner_id)
+        await req.service.quotas.check(name.owner_id, README_BYTES)
     new = _created(req, name, await req.service.names.create(name, by=req.by, head=None, key=None))
+    try:
+        await _initialize(new, name, asked)
+    except Problem as error:
+        await new.read_repository()
+        if error.kind.status < 500 and not new.register.refs:  # a refused request must leave no repository
+            await req.service.names.delete(await new.target(), by=req.by, key=None)
+        raise
+    await new.read_repository()
+    return await show(new, 201)
+
+
+async def _initialize(new: ApiRequest, name: RepositoryName, asked: _NewRepository) -> None:
+    """Writes the settings and the README of a new repository."""
     public = asked.visibility == "public" if asked.visibility else asked.private is False
-    if (public or asked.description) and not req.service.access.open:
+    if (public or asked.description) and not new.service.access.open:
         patch = {str(name).lower(): {"public": public, "about": asked.description or ""}}
-        require_committed(req, await req.service.edits.edit(req.by, patch))
-        await req.service.access.try_refresh()
+        require_committed(new, await new.service.edits.edit(new.by, patch))
+        await new.service.access.try_refresh()
     if asked.auto_init:
         body = msgspec.json.encode({"message": "Initial commit", "content": b64encode(f"# {name.name}\n".encode()).decode()})
         await contents.write_file("put_file", replace(new, parts={**new.parts, "path": "README.md"}, body=body))
-    await new.read_repository()
-    return await show(new, 201)
 
 
 async def fork(req: ApiRequest) -> Response:

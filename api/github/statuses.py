@@ -15,6 +15,7 @@ from node.common.offload import INLINE_MAX
 from node.hooks import github
 from node.service.metadata import statuses
 from node.service.metadata.statuses import State, Status
+from node.service.read.incomplete import why_incomplete
 from node.service.read.reads import Consistency
 from node.workers.objects.shapes import Json, timestamp
 from node.workers.revisions import FULL_ID
@@ -31,7 +32,7 @@ async def create(req: ApiRequest) -> Response:
     """Creates a status. A local read is enough if this node knows the commit, because the write is a compare-and-set."""
     asked, word, name = req.decode_body(_NewStatus), req.parts["rev"], await req.target()
     req.found = await req.service.reads.read(name, Consistency.LOCAL)
-    if not (FULL_ID.fullmatch(word) and await _is_known_commit(req, commit := word.lower())):
+    if why_incomplete(req.found) or not (FULL_ID.fullmatch(word) and await _is_known_commit(req, commit := word.lower())):
         await req.read_repository()
         if not (commit := await commit_of(req, word)):
             raise problem("invalid-request", f"No commit found for SHA: {word}")

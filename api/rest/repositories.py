@@ -125,6 +125,7 @@ class RepositoryRoutes:
                     "bad-name",
                     "repository-exists",
                     "repository-absent",
+                    "repository-incomplete",
                     "quota-exceeded",
                     "read-unavailable",
                     *BODY_PROBLEMS,

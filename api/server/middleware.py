@@ -29,12 +29,14 @@ from node.config import Config
 from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import (
     AccessRefused,
+    ArchiveRefused,
     Busy,
     EditRefused,
     FetchFailed,
     QuotaExceeded,
     ReadUnavailable,
     RepositoryAbsent,
+    RepositoryIncomplete,
     StorageError,
     VersionNotReached,
 )
@@ -124,7 +126,7 @@ def noted(error: Exception, scope: Scope) -> Problem:
     what, log_entry = as_problem(error), log_entry_of(scope)
     if what.kind.slug == "internal-error":
         log.error("internal error", path=scope["path"], request_id=log_entry.request_id, exc_info=error)
-    elif isinstance(error, StorageError | FetchFailed):
+    elif isinstance(error, StorageError | FetchFailed) and not isinstance(error, ArchiveRefused):
         log.error("storage failed", error=str(error), request_id=log_entry.request_id)
     log_entry.refuse(what)
     return what
@@ -153,6 +155,10 @@ def as_problem(error: Exception) -> Problem:
             return problem("bad-name", f"{_sentence(str(error))}.")
         case RepositoryAbsent():
             return problem("repository-absent", headers=position_headers(error.position))
+        case RepositoryIncomplete():
+            return problem("repository-incomplete", f"{error}.")
+        case ArchiveRefused():
+            return problem("invalid-request", f"{_sentence(str(error))}.")
         case ReadUnavailable():
             slug = "version-not-reached" if isinstance(error, VersionNotReached) else "read-unavailable"
             return problem(slug, f"{_sentence(str(error))}.", headers=position_headers(error.position))

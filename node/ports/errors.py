@@ -25,6 +25,7 @@ NodeError
 ├── PreReceiveFailed             the operator's program did not validate a push
 ├── FetchFailed                  git could not answer a fetch
 │   └── FetchRefused            the client's request is at fault
+│       └── ArchiveRefused      the archive's format cannot hold the commit
 ├── Busy                        a limit on concurrent work was reached
 │   ├── ShortOfMemory           git processes used too much memory in total
 │   └── TooSlow                 a slow client lost its slot to another client
@@ -32,6 +33,7 @@ NodeError
 └── ReadRefused                 a repository cannot be read; includes this node's position, if it is known
     ├── RepositoryAbsent        never existed, or was deleted
     └── ReadUnavailable         no majority answered in time, or this replica is set aside
+        ├── RepositoryIncomplete  its restore or import has not finished
         ├── VersionNotReached   this node did not catch up in time to a version that the reader has seen
         └── NotAMember          this node may not serve any repository now
 """
@@ -208,6 +210,10 @@ class FetchRefused(FetchFailed):
     """git rejected the request, for example because an object is missing or ``--shallow-since`` is after the last commit."""
 
 
+class ArchiveRefused(FetchRefused):
+    """The archive's format cannot hold the commit, so a retry fails too."""
+
+
 class Busy(NodeError):
     """A limit on concurrent work was reached. Try again later."""
 
@@ -246,6 +252,10 @@ class RepositoryAbsent(ReadRefused):
 class ReadUnavailable(ReadRefused):
     """Either a linearizable read found no majority in time, or this replica is set aside and serves no reads. In the first
     case, a read with ``local`` consistency would succeed, possibly with stale data."""
+
+
+class RepositoryIncomplete(ReadUnavailable):
+    """The repository's restore or import has not finished. If it was interrupted, only an operator can finish it."""
 
 
 class HistorySkipped(ReadUnavailable):

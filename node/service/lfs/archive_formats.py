@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from tarfile import BLOCKSIZE, RECORDSIZE, XGLTYPE, TarInfo
 from typing import IO, Literal, cast
 
-from node.ports.errors import FetchRefused
+from node.ports.errors import ArchiveRefused
 
 Form = Literal["tar", "tar.gz", "zip"]
 
@@ -64,7 +64,7 @@ class ZipWriter:
         self._names_bytes = 0
 
     def write(self, parts: Iterable[Member | bytes]) -> bytes:
-        """Returns the next bytes of the archive. Raises ``FetchRefused`` if a zip file cannot hold the members."""
+        """Returns the next bytes of the archive. Raises ``ArchiveRefused`` if a zip file cannot hold the members."""
         for part in parts:
             if isinstance(part, Member):
                 self._begin(part.info)
@@ -86,7 +86,7 @@ class ZipWriter:
         name_bytes = len(_raw(member.name)) + 1
         self._names_bytes += name_bytes
         if len(self._zip.filelist) >= ZIP_MEMBERS_MAX or self._names_bytes > ZIP_NAMES_BYTES_MAX or name_bytes >= 2**16:
-            raise FetchRefused("the list of files is too large for a zip file: download the tar.gz instead")
+            raise ArchiveRefused("the list of files is too large for a zip file: download the tar.gz instead")
         at = time.gmtime(min(max(member.mtime, _ZIP_FIRST_S), _ZIP_LAST_S))
         info = _ZipMember(member.name.rstrip("/") + "/" * member.isdir(), at[:6])
         kind = stat.S_IFDIR if member.isdir() else stat.S_IFLNK if member.issym() else stat.S_IFREG

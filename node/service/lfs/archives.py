@@ -12,7 +12,7 @@ from tarfile import BLOCKSIZE, XGLTYPE, XHDTYPE, HeaderError, TarInfo
 
 from node.access.rules import Credential
 from node.common.concurrency_limiter import ConcurrencyLimiter
-from node.ports.errors import FetchFailed, FetchRefused, TooSlow
+from node.ports.errors import ArchiveRefused, FetchFailed, TooSlow
 from node.ports.objects import Stored
 from node.protocol.model.ids import Digest, RepoId
 from node.protocol.model.lfs import LargeFile
@@ -140,7 +140,7 @@ async def _next_member(tar: Reader) -> Member | None:
             raise FetchFailed(f"git archive wrote an invalid header: {error}") from error
         if info.type in (XHDTYPE, XGLTYPE):
             if info.size > EXTENDED_BYTES_MAX:
-                raise FetchRefused("a path or a link in this commit is too long for an archive: clone the repository")
+                raise ArchiveRefused("a path or a link in this commit is too long for an archive: clone the repository")
             records = await tar.exactly(info.size + -info.size % BLOCKSIZE)
             headers, extended, info.size = headers + records, _extended(records[: info.size]), 0
             if info.type == XHDTYPE:

@@ -78,8 +78,8 @@ def _check_room(status: Status, messages: Sequence[bytes], size_bytes: int) -> N
         raise EditRefused(f"a commit may have at most {CONTEXTS_MAX:,} contexts")
     if size_bytes > retention.LOG_BYTES_MAX:
         raise EditRefused(
-            f"the commits that begin with {status.commit[:2]} have over {retention.LOG_BYTES_MAX >> 20} MiB of statuses "
-            "that cannot expire; delete their branches and tags, or set their failed and pending contexts to success"
+            f"the commits that begin with {status.commit[:2]} have over {retention.LOG_BYTES_MAX >> 20} MiB of statuses, "
+            "and too few can expire; delete their branches and tags, or set their failed and pending contexts to success"
         )
 
 

@@ -44,6 +44,9 @@ BATCH_MAX, WAITING_MAX = 64, 512
 PATIENCE_S, PAUSE_S = 20.0, 0.01
 """The total time limit for a write, and the maximum pause before retrying after a conflict with another node."""
 
+_Compaction = Callable[[PackBuilder], Commit | None]
+"""Returns the tip to which a batch is applied."""
+
 
 @dataclass(slots=True, eq=False)
 class _Write:
@@ -178,8 +181,8 @@ class MetadataStore:
                 write.result = write.applied if isinstance(write.applied, EditRefused) else None
         return built
 
-    async def _compaction(self, register: Register, ref: RefName, tip: Commit | None) -> Callable[[], bytes] | None:
-        """If a log of statuses is due for compaction, returns a function that computes the new log."""
+    async def _compaction(self, register: Register, ref: RefName, tip: Commit | None) -> _Compaction | None:
+        """Prepares the compaction of a log of statuses, if it is due."""
         is_full = size_bytes_of(tip) > retention.LOG_BYTES_MAX
         if not (ref.startswith(STATUSES_PREFIX) and (is_full or chains.has_doubled(tip))):
             return None
@@ -191,7 +194,13 @@ class MetadataStore:
             and await self.loader.exceed(register, logs, retention.REPOSITORY_BYTES_MAX)
         )
         newest = await self._reads.read(RepositoryName.parse(register.name), Consistency.LINEARIZABLE)
-        return lambda: retention.compacted(chains.text_of(tip), newest, now, crowded=crowded)
+
+        def compact(builder: PackBuilder) -> Commit | None:
+            text = retention.compacted(chains.text_of(tip), newest, now, crowded=crowded)
+            is_futile = len(text) > retention.LOG_BYTES_MAX * 7 // 8 and not chains.has_doubled(tip)
+            return tip if is_futile else builder.commit(text)  # every write would otherwise rewrite a full log
+
+        return compact
 
     async def _push(self, name: RepositoryName, register: Register, built: _Built, tag: NewTag) -> Outcome | None:
         """Writes the metadata with its tag. Returns ``None`` if another write came first. The tag is the first update, so that
@@ -236,11 +245,11 @@ class MetadataStore:
 def _built(
     attempt: Attempt,
     old: Mapping[RefName, Commit | None],
-    compactions: Mapping[RefName, Callable[[], bytes] | None],
+    compactions: Mapping[RefName, _Compaction | None],
     batch: Sequence[_Write],
 ) -> _Built | None:
     builder, refs, new = attempt.builder, attempt.register.refs, dict[RefName, Commit]()
-    bases = {**old, **{ref: builder.commit(compact()) for ref, compact in compactions.items() if compact}}
+    bases = {**old, **{ref: compact(builder) for ref, compact in compactions.items() if compact}}
     for write in batch:
         try:
             write.applied = applied = write.edit.apply(new.get(write.edit.ref) or bases[write.edit.ref], attempt)

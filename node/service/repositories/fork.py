@@ -18,7 +18,7 @@ from node.access.rules import Credential, Right, Who, client_of
 from node.catalog.repositories import Resolved
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.peers.catalog import Catalog
-from node.ports.errors import ReadUnavailable, RepositoryAbsent
+from node.ports.errors import ReadUnavailable, RepositoryAbsent, RepositoryIncomplete
 from node.protocol.consensus.batch import CHANGE_BYTES_MAX, UPDATE_BYTES
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
@@ -104,7 +104,7 @@ class Forks:
             await require_local(source.key)
             parent = await self.reads.read(source, Consistency.LINEARIZABLE)
             if incomplete := why_incomplete(parent):
-                raise ReadUnavailable(f"{source} cannot be forked: {incomplete}")
+                raise RepositoryIncomplete(f"{source} cannot be forked: {incomplete}")
             if len(parent.packs) > PACKS_PER_REQUEST_MAX:
                 raise ReadUnavailable(f"cannot fork {source}: it has too many packs; try again after the next repack")
             if await self._storage.store.files.lacking([each.file for each in parent.files.values() if not each.file.upload]):

@@ -1,23 +1,33 @@
 """Tests releases and their assets: API responses, permissions, quotas, web pages, maintenance, and restoring from backup."""
 
+import asyncio
 import random
+from dataclasses import replace
 from hashlib import sha256
+from urllib.parse import quote
 
+import pytest
 from structlog.testing import capture_logs
 
+from api.server.middleware import as_problem
 from node.command.backup.source import Source
 from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
-from node.protocol.model.metadata_refs import is_metadata
+from node.membership.upgrade import UpgradeRefused
+from node.ports.errors import ArchiveRefused, EditRefused, QuotaExceeded, RepositoryIncomplete
+from node.protocol.model.metadata_refs import RELEASES_REF, is_metadata, level_for
 from node.protocol.model.names import RepositoryName
 from node.replica import applier
+from node.service.metadata import releases
 from node.service.read.reads import Consistency
 from node.storage.git.packs import repacker
+from tests.support.asgi import ask
 from tests.support.github import WEB, Api, validate
 from tests.support.in_process.forwarding import forwarding_site
+from tests.support.in_process.git_node import git
 from tests.support.in_process.operator_terminal import OperatorTerminal
 from tests.support.in_process.outposts import world
 from tests.support.in_process.patience import _wait_for_records  # noqa: F401
-from tests.support.in_process.runtime import OPERATOR
+from tests.support.in_process.runtime import OPERATOR, A
 from tests.support.in_process.site import site
 from tests.support.waiting import until
 
@@ -164,3 +174,88 @@ async def test_an_outpost_forwards_statuses_and_releases_to_the_home_region(tmp_
         await api("POST", "releases", {"tag_name": "v1"}, 201)
         await regions.equal("eu")
         assert [sum(map(is_metadata, regions.register(region).refs)) for region in ("us", "eu")] == [3, 0]
+
+
+async def register_of(here):
+    return await here.service.reads.read(RepositoryName.parse(WEB), Consistency.LINEARIZABLE)
+
+
+async def test_a_release_and_its_tag_are_one_change_and_a_refusal_changes_nothing(tmp_path, monkeypatch):
+    program, seen = tmp_path / "pre-receive", tmp_path / "seen"
+    program.write_text(f"#!/bin/sh\ncut -d' ' -f3 >{seen}\n! grep -e bad -e heads/main {seen} || [ ! -e {seen}.strict ]\n")
+    program.chmod(0o755)
+    async with site(tmp_path, pre_receive=program) as here:
+        api = Api(here, token=(await here.account("ada", admin=True)).token)
+        await here.edit({"acme": {"kind": "group"}})
+        await here.create(WEB, {"a": "1"})
+        (tmp_path / "seen.strict").touch()
+        version = (await register_of(here)).position.version
+        one = f"releases/{(await api('POST', 'releases', {'tag_name': 'v1', 'body': 'long notes'}, 201)).json['id']}"
+        register = await register_of(here)
+        assert (register.position.version, seen.read_text()) == (version + 1, "refs/tags/v1\n")
+        history = await api("GET", f"/repos/{WEB}/history?since={version}")
+        (request,) = history.json["changes"][-1]["requests"]
+        assert ([each["ref"] for each in request["updates"]], request["update_count"]) == (["refs/tags/v1"], 1)
+        assert register.refs[RELEASES_REF].oid.encode() not in history.body
+
+        async def refused(status, said, path, body):
+            before = (await register_of(here)).position
+            assert said in (await api("POST", path, body, status)).json["message"]
+            assert (await register_of(here)).position == before
+
+        await refused(422, "refs/tags/bad", "releases", {"tag_name": "bad"})
+        await refused(422, "'refs/tags/v1' exists", "releases", {"tag_name": "v1/below"})
+        with monkeypatch.context() as full:
+            full.setattr(releases, "TEXT_BYTES_MAX", 1)
+            await refused(422, "exceed the limit", "releases", {"tag_name": "v2"})
+            await refused(422, "exceed the limit", f"{one}/assets?name=a", b"a")
+            await api("PATCH", one, {"body": "notes"})
+        used_bytes = (await api.get(f"/repos/{WEB}/quota"))["used_bytes"]
+        await here.edit({WEB: {"quota_bytes": used_bytes + 500}})
+        await refused(413, "exceeded", "releases", {"tag_name": "v2"})
+        await refused(413, "exceeded", f"{one}/assets?name=a", b"the file alone would fit")
+        edits = {"body": "much longer notes"}, {"body": "n"}, {"name": "a new title for it"}
+        statuses = [413, 200, 413]
+        await asyncio.gather(*(api("PATCH", one, body, status) for body, status in zip(edits, statuses, strict=True)))
+        await here.edit({WEB: {"quota_bytes": None}})
+
+        path = f"/api/v3/repos/{WEB}/{one}/assets?name=a"
+        answers = await asyncio.gather(*(ask(api.app, "POST", path, body, api.headers) for body in (b"1", b"2")))
+        assert (sorted(each.status for each in answers), len((await register_of(here)).files)) == ([201, 422], 1)
+
+        await api("POST", "/api/v3/orgs/acme/repos", {"name": "hooked", "auto_init": True}, 422)
+        await here.edit({"acme": {"quota_bytes": 1}})
+        await api("POST", "/api/v3/orgs/acme/repos", {"name": "full", "auto_init": True}, 413)
+        for name in "hooked", "full":
+            await api("GET", f"/api/v3/repos/acme/{name}", status=404)
+
+
+async def test_releases_of_level_3_are_converted_unchanged_and_assets_keep_their_names(tmp_path):
+    names = {"説明.pdf": "", "Gro\u0308ßen.csv": "", "हिन्दी.txt": "", "a\u202efdp.exe": "a.fdp.exe", '../\u3164"\u0301b\\': "b"}
+    async with site(tmp_path, access="open") as here:
+        levels = here.cluster[A].journal.levels
+        levels.current = replace(levels.current, active=3)
+        api = Api(here)
+        await here.create(WEB, {"a": "1"})
+        ids = [(await api("POST", "releases", {"tag_name": tag, "body": tag}, 201)).json["id"] for tag in ("v1", "v2")]
+        for given, stored in names.items():
+            asset = (await api("POST", f"releases/{ids[0]}/assets?name={quote(given)}", given.encode(), 201)).json
+            assert asset["name"] == (stored or given)
+            served = await here.stranger().get(f"/{WEB}/releases/download/v1/{quote(asset['name'])}")
+            assert (served.body, served.headers["content-disposition"].isascii()) == (given.encode(), True)
+        await api("POST", f"releases/{ids[0]}/assets?name={quote('語' * 86)}", b"x", 422)
+        before = await api.get("releases")
+        assert level_for((await register_of(here)).refs) == 3
+
+        levels.current = replace(levels.current, active=4)
+        await api("DELETE", f"releases/{ids[1]}", status=204)
+        here.service.metadata.loader._cache.clear()
+        assert await api.get("releases") == before[1:]
+        register = await register_of(here)
+        assert level_for(register.refs) == 4
+        git("fsck", "--strict", cwd=(await here.service.contents.folder(register)).path)
+
+
+@pytest.mark.parametrize("kind", [ArchiveRefused, EditRefused, QuotaExceeded, RepositoryIncomplete, UpgradeRefused])
+def test_a_refusal_that_no_retry_cures_is_a_client_error(kind):
+    assert 400 <= as_problem(kind("refused")).kind.status < 500

@@ -15,7 +15,7 @@ from node.protocol.model.metadata_refs import RELEASES_REF, RESTORE_OPTION, STAT
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import Draft
-from node.service.metadata import chains, statuses, store
+from node.service.metadata import chains, retention, statuses, store
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from tests.support.asgi import ask
@@ -26,6 +26,7 @@ from tests.support.in_process.runtime import OPERATOR, A, B, C, stream
 from tests.support.in_process.site import site
 
 NAME = RepositoryName.parse(WEB)
+LONG_URL = "https://ci.example.org/" + "x" * 2000
 DAY_MS = 86_400_000
 
 
@@ -153,3 +154,42 @@ async def test_concurrent_writers_on_three_nodes_lose_no_status(tmp_path, monkey
         folder = (await here.service.contents.folder(register)).path
         assert int(git("rev-list", "--count", STATUSES_PREFIX + commits[0][:2], cwd=folder)) <= 3
         git("fsck", "--strict", cwd=folder)
+
+
+async def test_only_successes_of_commits_without_a_ref_expire_or_are_evicted(tmp_path, monkeypatch):
+    monkeypatch.setattr(chains, "SLACK_BYTES", 0)
+    monkeypatch.setattr(statuses, "_ref_of", lambda commit: f"{STATUSES_PREFIX}00")
+    async with site(tmp_path, access="open") as here:
+        api, failed = Api(here), await here.create(WEB, {"a": "0"})
+        old, tagged, busy, tip = [await here.commit(WEB, {"a": text}) for text in "1234"]
+        tag = await api.create("tags", tag="v1", message="One", object=tagged, type="commit")
+        await api.create("refs", ref="refs/tags/v1", sha=tag)
+
+        async def fill():
+            """Writes until the log has been compacted, and returns the combined statuses."""
+            for number in range(3):
+                body = {"state": "success", "context": str(number), "description": "x" * 1000, "target_url": LONG_URL}
+                for _ in range(3):
+                    await api("POST", f"statuses/{busy}", body, 201)
+            return [(await api.get(f"commits/{each}/status"))["state"] for each in (failed, old, tagged, tip)]
+
+        for commit, state in (failed, "failure"), (old, "success"), (tagged, "success"), (tip, "success"):
+            await api("POST", f"statuses/{commit}", {"state": state, "context": "test"}, 201)
+        monkeypatch.setattr(retention, "HISTORY_MAX", 1)
+        monkeypatch.setattr(retention, "REPOSITORY_BYTES_MAX", 256 * 1000)
+        assert await fill() == ["failure", "success", "success", "success"], "one full log evicts nothing"
+        monkeypatch.setattr(retention, "REPOSITORY_BYTES_MAX", 1000)
+        assert await fill() == ["failure", "pending", "success", "success"]
+
+        monkeypatch.setattr(retention, "REPOSITORY_BYTES_MAX", 10**8)
+        for commit in failed, old:
+            await api("POST", f"statuses/{commit}", {"state": "success", "context": "lint"}, 201)
+        here.cluster[A].clock.ahead_ms = 399 * DAY_MS
+        assert await fill() == ["failure", "success", "success", "success"]
+        here.cluster[A].clock.ahead_ms = 401 * DAY_MS
+        assert await fill() == ["failure", "pending", "success", "success"]
+
+        monkeypatch.setattr(retention, "LOG_BYTES_MAX", 100)
+        refused = await api("POST", f"statuses/{failed}", {"state": "success", "context": "new"}, 422)
+        assert "too few can expire" in refused.json["message"]
+        await api("POST", f"statuses/{failed}", {"state": "success", "context": "test"}, 201)
