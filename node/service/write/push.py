@@ -34,7 +34,7 @@ from node.protocol.levels import too_low
 from node.protocol.messages import inline_bytes_max
 from node.protocol.model.change import ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Digest, Oid, RefName, TxnId
-from node.protocol.model.metadata_refs import METADATA_LEVEL, METADATA_PREFIX, RESTORE_OPTION, is_metadata
+from node.protocol.model.metadata_refs import METADATA_LEVEL, METADATA_PREFIX, RESTORE_OPTION, is_metadata, level_for
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import FORMAT_LEVEL, ObjectFormat
 from node.protocol.model.register import MARKED_MEANWHILE, Register, other_format
@@ -196,8 +196,8 @@ class Pushes:
         """Lets ``gitquorum restore`` create the refs that store statuses and releases. Moving or deleting a ref is refused."""
         admit, active = partial(self._access.require, by, Right.ADMIN), self._storage.journal.levels.current.active
         actor, reason = (await admit()).name, ""
-        if active < METADATA_LEVEL:
-            reason = too_low("restoring statuses and releases", METADATA_LEVEL, active)
+        if active < (needed := max(METADATA_LEVEL, level_for([command.ref for command in request.commands]))):
+            reason = too_low("restoring statuses and releases", needed, active)
         elif not all(is_metadata(command.ref) and command.old == ZERO_OID for command in request.commands):
             reason = f"a push with the option {RESTORE_OPTION.decode()} may only create refs below {METADATA_PREFIX}"
         if reason:

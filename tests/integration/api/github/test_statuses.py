@@ -11,7 +11,7 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.levels import Levels
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
-from node.protocol.model.metadata_refs import RELEASES_REF, RESTORE_OPTION, STATUSES_PREFIX
+from node.protocol.model.metadata_refs import RELEASES_REF, RESTORE_OPTION, STATUSES_PREFIX, TREE_LEVEL_REF
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import Draft
@@ -126,6 +126,8 @@ async def test_commit_statuses_appear_in_the_api_and_on_web_pages(tmp_path, monk
         assert len(await api.get(f"statuses/{tip}")) == len(listed) + 1, "a write with an unknown outcome is not repeated"
 
         levels = here.cluster[A].journal.levels
+        levels.current = Levels(4, 3, 3, 3)
+        assert await push(Command(TREE_LEVEL_REF, ZERO_OID, tip)) is OutcomeKind.REJECTED
         levels.current = Levels(3, 2, 2, 2)
         assert "cluster level 3" in (await api("POST", f"statuses/{tip}", {"state": "success"}, 409)).json["message"]
 
