@@ -195,3 +195,17 @@ async def test_only_successes_of_commits_without_a_ref_expire_or_are_evicted(tmp
         refused = await api("POST", f"statuses/{failed}", {"state": "success", "context": "new"}, 422)
         assert "too few can expire" in refused.json["message"]
         await api("POST", f"statuses/{failed}", {"state": "success", "context": "test"}, 201)
+
+
+async def test_a_node_with_a_fast_clock_expires_no_status(tmp_path, monkeypatch):
+    monkeypatch.setattr(chains, "SLACK_BYTES", 0)
+    monkeypatch.setattr(retention, "HISTORY_MAX", 1)
+    monkeypatch.setattr(statuses, "_ref_of", lambda commit: f"{STATUSES_PREFIX}00")
+    async with site(tmp_path, (A, B, C), access="open") as here:
+        api, old, tip = Api(here), await here.create(WEB, {"a": "1"}), await here.commit(WEB, {"a": "2"})
+        await api("POST", f"statuses/{old}", {"state": "success"}, 201)
+        here.cluster[A].clock.ahead_ms = 500 * DAY_MS
+        for _ in range(6):
+            await api("POST", f"statuses/{tip}", {"state": "success"}, 201)
+        assert len(await api.get(f"statuses/{tip}")) < 6, "the log was compacted"
+        assert (await api.get(f"commits/{old}/status"))["state"] == "success"
