@@ -241,7 +241,7 @@ class Runtime:
         pushes = Pushes(env, storage, catalog, registry, distributor, disk, read_repair, reads, writes, access, quotas, lfs)
         self._list_writer = writer = ListWriter(env, storage, cluster, access, reads, writes, pushes)
         issuers = [issuer.name for issuer in config.issuers]
-        edits = AccessEdits(clock, access, reads, writes, writer, issuers, sender.exchange, journal.levels)
+        edits = AccessEdits(access, reads, writes, writer, issuers, sender.exchange, journal.levels)
         names = NameService(env, cluster, access, reads, writes, edits, writer, quotas)
         carrier = Carrier(env, store, files, registry, distributor, relays, writes, pushes)
         for_outposts = ReconcilerServices(registry, access, reads, carrier, pushes.protector, names.transitions)

@@ -33,7 +33,6 @@ from node.access.snapshot import Snapshot
 from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
 from node.catalog.repository_edits import DAY_MS, Tags, touched
 from node.hooks.exchange import Exchange
-from node.peers.clocks import ClusterClock
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadUnavailable, RepositoryAbsent
 from node.ports.levels import LevelStore
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -98,7 +97,6 @@ class AccessEdits:
 
     def __init__(
         self,
-        clock: ClusterClock,
         access: Access,
         reads: Reads,
         writes: Writes,
@@ -107,7 +105,6 @@ class AccessEdits:
         hooks: Exchange,
         levels: LevelStore,
     ) -> None:
-        self._clock = clock
         self._hooks = hooks
         self._levels = levels
         self._access = access
@@ -155,9 +152,10 @@ class AccessEdits:
     async def create_token(self, by: Credential, wish: TokenRequest) -> NewToken:
         """Raises the same errors as ``edit``, and also ``TokenExists``."""
         secret, holder = new_secret(secrets.token_bytes(RANDOM_BYTES)), check_name(await self.present_name(by, wish.holder))
-        made, time = list[Token](), await self._clock.refreshed()
+        made: list[Token] = []
 
         def wished(access: Snapshot, who: Who) -> Changed:
+            time = self._access.time
             tokens, now = tokens_of(access.records.get(holder)), time.earliest
             old = tokens.get(wish.name)
             if old is not None and not wish.rotate and not old.ended(now):

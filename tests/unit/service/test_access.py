@@ -175,12 +175,13 @@ async def test_tokens_stay_valid_if_one_clock_jumps_ahead_by_a_year() -> None:
 
 
 @simulated
-async def test_the_earlier_time_is_used_if_two_clocks_disagree() -> None:
+async def test_both_times_are_possible_if_two_clocks_disagree() -> None:
     async with InProcessCluster((A, B)) as cluster:
         today = cluster[A].service.access.now.date()
         cluster[B].clock.ahead_ms = YEAR_MS
         await asyncio.sleep(2)
-        assert [cluster[node].service.access.now.date() for node in (A, B)] == [today, today]
+        for time in (cluster[node].service.access.time for node in (A, B)):
+            assert (time.earliest.date(), time.latest.date()) == (today, today + timedelta(days=366))
 
 
 @simulated
