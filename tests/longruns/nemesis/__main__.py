@@ -38,7 +38,7 @@ def main() -> int:
     parser.add_argument("--pace", type=float, default=1.0, help="multiplies the clients' pauses, to need less processor (1)")
     parser.add_argument("--persons", type=int, default=6, help="clients that speak HTTP by themselves (6)")
     parser.add_argument("--git-users", type=int, default=1, help="clients that are stock git, behind a load balancer (1)")
-    parser.add_argument("--ssh-users", type=int, default=0, help="the same over SSH; the cluster is then a closed one (0)")
+    parser.add_argument("--ssh-users", type=int, default=0, help="the same over SSH (0)")
     parser.add_argument(
         "--json", action="store_true", help="the summary as JSON on standard output; progress is on standard error"
     )

@@ -128,7 +128,7 @@ class FaultyCluster:
     clocks: bool = field(default_factory=lambda: compiler() is not None)
     nodes: dict[int, Node] = field(default_factory=dict)
     closed: bool = False
-    """Whether the cluster has accounts, which SSH requires."""
+    """Whether the cluster has accounts, which SSH and the load balancer's faults require."""
     token: str = ""
     """An admin's token, once it has been created."""
     placed: bool = False
@@ -188,25 +188,25 @@ class FaultyCluster:
         if self.closed:
             await self._admit()
 
-    async def insist(self, method: str, path: str, body: Mapping[str, Any], done: Collection[int] = (200,)) -> None:
-        """Repeats a request until it succeeds. Nodes that have just started may not trust each other yet."""
+    async def insist(self, method: str, path: str, body: Mapping[str, Any], done: Collection[int] = (200,)) -> Any:
+        """Repeats a request until it succeeds, and returns the body. New nodes may not trust each other yet."""
         give_up_at = time.monotonic() + PATIENCE_S
         while (answer := await self.ask(1, method, path, {}, body))[0] not in done:
             assert time.monotonic() < give_up_at, f"{method} {path}: {answer}"
             await asyncio.sleep(0.5)
+        return answer[1]
 
     async def _admit(self) -> None:
-        """Creates an account with a token and a key. It retries, because new nodes may not trust each other yet."""
+        """Creates an account with a token and a key."""
         record = {"kind": "user", "admin": True, "keys": {"desk": {"key": new_key(self.folder / "id")}}}
-        body = {"for": "ada", "name": "all", "may": "all", "days": None, "rotate": True}
-        async with asyncio.timeout(PATIENCE_S):
-            while not self.token:
-                await asyncio.sleep(0.5)
-                await self.ask(1, "PATCH", "/access", {}, {"ada": record})
-                status, made = await self.post(1, "/tokens", body)
-                self.token = made["token"] if status == 201 else ""
+        await self.insist("PATCH", "/access", {"ada": record})
+        self.token = await self.new_token("all")
         host_keys = read_host_keys(self.nodes[1].place.folder / "ssh.key")
         (self.folder / "known_hosts").write_text("".join(f"* {key.public}\n" for key in host_keys))
+
+    async def new_token(self, name: str) -> str:
+        body = {"for": "ada", "name": name, "may": "all", "days": None, "rotate": True}
+        return (await self.insist("POST", "/tokens", body, (201,)))["token"]
 
     @property
     def authorization(self) -> dict[str, str]:

@@ -35,6 +35,8 @@ class GitClient:
     def __init__(self, name: str, remote: Balancer | Mapping[int, str], recorder: Recorder, folder: Path) -> None:
         """``remote`` is the load balancer, or maps node numbers to their SSH URLs."""
         self.name = name
+        self.token = ""
+        """The client's own token. A node tells a repeat from a new push by what it has advertised to the push's credential."""
         self._urls = remote.urls if isinstance(remote, Balancer) else remote
         self._frontend = Frontend(name, remote) if isinstance(remote, Balancer) else None
         self._recorder = recorder
@@ -109,11 +111,11 @@ class GitClient:
 
     async def _git(self, repository: str, *arguments: str, stdin: bytes = b"") -> tuple[int, str, str]:
         """Runs git and returns its exit code, stdout and stderr. The code is -1 after a timeout."""
-        headers = {name: f"{name}: {value}" for name, value in self._recorder.authorization.items()}
+        headers = {"Authorization": f"Authorization: Bearer {self.token}"} if self.token else {}
         process = await asyncio.create_subprocess_exec(
             GIT,
             *("-c", "gc.auto=0", "-c", "maintenance.auto=false", "-c", "core.fsync=none"),
-            *(f"--config-env=http.extraHeader={name}" for name in self._recorder.authorization),
+            *(f"--config-env=http.extraHeader={name}" for name in headers),
             *arguments,
             cwd=self._folder / format_of(repository).value,
             env=git_environment(GIT_SSH_COMMAND=ssh_command(self._folder.parent), **headers),

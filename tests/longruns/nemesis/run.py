@@ -143,7 +143,7 @@ class RunOptions:
     git_users: int = 1
     configurations_max: int = CONFIGURATIONS_MAX
     ssh_users: int = 0
-    """The number of SSH clients. If there are any, the cluster requires tokens."""
+    """The number of SSH clients. With them, or with faults of the load balancer, the cluster requires tokens."""
     placement: bool = False
     long_list: bool = False
     regions: bool = False
@@ -158,14 +158,13 @@ class RunOptions:
 async def run(options: RunOptions, say: Say) -> Summary:
     """Performs a run. All child processes are stopped before this function returns or raises."""
     settings = FEWER_BITMAPS if options.pace > 1 else {}
-    cluster = FaultyCluster(
-        options.folder, closed=bool(options.ssh_users), placed=options.placement, regions=options.regions, settings=settings
-    )
+    cluster = FaultyCluster(options.folder, placed=options.placement, regions=options.regions, settings=settings)
     recorder = Recorder(History(options.folder / "history.jsonl"))
     renames = Renames(cluster, recorder, options.seed)
     balancer = Balancer(cluster.urls, options.seed)
     more = [renames.kind] * options.placement + balancer.kinds * bool(options.git_users)
     kinds, impossible = chosen(options.faults, cluster, more)
+    cluster.closed = bool(options.ssh_users) or any(kind.group == "clients" for kind in kinds)
     summary = Summary(options.seed, _git_commit(), faults_not_possible=impossible)
     for each in impossible:
         say(f"not possible here: {each}")
@@ -279,6 +278,7 @@ async def _storm(
     git_clients = [*(user.client for user in users), *renamers_git]
     for client in git_clients:
         await asyncio.to_thread(client.open)
+        client.token = await cluster.new_token(client.name) if cluster.closed else ""
     enough = asyncio.Event()
     until = time.monotonic() + options.seconds
     try:

@@ -10,7 +10,10 @@ from tests.longruns.nemesis.run import RunOptions, new_folder, run
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600)]
 
-FAULTS = ("kill", "pause", "die-before-commit-sent", "disk-watermark", "one-way", "cut-broker", "broker-pause", "reset")
+FAULTS = (
+    *("kill", "pause", "die-before-commit-sent", "disk-watermark", "one-way", "cut-broker", "broker-pause", "reset"),
+    "drop-answer",
+)
 SECONDS = 25.0
 
 
