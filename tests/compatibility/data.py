@@ -8,13 +8,14 @@ import random
 import re
 import tarfile
 
-from tests.compatibility import receiver
+from tests.compatibility import level_3, receiver
 from tests.compatibility.fixtures import FAR_NODE, GROWN_BASE_PORT, NODES, TIMEOUT_S
 from tests.support.cluster.harness import Work, free_port_range, git, refs_of, run
-from tests.support.values.git import LARGE_BYTES
 from tests.support.waiting import wait
 
-ARCHIVE_BYTES_MAX = 500_000
+ARCHIVE_BYTES_MAX = 560_000
+LARGE_BYTES = 118_000
+"""A file of this size makes a pack of more than 64 KiB, which a page of history does not include."""
 MISSED_CHANGES = 270
 """A node that has missed more than 256 changes requests a snapshot."""
 TRASH_DAYS = 3650
@@ -47,6 +48,15 @@ def record_grown(cluster, target):
     _archive(cluster, target / "grown.tar.xz", "backup")
 
 
+def record_listed(cluster, target):
+    _found(cluster, free_port_range(len(NODES)), len(NODES))
+    level_3.lengthen_list(cluster)
+    cluster.cli("backup", "backup")
+    _describe(cluster)
+    _stop(cluster)
+    _archive(cluster, target / "listed.tar.xz", "backup")
+
+
 def has_command(cluster, name):
     return cluster.cli(name, "--help", ok=False).code == 0
 
@@ -75,6 +85,8 @@ def _found(cluster, base_port, founders):
         _swept(cluster, work)
     if has_command(cluster, "quota"):
         _level_2(cluster, work)
+    if has_command(cluster, "ca"):
+        level_3.fill(cluster)
     return work
 
 
@@ -113,7 +125,7 @@ def _repositories(cluster):
         work.git("push", cluster.remote(1, name), "main", "main:old")
     work.git("tag", "-a", "-m", "The first release", "v1")
     work.git("notes", "add", "-m", "A note")
-    work.commit("too large to travel in a message", size=LARGE_BYTES)
+    work.commit("too large to travel with the history", size=LARGE_BYTES)
     work.git("push", cluster.remote(2, "alice/project"), "main", "main:topic/größe", "v1", "refs/notes/commits", ":old")
     work.git("push", "--force", cluster.remote(3, "alice/project"), "main~:topic/größe")
     _delete(cluster, "alice/gone")
@@ -255,6 +267,8 @@ def _leave_node_behind(cluster, work):
         work.git("push", cluster.remote(1, "alice/busy"), ":refs/tags/nightly" if number % 2 else "main~:refs/tags/nightly")
     _create(cluster, "alice/late")
     work.git("push", cluster.remote(2, "alice/late"), "main~:refs/heads/main")
+    if "metadata" in cluster.expected:
+        level_3.add_missed_writes(cluster)
 
 
 def _kill_in_a_push(cluster, work):
@@ -286,7 +300,9 @@ def _describe(cluster):
         if not name.startswith("gitquorum/")
     }
     if cluster.token:
-        cluster.expected["access"] = cluster.read(1, "/access")["records"]
+        cluster.expected["access"] = cluster.records(1)
+    if "metadata" in cluster.expected:
+        level_3.describe(cluster)
     if "nodes" in cluster.expected:
         cluster.expected["node_list"] = cluster.read(1, "/-/nodes")
 
@@ -298,7 +314,7 @@ def _archive(cluster, path, *more):
         return None if re.search(r"node-\d/(log|process\.json|data/\.quarantine/.*/alternates)$", member.name) else member
 
     (cluster.folder / "expected.json").write_text(json.dumps(cluster.expected, indent=1))
-    with tarfile.open(path, "w:xz", preset=8) as archive:
+    with tarfile.open(path, "w:xz", preset=8 | lzma.PRESET_EXTREME) as archive:
         for name in (".gitquorum", "expected.json", *more):
             if (cluster.folder / name).exists():
                 archive.add(cluster.folder / name, name, filter=portable)

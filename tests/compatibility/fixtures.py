@@ -4,6 +4,7 @@
     killed.tar.xz   The same cluster later. node-3 is hundreds of changes behind. The other nodes were killed during a push.
     grown.tar.xz    Only for releases that can add nodes. The cluster began with node-1, and node-2 and node-3 joined. node-4
                     joined and was removed. node-5 is in a second region, and its outpost has an unsent push.
+    listed.tar.xz   From level 3. Like clean.tar.xz, but with so many records that the list of repositories is on disk.
 
 Each archive contains ``.gitquorum/`` and ``expected.json``, in which the release describes its own data. The keys and tokens
 were generated for these archives and protect nothing.
@@ -27,7 +28,9 @@ from tests.support.cluster.harness import Cluster, free_port_range, run, run_git
 from tests.support.waiting import wait
 
 FOLDER = Path(__file__).parent / "releases"
-RELEASES = sorted(path.name for path in FOLDER.glob("*/"))
+RELEASES = ("c5eb477", "bc91165", "0252c061", "9500abfe")
+"""The commits of all releases, oldest first."""
+LATEST = RELEASES[-1]
 STATES = ("clean", "killed")
 NODES = (1, 2, 3)
 FAR_NODE = 5
@@ -74,18 +77,28 @@ class Installation(Cluster):
             connection.request(method, path, body, sent | (headers or {}))
             response = connection.getresponse()
             content = response.read()
-        is_json = "json" in response.headers.get("Content-Type", "")
+        is_json = content and "json" in response.headers.get("Content-Type", "")
         return Response(response.status, response.headers, json.loads(content) if is_json else content)
 
-    def read(self, node, path):
-        """Returns the body of a GET. Waits while the node answers 503, as it may while it catches up."""
+    def served(self, node, path, headers=None, method="GET", body=None):
+        """Repeats a request while the node answers 503, as it may while it catches up. Such a request has changed nothing."""
 
-        def served():
-            response = self.http(node, "GET", path)
+        def answered():
+            response = self.http(node, method, path, body, headers)
             return response.status != 503 and response
 
-        response = wait(served, TIMEOUT_S, f"node-{node} serves {path}", 0.2)
+        return wait(answered, TIMEOUT_S, f"node-{node} serves {method} {path}", 0.2)
+
+    def read(self, node, path, headers=None):
+        """Returns the body of a GET."""
+        response = self.served(node, path, headers)
         assert response.status == 200, (path, response.body)
+        return response.body
+
+    def write(self, node, method, path, body=None, headers=None):
+        """Makes a change, and returns the body of the response."""
+        response = self.served(node, path, headers, method, body)
+        assert response.status in (200, 201, 204), (method, path, response.body)
         return response.body
 
     def changes(self, node, name):
@@ -93,6 +106,12 @@ class Installation(Cluster):
         while since is not None:
             page = self.read(node, f"/repos/{name}/history?since={since}&limit=200")
             found, since = found + page["changes"], page["next"]
+        return found
+
+    def records(self, node):
+        found = (page := self.read(node, "/access?limit=1000"))["records"]
+        while page["next"]:
+            found |= (page := self.read(node, f"/access?limit=1000&cursor={page['next']}"))["records"]
         return found
 
     def remote(self, node, name, token=None):
@@ -107,12 +126,16 @@ class Installation(Cluster):
 
 def richest(release):
     """Returns the name of the release's most complete fixture. It includes a backup if the release supported backups."""
-    return "grown" if (FOLDER / release / "grown.tar.xz").exists() else "clean"
+    return "grown" if release in having("grown") else "clean"
 
 
-def marked_if_grown(mark):
-    """Returns all releases as test parameters. Releases that have a "grown" fixture are slow to test, and get ``mark``."""
-    return [pytest.param(release, marks=mark if richest(release) == "grown" else ()) for release in RELEASES]
+def having(state):
+    return [release for release in RELEASES if (FOLDER / release / f"{state}.tar.xz").exists()]
+
+
+def long_unless_latest(releases):
+    """Returns the releases as test parameters, so that CI always tests the latest one."""
+    return [pytest.param(release, marks=() if release == LATEST else pytest.mark.long) for release in releases]
 
 
 def unpack(release, state, folder):
@@ -132,3 +155,12 @@ def unpack(release, state, folder):
 
 def _archive(release, state):
     return lzma.decompress((FOLDER / release / f"{state}.tar.xz").read_bytes())
+
+
+def restricted(found, expected):
+    """Returns ``found`` without the fields that later releases have added."""
+    if isinstance(found, dict) and isinstance(expected, dict):
+        return {key: restricted(value, expected[key]) for key, value in found.items() if key in expected}
+    if isinstance(found, list) and isinstance(expected, list) and len(found) == len(expected):
+        return list(map(restricted, found, expected))
+    return found

@@ -74,17 +74,21 @@ def observed(cluster, release, calls):
         facts = set(_openapi(cluster.read(1, "/openapi.json")))
         values = _prepare(cluster)
         if "hook_secret" in cluster.expected:
-            for hook in ("events", *cluster.expected.get("hook_formats", ())):
+            for hook in (
+                "events",
+                *cluster.expected.get("hook_formats", ()),
+                *["chosen"] * ("chosen_secret" in cluster.expected),
+            ):
                 receiver.announcement(deliveries, hook, values["COMMIT"])
         if "setting metrics_port" in known:
             facts.update(_metrics(cluster))
         for call in calls:
-            filled = re.sub(r"\$(\w+)", lambda found: values[found[1]], call)
-            results = _command(cluster, filled, known) if call.startswith("gitquorum") else _request(cluster, filled)
+            filled = re.sub(r"\$(\w+)", lambda found: values.get(found[1], found[0]), call)
+            results = _command(cluster, filled, known) if call.startswith("gitquorum") else _request(cluster, filled, values)
             facts.update(f"{call} => {result}" for result in results)
     for hook, headers, body in deliveries:
-        event = json.loads(body)
-        kind = f"{hook} {headers.get('x-github-event', 'message')}" if hook in ("github", "slack") else event["type"]
+        event = receiver.event_in(headers, body)
+        kind = event.get("type") or f"{hook} {headers.get('x-github-event', 'message')}"
         facts.update(f"webhook header {name}" for name in headers if name.startswith(("webhook-", "x-github-", "x-hub-")))
         facts.update(f"webhook {kind} {field}" for field in _fields(event))
     return facts
@@ -93,7 +97,8 @@ def observed(cluster, release, calls):
 def _prepare(cluster):
     """Pushes a commit. Returns the values of the variables in ``calls.txt``."""
     git("clone", cluster.remote(1, "alice/project"), "work", cwd=cluster.folder)
-    run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", "desktop"], os.environ, cluster.folder)
+    for key in ("desktop", "server"):
+        run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], os.environ, cluster.folder)
     work = Work(cluster.folder / "work")
     return {
         "COMMIT": work.commit(),
@@ -102,6 +107,7 @@ def _prepare(cluster):
         "BLOB": work.tip("HEAD:file"),
         "TAG": work.tip("v1"),
         "KEY": base64.b64encode(bytes(range(32))).decode(),
+        "SSH_KEY": " ".join((cluster.folder / "server.pub").read_text().split()[:2]),
         "URL": cluster.url(1),
         "PORT": str(cluster.base_port),
         "RECEIVER": receiver.ORIGIN,
@@ -110,11 +116,13 @@ def _prepare(cluster):
 
 
 def _command(cluster, call, known):
-    words = call.split()
+    arguments, words = call.split()[1:], re.sub(r" -C \S+", "", call).split()
     is_group = any(re.fullmatch(f"command gitquorum {words[1]} [a-z-]+", fact) and " -" not in fact for fact in known)
     if f"command {' '.join(words[: 3 if is_group else 2])}" not in known:
         return
-    ran = cluster.cli(*words[1:], ok=False, env={"GITQUORUM_TOKEN": cluster.token} if words[1] == "login" else None)
+    # `env` prints PATH only if gitquorum is not in it, so the result would depend on whether the .venv is activated.
+    settings = {"login": {"GITQUORUM_TOKEN": cluster.token}, "env": {"PATH": os.defpath}}
+    ran = cluster.cli(*arguments, ok=False, env=settings.get(words[1]))
     (cluster.folder / "last-output").write_text(ran.out)
     if words[1] != "doctor":  # the exit code of `doctor` depends on the machine
         yield f"exit {ran.code}"
@@ -124,7 +132,8 @@ def _command(cluster, call, known):
         cluster.wait_ready()
 
 
-def _request(cluster, call):
+def _request(cluster, call, values):
+    """Yields the facts of one request. Adds the ID in the response to ``values``, as ``calls.txt`` describes."""
     method, path, *body = call.split(maxsplit=2)
     headers = {"X-Gitquorum-Drill": DRILL_TOKEN} if "/drill/" in path and not cluster.token else {}
     if method == "PAGE":
@@ -139,6 +148,8 @@ def _request(cluster, call):
         return
     yield f"status {response.status} {response.headers.get_content_type()} {problem or ''}".strip()
     yield from (f"header {name}" for name in map(str.lower, response.headers) if _HEADERS.fullmatch(name))
+    if isinstance(response.body, dict) and "id" in response.body:
+        values[f"{path.partition('?')[0].rpartition('/')[2].upper()}_ID"] = str(response.body["id"])
     if not isinstance(response.body, bytes):
         yield from _fields(response.body)
 

@@ -12,20 +12,24 @@ from contextlib import closing
 from pathlib import Path
 
 from tests.compatibility import data, interface, receiver
-from tests.compatibility.fixtures import FOLDER, STATES, Installation, richest, unpack
+from tests.compatibility.checkout import check_runs_own_source
+from tests.compatibility.fixtures import FOLDER, RELEASES, STATES, Installation, having, richest, unpack
 
 
 def record(release, checkout, scratch):
     target, python = FOLDER / release, str(checkout / ".venv/bin/python")
+    assert release in RELEASES, f"add {release} to RELEASES in fixtures.py"
+    check_runs_own_source(checkout)
     target.mkdir(parents=True, exist_ok=True)
     if not all((target / f"{state}.tar.xz").exists() for state in STATES):
         with receiver.receiving(), closing(Installation(scratch, python=python, settings=receiver.SETTINGS)) as cluster:
             data.record(cluster, target)
-    (scratch / "grown").mkdir()
-    cluster = Installation(scratch / "grown", python=python, settings=receiver.SETTINGS)
-    if data.has_command(cluster, "node") and not (target / "grown.tar.xz").exists():
-        with receiver.receiving(), closing(cluster):
-            data.record_grown(cluster, target)
+    for state, command, record_state in (("grown", "node", data.record_grown), ("listed", "ca", data.record_listed)):
+        (scratch / state).mkdir()
+        cluster = Installation(scratch / state, python=python, settings=receiver.SETTINGS)
+        if data.has_command(cluster, command) and release not in having(state):
+            with receiver.receiving(), closing(cluster):
+                record_state(cluster, target)
     _write(target / "declared.txt", interface.declared(python, checkout) | interface.documented_events(checkout))
     cluster = unpack(release, richest(release), scratch / "interface")
     cluster.python = python

@@ -1,24 +1,37 @@
 """This release opens the data of every earlier release, with nothing missing (U1)."""
 
 import hashlib
+import hmac
 import json
 import shutil
 import tempfile
 import tomllib
 from contextlib import closing
+from operator import itemgetter
 from pathlib import Path
 
 import pytest
 from standardwebhooks import Webhook
 
-from tests.compatibility import interface, receiver
-from tests.compatibility.fixtures import FAR_NODE, RELEASES, TIMEOUT_S, Installation, marked_if_grown, richest, unpack
-from tests.support.cluster.harness import Work, git, refs_of
+from tests.compatibility import interface, metadata, receiver
+from tests.compatibility.fixtures import (
+    FAR_NODE,
+    FOLDER,
+    NODES,
+    RELEASES,
+    TIMEOUT_S,
+    Installation,
+    having,
+    long_unless_latest,
+    restricted,
+    richest,
+    unpack,
+)
+from tests.support.cluster.harness import Work, free_port_range, git, refs_of
 from tests.support.values.ssh import need
 from tests.support.waiting import wait
 
 WITH_BACKUPS = [release for release in RELEASES if "command gitquorum backup" in interface.recorded(release, "declared")]
-GROWN = [release for release in RELEASES if richest(release) == "grown"]
 
 pytestmark = pytest.mark.cluster
 
@@ -28,19 +41,51 @@ def clients():
     need("ssh", "git-lfs")
 
 
-# CI skips the releases marked ``long`` here, but it makes the same checks in the test for a killed cluster.
-@pytest.mark.parametrize("release", [pytest.param(each, marks=() if each in GROWN else pytest.mark.long) for each in RELEASES])
+@pytest.mark.parametrize("release", long_unless_latest(RELEASES))
 @pytest.mark.xdist_group("webhook port")
-def test_a_stopped_cluster_starts_with_all_its_data_and_replicates_a_push(release, tmp_path):
+def test_a_stopped_cluster_has_all_its_data_before_and_after_it_is_finalized(release, tmp_path):
     with receiver.receiving() as deliveries, closing(unpack(release, "clean", tmp_path)) as cluster:
         cluster.settings = receiver.SETTINGS
-        start(cluster)
+        cluster.up()
+        cluster.wait_ready()
+        check_node(cluster, 1)
+        check_logins(cluster, 2)
+        write_metadata(cluster, "before")
+
+        assert cluster.cli("upgrade", "finalize", "--json").json()["state"] == "finalized"
+        check_metadata(cluster, 2)
+        write_metadata(cluster, "after")
+        check_node(cluster, 3)
+        check_no_data_was_given_up(cluster)
         check_webhooks(cluster, deliveries, push(cluster))
+        check_undelete(cluster)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("release", having("listed"))
+def test_a_list_on_disk_is_read_and_edited_before_and_after_the_cluster_is_finalized(release, tmp_path):
+    with closing(unpack(release, "listed", tmp_path)) as cluster:
+        assert all(any((cluster.home / f"node-{node}/data/.list").glob("*.sqlite")) for node in cluster.nodes)
+        start(cluster)
+        cluster.cli("repo", "create", "alice/before")
+        assert cluster.cli("upgrade", "finalize", "--json").json()["state"] == "finalized"
+        cluster.cli("repo", "rename", "alice/before", "alice/after")
+        cluster.cli("down")
+        start(cluster)
+        for node in cluster.nodes:
+            names = (each["repo_id"] for each in cluster.read(node, "/repos")["repositories"])
+            listed = {name for name in names if not name.startswith("gitquorum/")}
+            assert listed == {*cluster.expected["repositories"], "alice/after"}
+            assert cluster.read(node, "/repos/alice/listed")["repo_id"] == "alice/indexed"
+        check_undelete(cluster)
+        cluster.cli("verify")
+        cluster.cli("backup", "backup")
+        cluster.cli("backup", "verify", "backup")
 
 
 @pytest.mark.slow
 @pytest.mark.long
-@pytest.mark.parametrize("release", GROWN)
+@pytest.mark.parametrize("release", having("grown"))
 @pytest.mark.xdist_group("webhook port")
 def test_a_grown_cluster_is_upgraded_and_finalized_without_data_loss(release, tmp_path):
     with receiver.receiving() as deliveries, closing(unpack(release, "grown", tmp_path)) as cluster:
@@ -61,6 +106,7 @@ def test_a_grown_cluster_is_upgraded_and_finalized_without_data_loss(release, tm
         for node in (3, FAR_NODE):
             check_node(cluster, node)
         check_regions(cluster, "after")
+        write_metadata(cluster, "after")
         check_webhooks(cluster, deliveries, push(cluster))
         check_undelete(cluster)
         cluster.cli("verify")
@@ -70,7 +116,8 @@ def test_a_grown_cluster_is_upgraded_and_finalized_without_data_loss(release, tm
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", marked_if_grown(pytest.mark.long))
+@pytest.mark.long
+@pytest.mark.parametrize("release", RELEASES)
 def test_a_killed_cluster_recovers_and_supports_the_maintenance_commands(release, tmp_path):
     with closing(unpack(release, "killed", tmp_path)) as cluster:
         start(cluster)
@@ -91,13 +138,35 @@ def test_a_killed_cluster_recovers_and_supports_the_maintenance_commands(release
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", WITH_BACKUPS)
+@pytest.mark.parametrize("release", long_unless_latest(WITH_BACKUPS))
+@pytest.mark.xdist_group("webhook port")
 def test_a_backup_is_restored_into_a_new_cluster(release, tmp_path):
-    old = unpack(release, richest(release), tmp_path / "old")
+    check_restore(unpack(release, richest(release), tmp_path / "old"), tmp_path / "new")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("release", having("listed"))
+@pytest.mark.xdist_group("webhook port")
+def test_the_backup_of_a_list_on_disk_is_restored_into_a_new_cluster(release, tmp_path):
+    check_restore(unpack(release, "listed", tmp_path / "old"), tmp_path / "new")
+
+
+def test_every_recorded_release_is_tested():
+    assert {path.name for path in FOLDER.glob("*/")} == set(RELEASES)
+
+
+def check_restore(old, folder):
     old.expected.pop("nodes", None)
     for each in old.expected["repositories"].values():
         each["refs"] = {ref.replace("refs/conflicts/", "refs/recovered/"): oid for ref, oid in each["refs"].items()}
-    with closing(Installation(tmp_path / "new", token=old.token, expected=old.expected)) as cluster:
+    folder.mkdir()
+    cluster = Installation(
+        folder, base_port=free_port_range(len(NODES)), token=old.token, expected=old.expected, settings=receiver.SETTINGS
+    )
+    with receiver.receiving() as deliveries, closing(cluster):
+        cluster.cli("init", "--base-port", str(cluster.base_port))
+        for node in NODES:  # only this key can decrypt the chosen secrets of hooks
+            shutil.copy(old.home / "node-1" / "hook.key", cluster.home / f"node-{node}")
         cluster.up()
         cluster.cli("backup", "verify", str(old.folder / "backup"))
         cluster.cli("restore", str(old.folder / "backup"))
@@ -105,7 +174,11 @@ def test_a_backup_is_restored_into_a_new_cluster(release, tmp_path):
         check_large_files(cluster, 2)
         check_rights(cluster, 2)
         check_quotas(cluster, 2)
-        push(cluster)
+        check_records(cluster, 2)
+        check_logins(cluster, 2)
+        check_metadata(cluster, 2)
+        write_metadata(cluster, "restored")
+        check_chosen_secret(cluster, deliveries, push(cluster))
 
 
 def start(cluster):
@@ -149,8 +222,7 @@ def check_node(cluster, node):
         check_large_files(cluster, node)
         check_rights(cluster, node)
         check_ssh(cluster, node)
-        access = cluster.expected["access"]
-        assert restricted(cluster.read(node, "/access")["records"], access) == access
+        check_records(cluster, node)
         for name, locks in cluster.expected["locks"].items():
             found = cluster.read(node, f"/{name}.git/info/lfs/locks")["locks"]
             assert restricted(found, locks) == locks
@@ -158,6 +230,57 @@ def check_node(cluster, node):
         check_names(cluster, node)
         check_quotas(cluster, node)
         check_job_token(cluster, node)
+    check_metadata(cluster, node)
+
+
+def check_records(cluster, node):
+    access = cluster.expected["access"]
+    assert restricted(cluster.records(node), access) == access
+    for path, expected in cluster.expected.get("settings", {}).items():
+        assert restricted(metadata.portable(cluster.read(node, f"/api/v3{path}")), expected) == expected, path
+
+
+def check_logins(cluster, node):
+    """Checks that linked logins and CI jobs can still fetch, and that other subjects of their issuer cannot."""
+    for name, logins in cluster.expected.get("logins", {}).items():
+        for claims in (*logins, {"sub": "a stranger"}):
+            listed = git("ls-remote", cluster.remote(node, name, receiver.login(claims)), cwd=cluster.folder, ok=False)
+            assert (listed.code == 0) == (claims in logins), listed.said
+
+
+def check_metadata(cluster, node):
+    for name, expected in cluster.expected.get("metadata", {}).items():
+        metadata.check(cluster, node, name, expected)
+
+
+def write_metadata(cluster, word):
+    """Adds to the old statuses, and edits the old releases. Nothing else may change, and later checks expect the result."""
+    for name, expected in cluster.expected.get("metadata", {}).items():
+        api = f"/api/v3/repos/{name}"
+
+        def write(node, method, path, body=None, headers=None, api=api, name=name):
+            return metadata.portable(cluster.write(node, method, api + path, body, headers) or None, name)
+
+        for commit, statuses in expected["statuses"].items():
+            added = write(2, "POST", f"/statuses/{commit}", {"state": "success", "context": word})
+            assert all(added["id"] > each["id"] for each in statuses)
+            combined = expected["combined"][commit]
+            combined["state"] = combined["state"] if statuses else "success"
+            combined["total_count"] += 1
+            combined["statuses"] = sorted([*combined["statuses"], {"id": added["id"]}], key=itemgetter("id"))
+            statuses.insert(0, added)
+
+        old = next(each for each in expected["releases"] if each["id"] == expected["latest"])
+        gone, content = old["assets"].pop(0), f"written {word}".encode()
+        write(3, "DELETE", f"/releases/assets/{gone['id']}")
+        del expected["assets"][str(gone["id"])]
+        added = write(1, "POST", f"/releases/{old['id']}/assets?name={word}.txt", content, {"Content-Type": "text/plain"})
+        old["assets"].append(added)
+        expected["assets"][str(added["id"])] = metadata.digest(content)
+        old |= {"name": word, "updated_at": write(2, "PATCH", f"/releases/{old['id']}", {"name": word})["updated_at"]}
+        draft = write(3, "POST", "/releases", {"tag_name": word, "draft": True})
+        assert all(draft["id"] > each["id"] for each in expected["releases"])
+        write(1, "DELETE", f"/releases/{draft['id']}")
 
 
 def check_names(cluster, node):
@@ -167,9 +290,11 @@ def check_names(cluster, node):
 
 
 def check_undelete(cluster):
-    for name, refs in cluster.expected["trashed_refs"].items():
+    for name, refs in cluster.expected.get("trashed_refs", {}).items():
         cluster.cli("repo", "undelete", name, "--as", f"{name}-back")
         assert clone(cluster, 2, f"{name}-back", "--mirror").refs() == refs
+    for name, expected in cluster.expected.get("trashed_metadata", {}).items():
+        metadata.check(cluster, 2, f"{name}-back", expected)
 
 
 def check_quotas(cluster, node):
@@ -216,6 +341,15 @@ def check_webhooks(cluster, deliveries, commit):
     if "hook_formats" in cluster.expected:
         assert json.loads(receiver.announcement(deliveries, "github", commit)[1])["after"] == commit
         assert "alice/project" in json.loads(receiver.announcement(deliveries, "slack", commit)[1])["text"]
+    check_chosen_secret(cluster, deliveries, commit)
+
+
+def check_chosen_secret(cluster, deliveries, commit):
+    if secret := cluster.expected.get("chosen_secret"):
+        headers, body = receiver.announcement(deliveries, "chosen", commit)
+        assert headers["x-hub-signature-256"] == f"sha256={hmac.digest(secret.encode(), body, 'sha256').hex()}"
+        assert receiver.event_in(headers, body)["after"] == commit
+        assert "inactive" not in {hook for hook, _, _ in deliveries}
 
 
 def check_repositories(cluster, node):
@@ -255,12 +389,3 @@ def check_ssh(cluster, node):
     ssh = "ssh -F none -i key -o UserKnownHostsFile=hosts -o StrictHostKeyChecking=yes -o BatchMode=yes"
     listed = git("ls-remote", f"ssh://git@127.0.0.1:{port}/alice/project.git", cwd=cluster.folder, GIT_SSH_COMMAND=ssh)
     assert refs_of(listed.out) == cluster.expected["repositories"]["alice/project"]["refs"]
-
-
-def restricted(found, expected):
-    """Returns ``found`` without the fields that later releases have added."""
-    if isinstance(found, dict) and isinstance(expected, dict):
-        return {key: restricted(value, expected[key]) for key, value in found.items() if key in expected}
-    if isinstance(found, list) and isinstance(expected, list) and len(found) == len(expected):
-        return list(map(restricted, found, expected))
-    return found

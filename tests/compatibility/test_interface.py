@@ -11,10 +11,9 @@ import pytest
 
 from node.config import Config
 from tests.compatibility import interface
-from tests.compatibility.fixtures import RELEASES, richest, unpack
+from tests.compatibility.checkout import PACKAGES, ROOT
+from tests.compatibility.fixtures import RELEASES, long_unless_latest, richest, unpack
 from tests.support.values.ssh import need
-
-ROOT = Path(__file__).parents[2]
 
 OBSOLETE_EVENTS = {
     "not noted as applied",
@@ -57,7 +56,7 @@ def test_the_name_of_every_log_event_is_still_in_the_source():
     """Most events need a rare fault, so this test searches the source instead of triggering them."""
     strings = {
         re.sub(r"%(\.\d+)?[a-z]", "…", node.value)
-        for package in ("node", "api", "broker")
+        for package in PACKAGES
         for path in (ROOT / package).rglob("*.py")
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Constant) and isinstance(node.value, str)
@@ -68,9 +67,7 @@ def test_the_name_of_every_log_event_is_still_in_the_source():
 @pytest.mark.slow
 @pytest.mark.cluster
 @pytest.mark.xdist_group("webhook port")
-@pytest.mark.parametrize(
-    "release", [pytest.param(each, marks=() if each == "bc91165" else pytest.mark.long) for each in RELEASES]
-)
+@pytest.mark.parametrize("release", long_unless_latest(RELEASES))
 def test_requests_commands_and_webhooks_behave_as_in_earlier_releases(release):
     need("ssh-keygen", "git-lfs")
     earlier = interface.recorded(release, "observed")
