@@ -1,9 +1,12 @@
-"""``python -m tests.longruns.rolling_upgrade RELEASE``: a rolling upgrade from an older release, while ten clients push.
+"""``python -m tests.longruns.rolling_upgrade [RELEASE]``: a rolling upgrade from an older release, under load.
 
-``RELEASE`` is a checkout of bc91165 or a later release, with its own ``.venv``. That release creates the cluster. Node by node,
-the cluster is upgraded, downgraded, and upgraded again; then it is finalized, which may skip a level. Disks are lost and rolled
-back on the way. After every stage, each node must have every acknowledged push, and upgraded nodes must agree on the cluster's
-ID. No test runs this script, because it needs the older release.
+``RELEASE`` is the commit of bc91165 or a later release, or a checkout with its own ``.venv``. The default is the latest
+release. That release creates the cluster. Node by node, the cluster is upgraded, downgraded, and upgraded again; then it is
+finalized, which may skip a level. Disks are lost and rolled back on the way. Clients push all the time. From level 3, they
+also write, edit and delete statuses, releases and assets.
+
+After every stage, each node must show exactly what was acknowledged, and upgraded nodes must agree on the cluster's ID.
+CI runs the plan ``SHORT`` (``tests/compatibility/test_rolling_upgrade.py``).
 """
 
 import argparse
@@ -18,8 +21,10 @@ import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass, replace
 from pathlib import Path
 
+from node import __version__
 from node.command.client import acting_with
 from node.command.credential_store import CredentialStore
 from node.command.drill.push import ZERO, Fate, commit
@@ -27,41 +32,74 @@ from node.command.local import processes
 from node.command.local.home import Home
 from node.common import timeline
 from node.protocol.levels import HIGHEST, LOWEST
+from node.protocol.model.metadata_refs import METADATA_LEVEL
 from node.storage.journal.levels import FORMATS
+from tests.compatibility import checkout
+from tests.compatibility.fixtures import LATEST, NODES, Installation
+from tests.compatibility.publisher import STEPS, Publisher, check_nodes
 from tests.support.cluster.harness import free_port_range
 from tests.support.cluster.lab import Lab
 from tests.support.waiting import wait
 
-NODES = (1, 2, 3)
-CLIENTS = 10
 REPOSITORIES = ("ada/one", "ada/two")
 NEW = sys.executable
 PATIENCE_S = 180
 EXPECTED_ERRORS = ("this node must rejoin", "request failed: this node is rejoining", "request failed: this node is starting")
 
 
-class Load:
-    """Clients that push to the nodes listed in ``up``. Each client uses its own branch."""
+@dataclass(frozen=True)
+class Plan:
+    stages: tuple[str, ...]
+    going_back: tuple[int, ...]
+    """The nodes that return to the old release."""
+    pushers: int
+    progress: int
+    """How many pushes each running node must acknowledge after a node has stopped or started."""
+    pause_s: float
+    """The pause between two writes of one client."""
+    broker: str = "direct"
+    grown: bool = False
 
-    def __init__(self, cluster, pause_s):
+
+FULL = Plan(
+    ("empty_disk", "upgrade", "go_back", "upgrade_again", "finalize", "old_program", "rollback"),
+    NODES,
+    pushers=10,
+    progress=10,
+    pause_s=0.5,
+)
+SHORT = Plan(("upgrade", "go_back", "upgrade_again", "finalize"), going_back=(1,), pushers=3, progress=2, pause_s=0.3)
+
+
+class Load:
+    """Clients that write through the nodes listed in ``up``. Each has its own branch, or its own statuses and releases."""
+
+    def __init__(self, cluster, plan, publishers):
         self.up = NODES
-        self.pushes = []
-        self._cluster, self._pause_s, self._stop = cluster, pause_s, threading.Event()
+        self.pushes, self.publishers = [], publishers
+        self._cluster, self._plan, self._stop, self._clients = cluster, plan, threading.Event(), []
 
     @contextmanager
     def running(self):
-        with ThreadPoolExecutor(CLIENTS) as pool:
-            clients = [pool.submit(self._push, number) for number in range(CLIENTS)]
+        with ThreadPoolExecutor(self._plan.pushers + len(self.publishers)) as pool:
+            self._clients += [pool.submit(self._push, number) for number in range(self._plan.pushers)]
+            self._clients += [pool.submit(self._publish, each) for each in self.publishers]
             try:
                 yield self
             finally:
                 self._stop.set()
-                for client in clients:
+                for client in self._clients:
                     client.result()
+
+    def _publish(self, publisher):
+        while not self._stop.wait(self._plan.pause_s):
+            pushed = (each for name, each in reversed(self.pushes) if name == publisher.name and each.fate is Fate.ACKNOWLEDGED)
+            if newest := next(pushed, None):
+                publisher.write(self.up, newest.new)
 
     def _push(self, number):
         name, tip = REPOSITORIES[number % len(REPOSITORIES)], ZERO
-        while not self._stop.wait(self._pause_s):
+        while not self._stop.wait(self._plan.pause_s):
             word, up = os.urandom(8).hex(), self.up
             if tip == ZERO:
                 ref = f"refs/heads/{word}"
@@ -71,14 +109,27 @@ class Load:
             tip = pushed.new if pushed.fate is Fate.ACKNOWLEDGED else ZERO
 
     def wait_for_progress(self):
-        """Waits until every node that is up has acknowledged ten more pushes."""
-        start = len(self.pushes)
+        """Waits until every node that is up has acknowledged more pushes, and more writes of statuses or releases."""
+        start, before = len(self.pushes), self.published("nodes")
 
         def progressed():
             counts = Counter(each.node for _, each in self.pushes[start:] if each.fate is Fate.ACKNOWLEDGED)
-            return all(counts[f"node-{number}"] >= 10 for number in self.up)
+            published = not self.publishers or set(self.published("nodes") - before) >= set(self.up)
+            return published and all(counts[f"node-{number}"] >= self._plan.progress for number in self.up)
 
-        wait(progressed, PATIENCE_S, "every node takes pushes", 0.2)
+        self._wait(progressed, "every node takes writes")
+
+    def wait_for_every_step(self):
+        before = self.published("steps")
+        self._wait(lambda: not self.publishers or set(self.published("steps") - before) == set(STEPS), "every step is taken")
+
+    def published(self, count):
+        """Sums one of the publishers' counters."""
+        return sum((getattr(each, count).copy() for each in self.publishers), Counter())
+
+    def _wait(self, condition, what):
+        """Like ``wait``, but fails at once if a client has failed."""
+        wait(lambda: any(each.done() and each.result() for each in self._clients) or condition(), PATIENCE_S, what, 0.1)
 
 
 def gitquorum(python, home, *arguments, code=0):
@@ -92,33 +143,30 @@ def gitquorum(python, home, *arguments, code=0):
 
 
 class RollingUpgrade:
-    def __init__(self, cluster, load, old):
-        self.cluster, self.load, self.old = cluster, load, old
+    def __init__(self, cluster, load, old, plan):
+        self.cluster, self.load, self.old, self.plan = cluster, load, old, plan
         self.home = cluster.home
-        self.old_level = cluster.local(1, "/health").get("level", LOWEST)
+        self.old_level, self.old_version = level_of(cluster), cluster.local(1, "/health").get("version")
         self.upgraded, self.cluster_id = set(), ""
         self.first_incarnations = self.incarnations()
         self.backups, self.old_disk = (self.home.folder.with_name(name) for name in ("backups", "old-disk"))
 
     def run(self):
-        stages = (
-            self.empty_disk,
-            self.upgrade,
-            self.go_back,
-            self.upgrade_again,
-            self.finalize,
-            self.old_program,
-            self.rollback,
-        )
-        for stage in stages:
-            start = len(self.load.pushes)
-            stage()
+        for stage in ("before", *self.plan.stages):
+            start, published = len(self.load.pushes), self.load.published("outcomes")
+            getattr(self, stage)()
+            self.load.wait_for_every_step()
             self.load.wait_for_progress()
             self.check()
             pushes = [each for _, each in self.load.pushes[start:]]
             reasons = Counter(each.reason[:90] for each in pushes if each.fate is Fate.REFUSED)
             fates = Counter(each.fate.value for each in pushes)
-            yield {"stage": stage.__name__, **fates, "refusals": reasons.most_common(3), "cluster_id": self.agreed_id()}
+            result = {"stage": stage, **fates, "refusals": reasons.most_common(3), "cluster_id": self.agreed_id()}
+            yield result | {"statuses_and_releases": self.load.published("outcomes") - published}
+
+    def before(self):
+        """Lets the old release write the first data."""
+        self.load.wait_for_progress()
 
     def empty_disk(self):
         """Checks that an upgraded node can rejoin older peers after losing its disk. The cluster's level must not change."""
@@ -127,7 +175,7 @@ class RollingUpgrade:
         assert f"does not support level {HIGHEST}" in gitquorum(NEW, self.home, "upgrade", "finalize", code=1)
 
     def upgrade(self):
-        self.roll(NEW, (2, 1))
+        self.roll(NEW, sorted(set(NODES) - self.upgraded, reverse=True))
         assert self.levels() == {self.old_level}
         if self.old_level == LOWEST:
             assert "upgrade finalize" in self.push_custom_ref().reason
@@ -136,11 +184,12 @@ class RollingUpgrade:
         gitquorum(self.old, self.home, "backup", "verify", self.backups)
 
     def go_back(self):
-        self.roll(self.old, NODES)
+        self.roll(self.old, self.plan.going_back)
 
     def upgrade_again(self):
-        self.roll(NEW, (1, 2))
-        with self.restarted(3, NEW) as node:
+        *others, last = self.plan.going_back
+        self.roll(NEW, others)
+        with self.restarted(last, NEW) as node:
             shutil.copytree(node.data, self.old_disk, symlinks=True)
         assert self.incarnations() == self.first_incarnations, "a journal was lost"
 
@@ -190,7 +239,7 @@ class RollingUpgrade:
         yield self.cluster.node(number)
         self.start(number, python)
         self.cluster.wait_well(PATIENCE_S)
-        assert ("cluster_id" in self.cluster.local(number, "/health")) == (python == NEW)
+        assert self.cluster.local(number, "/health").get("version") == (__version__ if python == NEW else self.old_version)
         self.upgraded = self.upgraded | {number} if python == NEW else self.upgraded - {number}
         self.load.up = NODES
         self.load.wait_for_progress()
@@ -238,6 +287,12 @@ class RollingUpgrade:
                 shown = self.cluster.local(number, f"/transactions/{pushed.txn}")
                 assert shown["outcome"] == "committed", shown
                 assert list(timeline.picture(shown)), "tx show draws it"
+        for publisher in self.load.publishers:
+            check_nodes(publisher, NODES)
+
+
+def level_of(cluster):
+    return cluster.local(1, "/health").get("level", LOWEST)
 
 
 def rows(data):
@@ -255,37 +310,49 @@ def logged_errors(cluster):
     return Counter(error for error in errors if not error.startswith(EXPECTED_ERRORS))
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("release", type=Path)
-    parser.add_argument("--broker", default="direct", choices=("direct", "local", "docker"))
-    parser.add_argument("--grown", action="store_true", help="found the cluster with one node, and let it grow (needs 0.3.0)")
-    parser.add_argument("--pause", type=float, default=0.5, help="seconds between the pushes of one client (0.5)")
-    options = parser.parse_args()
-    old, folder = str(options.release.resolve() / ".venv/bin/python"), Path(tempfile.mkdtemp(prefix="gitquorum-upgrade-"))
-    home = Home(folder / "state")
-    sys.stderr.write(f"data, kept if the run fails: {folder}\n")
+def upgrade_from(release, folder, plan):
+    """Runs the plan on a new cluster in ``folder``, and yields a summary of each stage. ``release`` is a checkout."""
+    old, home, port = str(release / ".venv/bin/python"), Home(folder / ".gitquorum"), free_port_range(len(NODES))
     with ExitStack() as stack:
         stack.callback(gitquorum, NEW, home, "down")
-        founders, port = 1 if options.grown else len(NODES), free_port_range(len(NODES))
-        gitquorum(old, home, "up", "--nodes", founders, "--broker", options.broker, "--base-port", port, "--admin", "ada")
-        if options.grown:
+        founders = 1 if plan.grown else len(NODES)
+        gitquorum(old, home, "up", "--nodes", founders, "--broker", plan.broker, "--base-port", port, "--admin", "ada")
+        if plan.grown:
             gitquorum(old, home, "up", "--nodes", len(NODES))
             gitquorum(old, home, "node", "list", "--watch")
         stack.enter_context(acting_with(CredentialStore(home)))
         cluster = Lab(home, home.load())
         for name in REPOSITORIES:
             cluster.create(name)
-        with Load(cluster, options.pause).running() as load:
-            load.wait_for_progress()
-            for result in RollingUpgrade(cluster, load, old).run():
-                sys.stdout.write(json.dumps(result) + "\n")
-                sys.stdout.flush()
+        api = Installation(folder, base_port=port)
+        api.token = api.cli("token", "create", "publisher", "--user", "ada").out.strip()
+        publishers = [Publisher(api, name) for name in REPOSITORIES if level_of(cluster) >= METADATA_LEVEL]
+        with Load(cluster, plan, publishers).running() as load:
+            yield from RollingUpgrade(cluster, load, old, plan).run()
         gitquorum(NEW, home, "verify")
-        errors = logged_errors(cluster)
-    sys.stdout.write(f"no acknowledged push is lost; unexpected errors in the logs: {dict(errors)}\n")
-    if errors:
-        sys.exit(1)
+        assert not (errors := logged_errors(cluster)), f"unexpected errors in the logs: {dict(errors)}"
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("release", nargs="?", default=LATEST)
+    parser.add_argument("--broker", default="direct", choices=("direct", "local", "docker"))
+    parser.add_argument("--grown", action="store_true", help="found the cluster with one node, and let it grow (needs 0.3.0)")
+    parser.add_argument("--pause", type=float, default=FULL.pause_s, help="seconds between one client's writes (%(default)s)")
+    options = parser.parse_args()
+    release = Path(options.release).resolve()
+    if not release.is_dir() and (reason := checkout.why_unavailable(options.release)):
+        parser.error(reason)
+    folder = Path(tempfile.mkdtemp(prefix="gitquorum-upgrade-"))
+    sys.stderr.write(f"data, kept if the run fails: {folder}\n")
+    release = release if release.is_dir() else checkout.extract(options.release, folder / "release")
+    checkout.check_runs_own_source(release)
+    for result in upgrade_from(
+        release, folder, replace(FULL, broker=options.broker, grown=options.grown, pause_s=options.pause)
+    ):
+        sys.stdout.write(json.dumps(result) + "\n")
+        sys.stdout.flush()
+    sys.stdout.write("no acknowledged write is lost or changed, and the logs have no unexpected errors\n")
     shutil.rmtree(folder)
 
 
