@@ -73,8 +73,8 @@ test-crash: setup ## a crash at every step, and power cuts (root); CUTS=500 SEED
 	$(PY) -m tests.longruns.crash.steps --workers 2
 	if [ "$$(id -u)" = 0 ]; then $(PY) -m tests.longruns.crash.powercut --cuts $(or $(CUTS),500) --seed $(or $(SEED),1); fi
 
-test-upgrade: setup ## a rolling upgrade from a release under load; CHECKOUT=PATH
-	$(PY) -m tests.longruns.rolling_upgrade $(CHECKOUT) $(ARGS)
+test-upgrade: setup ## a rolling upgrade from the latest release under load; RELEASE=COMMIT
+	$(PY) -m tests.longruns.rolling_upgrade $(RELEASE) $(ARGS)
 
 test-tx-show: setup ## whether tx show names the cause of slow pushes
 	$(PY) -m tests.longruns.slow_pushes $(ARGS)
@@ -103,7 +103,7 @@ generate-images: browser
 generate-%: setup ## a generated part of docs/, such as generate-openapi or generate-images
 	$(PY) docs/generate_$*.py
 
-fixtures: setup clients ## record a release's compatibility fixtures; RELEASE=NAME CHECKOUT=PATH
+fixtures: setup clients ## record a release's compatibility fixtures; RELEASE=COMMIT CHECKOUT=PATH
 	$(PY) -m tests.compatibility.record $(RELEASE) $(CHECKOUT)
 
 images: ## substitutes for the container images, from Debian's packages (root)
