@@ -94,6 +94,7 @@ KINDS = _catalogue(
         "read-unavailable", 503, "No majority to read from", "Try again, or ask for X-Gitquorum-Consistency: local.", 1
     ),
     ProblemType("version-not-reached", 503, "Version not reached", "This node does not have that version yet; try again.", 1),
+    ProblemType("address-not-recorded", 503, "Address not recorded", "Update the other nodes that have moved.", 2),
     ProblemType("access-unknown", 503, "Access rights not known", "Try again, or ask another node.", 1),
     ProblemType("not-ready", 503, "Node not ready", "Try again, or ask another node.", 2),
     ProblemType("busy", 503, "Too busy", "This node has reached a concurrency limit; try again later.", 1),

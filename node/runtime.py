@@ -28,6 +28,7 @@ from node.maintenance.repair.read_repair import ReadRepair
 from node.maintenance.repair.repairer import Repair
 from node.maintenance.repair.replica_check import ReplicaChecker
 from node.maintenance.repair.scrub import Scrub
+from node.membership.addresses import AddressFinder, Probe
 from node.membership.membership import Membership
 from node.membership.node_list import NodeListKeeper
 from node.outposts.carrier import Carrier
@@ -78,7 +79,7 @@ from node.service.admin.access_log import AccessLogReader
 from node.service.admin.hooks import HookService
 from node.service.admin.lists import ListWriter
 from node.service.admin.sign_ins import SignIns
-from node.service.cluster.nodes import NodeService, Probe
+from node.service.cluster.nodes import NodeService
 from node.service.cluster.overview import NodeOverview
 from node.service.cluster.peer_requests import PeerService
 from node.service.cluster.shared_keys import SharedKeyService
@@ -250,6 +251,7 @@ class Runtime:
         self.shared_keys = SharedKeyService(config, nodes, signer, node_list)
         usage = Usage(clock, storage, tasks)
         probe = probe or (lambda node, _: peers.request(node, Ping(), timeout_s=config.suspect_after_s))
+        self._addresses = AddressFinder(cluster, node_list, probe)
         self.service: Service
         directory = Directory(env, storage, cluster, registry)
         self.service = service = Service(
@@ -337,7 +339,8 @@ class Runtime:
         fenced = registry, restorer, self._reconciler, self.integrity, self, self._backfill, self.rebalancer
         self.storage.fence.subscribe(self.membership, restorer, *fenced)
         self.nodes.subscribe(self.env.clock.on_nodes_changed)
-        for follower in peers, self.membership.upgrade, self._node_list, self._outpost_scheduler, self.rebalancer:
+        lists = self._node_list, self._addresses
+        for follower in peers, self.membership.upgrade, *lists, self._outpost_scheduler, self.rebalancer:
             self.nodes.subscribe(follower.on_nodes_changed)
 
     async def start(self) -> None:
@@ -358,6 +361,7 @@ class Runtime:
         spawn(supervisor("the cluster level", self.membership.upgrade.run))
         spawn(supervisor("the vouchers", self.membership.vouchers.run))
         spawn(supervisor("the list of nodes", self._node_list.run))
+        spawn(supervisor("the addresses of peers", self._addresses.run))
         spawn(supervisor("the scrub", self.integrity.run))
         spawn(supervisor("the repairs", self.integrity.run_repairs))
         spawn(supervisor("the download of skipped history", self._backfill.run))

@@ -113,6 +113,14 @@ def update(nodes: NodeList, node: NodeId, record: NodeRecord) -> NodeList:
     return _with(nodes, node, replace(record, state=member(nodes, node).state))
 
 
+def move(nodes: NodeList, node: NodeId, url: str, *overridden: str) -> NodeList:
+    """Records that a node answers at ``url``, which from now on replaces its old and its ``overridden`` addresses in
+    ``members``. The list may still give ``url`` to another node, or two nodes could never swap their addresses."""
+    record = member(nodes, node)
+    former = {*record.former_urls, record.url, *overridden} - {url}
+    return _with(nodes, node, replace(record, url=url, former_urls=tuple(sorted(former))))
+
+
 def set_replicas(nodes: NodeList, replicas: int | None) -> NodeList:
     """Sets the number of replicas. If that exceeds the number of nodes, every node stores a copy until the cluster grows."""
     if replicas is not None and not 1 <= replicas <= MEMBERS_MAX:
@@ -176,8 +184,9 @@ def _check(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
     keys = set(record.public_keys)
     if keys.intersection(record.retired_keys):
         raise NodeChangeRefused("this key is retired; make a new one with: gitquorum node-key FILE")
+    new_url = node not in nodes.nodes or nodes.nodes[node].url != record.url
     for name, other in _without(nodes.nodes, node).items():
-        if other.url == record.url:
+        if new_url and other.url == record.url:
             raise NodeChangeRefused(f"{record.url} is already the address of {name}")
         if keys.intersection((*other.public_keys, *other.retired_keys)):
             raise NodeChangeRefused(f"this key belongs to {name}; make a new one with: gitquorum node-key FILE")

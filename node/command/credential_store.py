@@ -104,7 +104,7 @@ class CredentialStore:
     def _node_at(self, cluster: Cluster, url: str) -> ClusterNode | None:
         """Finds the node at ``url``. In a local cluster with regions, ``url`` may also be the node's inter-region address."""
         linked = cluster.regions if cluster.regions and processes.running(LinkFiles.within(self._home.folder)) else ()
-        for node in cluster.nodes:
+        for node in sorted(cluster.nodes, key=lambda each: each.folder != self._home.folder):  # after a swap, two nodes match
             if _address(url) in map(_address, (node.url, *(regions.url_from(cluster, each, node) for each in linked))):
                 return node
         return None

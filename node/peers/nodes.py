@@ -4,11 +4,13 @@ The list is committed to ``gitquorum/access``. Heartbeats also carry the list to
 node cannot read that repository until it has the keys and addresses of the repository's voters.
 
 Only the list determines who is a member. The addresses and keys in the ``members`` setting apply unless the list has replaced
-them. Nodes that appear only in ``members`` are trusted as senders, so that they can deliver a newer list.
+them. Nodes that appear only in ``members`` are trusted as senders, so that they can deliver a newer list. A
+*provisional* address overrides both until the list records it (``membership/addresses.py``).
 """
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 
 import structlog
 from msgspec.structs import replace
@@ -27,6 +29,21 @@ ACCESS_VOTERS = 5
 log = structlog.get_logger()
 
 
+@dataclass(frozen=True, slots=True)
+class ProvisionalAddress:
+    """An address at which a peer has proved its identity, but which the list of nodes lacks. It is lost at a restart."""
+
+    url: str
+    listed_url: str
+    replaces: str
+    """The address that this node would use otherwise."""
+    actor: str
+
+    def fits(self, listed: NodeRecord | None) -> bool:
+        """Whether the address still applies. It does not if the peer has since been removed, or moved somewhere else."""
+        return listed is not None and listed.state != "removed" and listed.url in (self.url, self.listed_url)
+
+
 class Nodes:
     """A live view of the nodes. Read its attributes each time they are needed, or ``subscribe`` to changes."""
 
@@ -43,6 +60,7 @@ class Nodes:
             NodeId(each.id): NodeRecord(each.url, each.public_keys, each.retired_keys) for each in config.members
         }
         self._vouched: dict[NodeId, NodeRecord] = {}
+        self.provisional: dict[NodeId, ProvisionalAddress] = {}
         self._subscribers: list[Callable[[], None]] = []
         self._peer_versions: dict[NodeId, int] = {}
         self._adopting = asyncio.Lock()
@@ -59,7 +77,17 @@ class Nodes:
         self.members = current.having("joining", "active", "draining", "gone")
         self.others = tuple(node for node in self.members if node != self._config.me)
         merged = {node: _merged(record, self._configured.get(node)) for node, record in current.nodes.items()}
-        self.records = self._vouched | self._configured | merged
+        self.provisional = {
+            node: each
+            for node, each in self.provisional.items()
+            if each.fits(current.nodes.get(node)) and not each.url == merged[node].url == current.nodes[node].url
+        }
+        self.other_urls = {
+            node: each.url for node, each in self._configured.items() if node in self.others and each.url != merged[node].url
+        } | {node: merged[node].url for node in self.provisional}
+        """For each peer that has one, the address that is overridden: by the list, or by a provisional address."""
+        moved = {node: replace(merged[node], url=each.url) for node, each in self.provisional.items()}
+        self.records = self._vouched | self._configured | merged | moved
         """The addresses and keys that this node uses for each node, including removed nodes."""
         self.urls = {node: self.records[node].url for node in self.members}
         self.public_keys = {node: record.public_keys for node, record in self.records.items() if record.public_keys}
@@ -155,13 +183,25 @@ class Nodes:
         self._set(self.current)
         self._notify()
 
+    def use_address(self, node: NodeId, url: str, actor: str) -> None:
+        """Sends to a member at ``url`` from now on, without a majority. The caller must have checked that it answers there."""
+        listed = self.current.nodes[node]
+        self.provisional[node] = ProvisionalAddress(url, listed.url, _merged(listed, self._configured.get(node)).url, actor)
+        self._set(self.current)
+        log.info("peer address changed", peer=node, url=url)
+        self._notify()
+
     def _notify(self) -> None:
         for changed in self._subscribers:
             changed()
 
+    @property
+    def encoded(self) -> bytes:
+        return encode_nodes(self.current) if self.listed else b""
+
     def update_for(self, peer: NodeId) -> bytes:
         """Returns the list to send in a heartbeat to ``peer``, or empty bytes if the peer already has it."""
-        return encode_nodes(self.current) if self._peer_versions.get(peer, 0) < self.version else b""
+        return self.encoded if self._peer_versions.get(peer, 0) < self.version else b""
 
     async def observe(self, peer: NodeId, heartbeat: Ping | Pong) -> None:
         # If a peer does not know this node, send it the node list regardless of the peer's own list version.

@@ -23,7 +23,7 @@ from node.config import Config
 from node.crypto.invitations import JoinRequest
 from node.crypto.keys import KeyRefused
 from node.protocol.model.names import check_node_id
-from node.service.cluster.nodes import NodeReport, NodeUpdate, PlacementUpdate
+from node.service.cluster.nodes import AddressNotRecorded, NodeReport, NodeUpdate, PlacementUpdate
 from node.services import Service
 
 PATH = "/-/nodes"
@@ -107,6 +107,8 @@ class NodeRoutes:
         slugs, extra = [*COMMON_PROBLEMS], None
         if method != "GET":
             slugs += ["node-absent", "node-change-refused", "bad-name", "read-unavailable"]
+        if body is UpdateNode:
+            slugs += ["address-not-recorded"]
         if body is not None:
             slugs += BODY_PROBLEMS
             extra = body_of(msgspec.json.schema(body)["$defs"][body.__name__] | {"example": _EXAMPLES[body]})
@@ -199,6 +201,8 @@ def _refusals() -> Iterator[None]:
         yield
     except NodeChangeRefused as error:
         raise problem("node-absent" if isinstance(error, NodeAbsent) else "node-change-refused", str(error)) from error
+    except AddressNotRecorded as error:
+        raise problem("address-not-recorded", str(error)) from error
     except (RecordRefused, KeyRefused) as error:
         raise problem("invalid-request", str(error)) from error
 

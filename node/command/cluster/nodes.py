@@ -338,6 +338,8 @@ def _call(url: str, method: str, path: str, what: str, body: Mapping[str, Any] |
         raise CommandError(f"{error}; it is safe to run this command again", code) from error
     if answer.body.get("type", "").endswith("/no-such-path"):
         raise CommandError(f"{what}: {url} runs a version that is too old; upgrade the cluster first (docs/upgrading.md)")
+    if answer.body.get("type", "").endswith("/address-not-recorded"):
+        raise CommandError(answer.reason, Exit.UNKNOWN)
     if not answer.ok:
         raise refuse(answer, what)
     return dict(answer.body)

@@ -1,10 +1,14 @@
 """Checks that each node reaches its peers, and that the right node answers at each URL."""
 
+import shlex
 from contextlib import suppress
 
-from node.command.client import NodeSilent, get
+from node.command.client import NodeSilent, get, request
+from node.command.cluster.status import REQUEST_TIMEOUT_S
 from node.command.doctor.check import Check, Statuses
 from node.command.local.home import Home
+from node.command.remote import trust
+from node.common.text.files import read_toml
 
 
 def peers_connected(statuses: Statuses) -> list[Check]:
@@ -21,14 +25,44 @@ def peers_connected(statuses: Statuses) -> list[Check]:
         if standing == "stopped" or (standing != "member" and peer["reason"].startswith("it is ")):
             continue  # not a network fault; the readiness check reports this node
         fix = f"check the firewall, DNS and certificates between them, and the log of {target.id}"
+        commands: tuple[str, ...] = ()
         if peer["url"] != target.url and not target.region:  # URLs normally differ between the regions of a local cluster
-            fix = f"if it has moved to {target.url}: correct members in the node.toml of {name}, and restart {name}"
+            fix, commands = f"if it has moved to {target.url}, tell {name}", (_update(target.id, target.url, name),)
+        elif target.address:
+            fix += f"; {if_moved(target.id)}"
         if standing == "member" and "this node is rejoining" in peer["reason"]:
-            fix = f"{target.id} has only just rejoined: run doctor again in a few seconds"
-        checks.append(Check("peers", "problem", f"{name} cannot reach {target.id} at {peer['url']}: {peer['reason']}", fix))
+            fix, commands = f"{target.id} has only just rejoined: run doctor again in a few seconds", ()
+        detail = f"{name} cannot reach {target.id} at {peer['url']}: {peer['reason']}"
+        checks.append(Check("peers", "problem", detail, fix, commands))
     if links and all(peer["state"] == "alive" for _, peer in links):
         checks.append(Check("peers", "ok", f"all peers are reachable from {', '.join(dict(links))}"))
     return checks
+
+
+def moved_back(home: Home, statuses: Statuses) -> list[Check]:
+    """Finds peers that answer at their address in this machine's ``members`` setting, which the list of nodes overrides."""
+    own = next((node for node, state in statuses.items() if node.folder == home.folder and state["serving"]), None)
+    if own is None or not own.config.is_file():
+        return []
+    configured = {each["id"]: each["url"].rstrip("/") for each in read_toml(own.config)["members"]}
+    reached = {peer["node_id"] for peer in (statuses[own]["health"] or {}).get("peers", ()) if peer["state"] == "alive"}
+    checks = []
+    for node in statuses:
+        if node != own and node.id not in reached and (url := configured.get(node.id, node.url)) != node.url:
+            with suppress(NodeSilent), trust.trusting(trust.ca_file(own.url)):
+                if request(url, "GET", "/livez", timeout_s=REQUEST_TIMEOUT_S, unknown=True).ok:
+                    detail = f"the list of nodes has {node.id} at {node.url}, but a node answers at its former address {url}"
+                    fix = f"if {node.id} has moved back, and that is not an old copy of it, record the address"
+                    checks.append(Check("addresses", "problem", detail, fix, (_update(node.id, url, own.id),)))
+    return checks
+
+
+def if_moved(node: str) -> str:
+    return f"if it has a new address, run: gitquorum node update {node} --url URL"
+
+
+def _update(node: str, url: str, through: str) -> str:
+    return shlex.join(("gitquorum", "node", "update", node, "--url", url, "--node", through))
 
 
 def key_accepted(home: Home, statuses: Statuses) -> list[Check]:

@@ -5,6 +5,7 @@ from functools import partial
 from typing import Any
 
 from node.command.doctor.check import Check, Statuses, by_answer
+from node.command.doctor.network import if_moved
 from node.command.local.home import ClusterNode
 
 
@@ -19,7 +20,7 @@ def nodes_reachable(statuses: Statuses) -> list[Check]:
         elif not state["serving"]:
             fix = " && ".join(_restart(node))
             expired = "certificate has expired" in state["reason"]
-            elsewhere = "check its certificate" if state["running"] else "start it on its machine, or correct its URL"
+            elsewhere = "check its certificate" if state["running"] else f"start it on its machine, or {if_moved(node.id)}"
             elsewhere = "put a new TLS certificate there" if expired else elsewhere
             found.append(Check("nodes", "problem", state["reason"], fix or elsewhere, _restart(node)))
         elif not state["ready"]:

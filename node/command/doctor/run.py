@@ -155,6 +155,7 @@ def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check], *, every: 
     if any(each.state == "problem" for each in found):
         return found
     found += [each for check in _NODES for each in check(statuses) if not (link_down and each.check == "peers")]
+    found += network.moved_back(home, statuses)
     found += incomplete.repositories_complete(statuses, every=every)
     problems = [each for each in (*earlier, *found) if each.state == "problem"]
     full = {node.id: state["reason"] for node, state in statuses.items() if nodes.is_full(state)}

@@ -268,13 +268,14 @@ class Home:
         return Cluster(settings.get("cluster", "gitquorum"), nodes, choice)
 
     def _addresses(self, settings: dict[str, Any]) -> dict[str, str]:
-        """Returns the members' addresses as last recorded by this folder's node."""
+        """Returns the members' addresses as last recorded by this folder's node. That node's own address is as configured."""
         from node.storage.node_list import load_nodes
 
         configured = {each["id"]: each["url"].rstrip("/") for each in settings["members"]}
         if (listed := load_nodes(self.folder / settings.get("data_dir", "data"), self.folder / "key.pem")) is None:
             return configured
-        return {node: each.address(configured.get(node)) for node, each in listed.nodes.items() if each.state != "removed"}
+        found = {node: each.address(configured.get(node)) for node, each in listed.nodes.items() if each.state != "removed"}
+        return {node: configured.get(node, url) if node == settings["node_id"] else url for node, url in found.items()}
 
     def save(self, cluster: Cluster) -> None:
         self.make()

@@ -1,7 +1,7 @@
 """Adds, changes and removes nodes for operators. All checks precede the first write, so a refused request changes nothing."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import Literal
@@ -17,9 +17,10 @@ from node.catalog.references import reference_in
 from node.config import Config, Member, plain
 from node.crypto.invitations import InvitationText, JoinRequest
 from node.crypto.keys import read_public
+from node.membership.addresses import Probe, is_foreign
 from node.membership.node_list import NodeListKeeper
 from node.membership.welcome import welcome
-from node.ports.errors import ReadUnavailable, TransportError
+from node.ports.errors import NodeError, ReadUnavailable, TransportError
 from node.protocol.levels import too_low
 from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId, RepoId
@@ -36,10 +37,10 @@ SKEW_S_MAX = 60
 PAGE = 1000
 CHECK_S, RESUME_S = 60.0, 30.0
 """A request to remove a node checks repositories for up to ``CHECK_S``. A retry within ``RESUME_S`` resumes the check."""
+CONNECT_POLLS, CONNECT_POLL_S = 20, 0.25
+"""How long a change of address waits for the majority that the address may have restored."""
 
 Edit = Callable[[NodeList], NodeList]
-Probe = Callable[[NodeId, NodeRecord], Awaitable[Pong]]
-"""Sends one empty heartbeat to a node whose address and key are not in the node list yet. Raises ``TransportError``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +93,10 @@ class PlacementUpdate:
     replicas: int | Literal["all"] | None = None
     read_replicas: int | None = None
     home: str | None = None
+
+
+class AddressNotRecorded(NodeError):
+    """This node uses a peer's new address, but could not write it to the list of nodes yet. A retry is safe."""
 
 
 class NodeService:
@@ -257,17 +262,21 @@ class NodeService:
     # ------------------------------------------------------------ members
 
     async def update(self, actor: str, node: NodeId, update: NodeUpdate) -> None:
-        await self._begin()
+        """Changes a member. A new address needs no majority to take effect on this node, since it may be what restores one."""
+        try:
+            await self._begin()
+        except ReadUnavailable:
+            if update.url is None or update.public_key is not None or node == self._config.me:
+                raise
         edits.member(self._nodes.current, node)
         known = self._nodes.records[node]
         keys = known.public_keys if update.public_key is None else (update.public_key,)
         wanted = self._checked(node, replace(known, url=known.url if update.url is None else update.url, public_keys=keys))
 
         def edit(nodes: NodeList) -> NodeList:
-            record = edits.member(nodes, node)
             if update.url is not None:
-                former = {*record.former_urls, record.url, known.url} - {wanted.url}
-                record = replace(record, url=wanted.url, former_urls=tuple(sorted(former)))
+                nodes = edits.move(nodes, node, wanted.url, known.url)
+            record = edits.member(nodes, node)
             if update.public_key is not None:
                 retired = {*record.public_keys, *known.public_keys}.difference(keys).union(record.retired_keys)
                 record = replace(record, public_keys=keys, retired_keys=tuple(sorted(retired)))
@@ -281,11 +290,31 @@ class NodeService:
             return nodes if update.draining is None else (edits.drain if update.draining else edits.stop_draining)(nodes, node)
 
         edit(self._first_list)
-        if wanted != known:
-            if node == self._config.me:
+        if node == self._config.me:
+            if wanted not in (known, replace(known, url=self._config.urls[node])):
                 raise NodeChangeRefused(f"{node} is running with different settings: change its node.toml and restart it first")
-            await self._reach(node, wanted)
-        await self._change(actor, edit)
+        elif wanted != known:
+            if is_foreign(self._cluster, await self._reach(node, wanted)):
+                raise NodeChangeRefused(f"the {node} at {wanted.url} belongs to another cluster")
+            if keys == known.public_keys:
+                return await self._move(actor, node, wanted.url, edit)
+        return await self._change(actor, edit)
+
+    async def _move(self, actor: str, node: NodeId, url: str, edit: Edit) -> None:
+        await self._check_same_members()
+        self._nodes.use_address(node, url, actor)
+        for _ in range(CONNECT_POLLS):
+            if node not in self._cluster.peers.suspected:
+                break
+            await asyncio.sleep(CONNECT_POLL_S)
+        try:
+            await self._keeper.refresh()
+            await self._change(actor, edit)
+        except NodeError as error:
+            raise AddressNotRecorded(
+                f"{self._config.me} now reaches {node} at {url}, but cannot record that without a majority ({error}). "
+                "Run this command for each node that has moved, on each machine, until it succeeds"
+            ) from error
 
     async def set_placement(self, actor: str, update: PlacementUpdate) -> None:
         def edit(nodes: NodeList) -> NodeList:
@@ -355,12 +384,15 @@ class NodeService:
 
     async def _change(self, actor: str, edit: Edit) -> None:
         edit(self._first_list)
+        await self._check_same_members()
+        await self._writer.enable(actor)
+        await self._keeper.change(actor, edit)
+
+    async def _check_same_members(self) -> None:
         if not self._nodes.listed:
             for peer, pong in (await self._keeper.survey()).items():
                 if pong.members != self._nodes.members:
                     raise NodeChangeRefused(f"{peer} and {self._config.me} list different members: fix their node.toml first")
-        await self._writer.enable(actor)
-        await self._keeper.change(actor, edit)
 
     @property
     def _first_list(self) -> NodeList:

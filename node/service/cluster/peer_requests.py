@@ -251,7 +251,7 @@ class PeerService:
             levels=mine.levels,
             members=mine.members,
             nodes_version=mine.nodes_version,
-            nodes=mine.nodes,
+            nodes=self._cluster.nodes.encoded if message.life is None else mine.nodes,  # a probe always gets the list
             progress=self._activity.transfers.progress if mine.nodes_version else None,
             unheard=tuple(sorted(self._peers.others.difference(self._peers.heartbeats.heard))),
             outposts=self._cluster.outposts.outgoing_reports or UNSET,
