@@ -1,4 +1,4 @@
-"""Answers a repeated push as its first copy was answered (D1–D4).
+"""Answers a repeated push as its first copy was answered (D1–D5).
 
 If a reused connection dies before the answer, curl sends git's POST again, and it may reach another node. The repeat has the
 same bytes as the first copy, and git adds nothing that identifies a push. So each push stores a digest of its credential and
@@ -17,8 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from node.access.rules import Credential
-from node.catalog.repositories import Resolved
-from node.peers.peers import Peers
+from node.catalog.repositories import Listing, Resolved, requested_name
 from node.ports.errors import Busy, NodeError, ReadUnavailable, StorageError, TransportError
 from node.ports.journal import Journal
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -31,7 +30,7 @@ from node.protocol.model.refs import Draft
 from node.protocol.model.register import Register
 from node.replica.advertisements import UNCONFIRMED
 from node.replica.host import ReplicaHost
-from node.replica.parts import Environment
+from node.replica.parts import ClusterView, Environment
 from node.replica.registry import Registry
 from node.service.read.reads import Consistency, Reads
 from node.service.write.bad_refs import select
@@ -48,6 +47,8 @@ PAUSE_S = 0.1
 SEARCHED_MAX = 4096
 """How many of the latest versions are searched for an earlier copy."""
 PAGE = 128
+NEW_NAME_MS = 600_000
+"""For this long after a repository has received its name, an earlier copy may have reached the name's previous holder."""
 
 REFUSED_BEFORE = "it was refused when this push first arrived; push again to see the reason"
 
@@ -101,9 +102,16 @@ class Repeats:
     """Recognizes the repeats among the pushes that one node receives."""
 
     def __init__(
-        self, env: Environment, journal: Journal, peers: Peers, registry: Registry, reads: Reads, as_committed: AsCommitted
+        self,
+        env: Environment,
+        journal: Journal,
+        cluster: ClusterView,
+        registry: Registry,
+        reads: Reads,
+        as_committed: AsCommitted,
     ) -> None:
-        self._config, self._journal, self._peers = env.config, journal, peers
+        self._config, self._clock, self._journal = env.config, env.clock, journal
+        self._peers, self._catalog = cluster.peers, cluster.catalog
         self._registry = registry
         self._reads = reads
         self._as_committed = as_committed
@@ -111,7 +119,10 @@ class Repeats:
     def advertised(self, register: Register, by: Credential, *, confirmed: bool) -> None:
         """Notes that the client is shown these refs for a push. ``confirmed`` means that they came from a linearizable read."""
         if (replica := self._registry.peek(register.repository)) is not None:
-            replica.advertisements.note(digest_of_client(by), register.position.version if confirmed else UNCONFIRMED)
+            client, listing = digest_of_client(by), self._catalog.get(register.repository)
+            replica.advertisements.note(client, register.position.version if confirmed else UNCONFIRMED)
+            if listing and (listing.last or listing.follows):
+                replica.advertisements.note(_under_this_name(client, listing), register.position.version)
 
     async def once(self, arrival: Arrival, push: Callable[[], Awaitable[Outcome]]) -> Outcome:
         """Calls ``push``, unless an earlier copy of the request was committed. Raises what ``push`` raises, if it is certain
@@ -120,6 +131,8 @@ class Repeats:
             replica = await self._registry.get(arrival.name.key)
             if not arrival.first and (earlier := await self._before(arrival, replica)):
                 return earlier
+            if not arrival.first and await self._may_be_for_previous_holder(arrival, replica):
+                return _unknown("the name has just passed to this repository, and the push may be meant for another one")
             with replica.receiving(arrival.key):
                 outcome = await push()
         except NodeError as error:
@@ -150,6 +163,19 @@ class Repeats:
         with suppress(ReadUnavailable):  # run the push: if it is a repeat, it is either applied again or examined again
             return await self._earlier(arrival, register)
         return None
+
+    async def _may_be_for_previous_holder(self, arrival: Arrival, replica: ReplicaHost) -> bool:
+        """Whether the repository has just received the requested name, and no voter has shown it to the client since (D5)."""
+        listing = self._catalog.get(replica.repository)
+        if not (listing and arrival.from_git and self._may_query) or requested_name(arrival.name).key != listing.key:
+            return False
+        if listing.last:
+            is_new = not self._clock.bounds().passed(listing.last.at_ms + NEW_NAME_MS)
+        else:
+            is_new = bool(listing.follows) and not replica.register.refs
+        if not is_new or replica.advertisements.shown_to(client := _under_this_name(arrival.client, listing)):
+            return False
+        return not any(report and report.advertised for report in await self._reports(replace(arrival, client=client)))
 
     async def _instead_of(self, arrival: Arrival, failure: Outcome | NodeError) -> Outcome | None:
         """Returns the outcome to report instead of ``failure``, or ``None`` if the failure is true of every copy (D4)."""
@@ -277,6 +303,11 @@ class Repeats:
             with suppress(TransportError):
                 return await self._peers.request(peer, query, timeout_s=QUERY_TIMEOUT_S)
         return None
+
+
+def _under_this_name(client: str, listing: Listing) -> str:
+    """Returns the key for the advertisements to this client since the repository's latest change of name."""
+    return f"{client} {listing.last.version if listing.last else 0}"
 
 
 def _value(register: Register, ref: str) -> Oid:

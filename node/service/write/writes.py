@@ -74,7 +74,7 @@ class Writes:
         self._disk = disk
         self._read_repair = read_repair
         self._batcher = Batcher()
-        self.repeats = Repeats(env, storage.journal, cluster.peers, registry, reads, self._as_committed)
+        self.repeats = Repeats(env, storage.journal, cluster, registry, reads, self._as_committed)
         config = env.config
         self.limiter = ConcurrencyLimiter(
             "writes",

@@ -1,4 +1,4 @@
-"""A repeated push is answered as its first copy was, on any node, and is never refused while that copy may commit (D1–D4)."""
+"""A repeated push is answered as its first copy was, on any node, and is never refused while that copy may commit (D1–D5)."""
 
 import asyncio
 from dataclasses import replace
@@ -12,9 +12,11 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.levels import Levels
 from node.protocol.messages import Abort, Commit, Prepare, Vote
 from node.replica import advertisements
+from node.service.read.reads import Consistency
 from node.service.write import repeats
 from node.service.write.command import Command
 from node.service.write.repeats import Arrival, digest_of_client, key_of
+from tests.support.in_process.names import Client, committed
 from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, simulated, stream
 from tests.support.waiting import until
 from tests.unit.replica.test_settling import lose
@@ -46,7 +48,7 @@ class Cluster(InProcessCluster):
         async def push():
             if before:
                 await before()
-            return await service.pushes.push(NAME, commands, stream(b""), by=by, atomic=atomic, key=arrival.key)
+            return await service.pushes.push(arrival.name, commands, stream(b""), by=by, atomic=atomic, key=arrival.key)
 
         return await service.writes.repeats.once(arrival, push)
 
@@ -261,3 +263,28 @@ async def test_a_ref_that_the_first_copy_wrote_is_not_refused_when_the_repeat_wr
     async with Cluster() as cluster:
         repeat = await cluster.send(B, CREATE, later, before=first_copy)
         assert (repeat.position.version, repeat.rejections) == (5, ())
+
+
+@pytest.mark.parametrize("way", ["renamed", "created"])
+@simulated
+async def test_a_repeat_is_not_written_to_the_next_holder_of_the_name(way):
+    async with Cluster() as cluster:
+        client = Client(cluster)
+        committed(await client.create("acme/web"))
+        committed(await client.create("acme/other"))
+
+        async def advertise(node, name):
+            register = await cluster[node].service.reads.read(await client.resolve(name), Consistency.LINEARIZABLE)
+            cluster[node].service.writes.repeats.advertised(register, ADA, confirmed=True)
+
+        await advertise(B, "acme/other")
+        committed(await cluster.send(A, CREATE, name=(old := await client.resolve("acme/web")), first=True))
+        committed(await client.rename("acme/web", "acme/site"))
+        committed(await (client.rename("acme/other", "acme/web") if way == "renamed" else client.create("acme/web")))
+        await cluster.settle(1)
+        new = await client.resolve("acme/web")
+        assert new.key != old.key
+        assert (await cluster.send(B, CREATE, name=new)).kind is UNKNOWN
+        assert not (await cluster[C].service.reads.read(new, Consistency.LINEARIZABLE)).refs
+        await advertise(C, "acme/web")
+        assert (await cluster.send(B, CREATE, name=new, proxied=True)).kind is COMMITTED
