@@ -176,6 +176,7 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
             _BackupGroup,
             make="backup.backup:backup",
             verify="backup.verify:verify",
+            prune="backup.prune:prune",
         ),
         "restore": "backup.restore:restore",
         "repair": "recovery.repair:repair",

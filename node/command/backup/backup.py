@@ -8,6 +8,9 @@ An outpost is read before its home, so a push that is forwarded home in the mean
 
 If a repository cannot be read, the others are still saved. The backup lists it as missed, and the command fails.
 
+If the cluster has lost history that an earlier backup has, the backup is still made, so that new pushes are safe too. It lists
+the earlier backup as the only copy (``losses.py``), and the command fails.
+
 Every large file that a backup lacks is listed. The command fails if the cluster has lost the file. It only warns if the
 file was never uploaded, because the backup is then as complete as the cluster.
 """
@@ -25,14 +28,17 @@ import typer
 from node.access.records import REGISTER, tag_of
 from node.catalog.references import reference_in
 from node.catalog.repositories import Lists, key_of
-from node.command.backup.folder import Backup, Damaged, Folder, Saved, writing
+from node.command.backup.folder import Backup, Creation, Damaged, Folder, Saved, writing
+from node.command.backup.identity import is_from
+from node.command.backup.losses import LOST, Losses
 from node.command.backup.names import lists_in
 from node.command.backup.pointers import reached_files, unlisted_pointers
 from node.command.backup.progress import Progress, megabytes
 from node.command.backup.proof import saved_value
-from node.command.backup.prune import prune
+from node.command.backup.prune import Pruned, notices, remove_old
+from node.command.backup.retention import Protected
 from node.command.backup.source import Source
-from node.command.disk_map import DiskMap, disk_set
+from node.command.disk_map import DiskMap, TemporaryFileFailed, disk_set
 from node.command.options import BackupFolder, NodeUrl
 from node.command.output import CommandError, Exit, Output
 from node.protocol.model.ids import Digest, RepoId
@@ -51,15 +57,19 @@ MISSED_IN_A_ROW_MAX = 10
 def backup(
     url: NodeUrl,
     path: BackupFolder,
-    keep: Annotated[int | None, typer.Option(min=1, metavar="N", help="Then remove all but the last N backups.")],
+    keep: Annotated[int | None, typer.Option(min=1, metavar="N", help="Then remove old backups, as backup prune does.")],
     output: Output,
 ) -> dict[str, Any]:
     """Back up a running cluster. Copies only data that is not yet in the folder. The word "make" is optional."""
     with closing(Source(url)) as source, writing(path) as folder:
-        run = Run(source, folder, _latest(folder, output), output)
+        run = Run(source, folder, _latest(source, folder, output), output)
         made = run.everything()
-        number = folder.add(made, source.level())
-        removed = prune(folder, keep) if keep and not made.missed else []
+        only_copies = Losses(source, folder, made, run.never_uploaded).find()
+        number = folder.add(replace(made, cluster_id=source.cluster_id, only_copies=only_copies), source.level())
+        try:
+            pruned = remove_old(folder, keep) if keep and not made.missed else Pruned()
+        except (CommandError, TemporaryFileFailed) as error:
+            raise CommandError(f"backup {number} is complete, but no old backup was removed: {error}") from error
     result = {
         "folder": str(path),
         "number": number,
@@ -69,7 +79,10 @@ def backup(
         "large_files_copied": run.files,
         "bytes_copied": run.size_bytes,
         "missed": made.missed,
-        "removed": removed,
+        "removed": pruned.removed,
+        "protected": [each.as_json() for each in pruned.protected],
+        "last_copies": pruned.last_copies,
+        "only_copies": [{"number": each.number, "repository": each.name, "reason": each.reason} for each in only_copies],
         "unfinished": sorted(map(made.key_of, run.unfinished)),
         "large_files_lacking": [
             {"repository": made.key_of(name), "sha256": sha256, "path": at, "reason": reason}
@@ -81,9 +94,17 @@ def backup(
     told = f"backup {number} in {path}: {made.contents}; {run.packs} new packs" + f", {run.files} new large files" * bool(
         run.files
     )
-    told += f", {megabytes(run.size_bytes)}" + (f"; {len(removed)} old backups removed" * bool(removed))
+    told += f", {megabytes(run.size_bytes)}" + f"; {len(pruned.removed)} old backups removed" * bool(pruned.removed)
     lacking = sum(map(len, (*run.incomplete.values(), *run.never_uploaded.values())))
-    output.result(result, told + f"; large files that it lacks: {lacking}" * bool(lacking))
+    protected = dict.fromkeys((*map(Protected.of, only_copies), *pruned.protected))
+    lines = [told + f"; large files that it lacks: {lacking}" * bool(lacking), *notices(folder, protected, pruned.last_copies)]
+    output.result(result, "\n".join(lines))
+    if lost := [each for each in only_copies if each.reason in LOST]:
+        raise CommandError(
+            f"backup {number} is made, but backup {lost[0].number} has a version of {lost[0].name} that this cluster has lost; "
+            f"run: gitquorum restore {folder.quoted}",
+            Exit.USAGE,
+        )
     if made.missed:
         raise CommandError(f"backup {number} missed {len(made.missed)} repositories: run the backup again with another --node")
     if run.incomplete:
@@ -95,12 +116,21 @@ def backup(
     return result
 
 
-def _latest(folder: Folder, output: Output) -> Mapping[RepoId, Saved]:
+def _latest(source: Source, folder: Folder, output: Output) -> Mapping[RepoId, Saved]:
+    """Returns the repositories of the newest readable backup. Raises ``CommandError`` if it is from another cluster."""
     for number in reversed(folder.numbers()):
         try:
-            return folder.backup(number).repositories
+            latest = folder.backup(number)
         except Damaged as error:
-            output.warning(f"{error}; check the folder with: gitquorum backup verify {folder.path}")
+            output.warning(f"{error}; check the folder with: gitquorum backup verify {folder.quoted}")
+            continue
+        if latest.repositories and not is_from(latest, source):
+            raise CommandError(
+                f"{folder.path} has repositories that this cluster never had. A new or different cluster needs a new folder "
+                f"for its backups. If it has lost data and is not restored yet, run: gitquorum restore {folder.quoted}",
+                Exit.USAGE,
+            )
+        return latest.repositories
     return {}
 
 
@@ -128,8 +158,8 @@ class Run:
     def everything(self) -> Backup:
         at = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         names = disk_set(self._source.repositories())
-        if lost := next((key for key in self._saved if key not in names), None):
-            raise self._other_cluster(lost)
+        for lost in (key for key in self._saved if key not in names):
+            del self._saved[lost]
         names.pop(REGISTER.key, None)
         due = names
         version = self._save_rights()
@@ -207,8 +237,6 @@ class Run:
                 self._saved.pop(name, None)
                 return
             register, content = found
-            if before and register.position != before.position and register.position.version <= before.position.version:
-                raise self._other_cluster(name)
             pack = self._copy_packs(register)
             files = [] if pack else self._copy_files(register)
             lacking = pack or next(iter(files), "")
@@ -223,19 +251,27 @@ class Run:
                 if content:
                     self._saved[name] = Saved(register.position, self._folder.put(content, "snapshot"))
                 listed = self._search_pointers(register, had if before and before.pointers_listed else None)
-                self._saved[name] = replace(self._saved[name], pointers_listed=listed)
+                creation = before.creation if before and not content else None
+                creation = creation or self._creation(register)
+                self._saved[name] = replace(self._saved[name], pointers_listed=listed, creation=creation)
                 return
             if lacking == failed:
                 raise CommandError(f"{name}: {lacking} is damaged on this node; repair it with: gitquorum verify --id {name}")
             failed = lacking
         raise CommandError(f"cannot back up {name}: its packs are being replaced faster than they can be copied")
 
+    def _creation(self, register: Register) -> Creation | None:
+        """Returns ``None`` if the node lacks that part of the history, because the snapshot is complete without it."""
+        with suppress(CommandError):
+            return self._source.creation(register)
+        return None
+
     def _search_pointers(self, register: Register, searched: Register | None) -> bool:
         """Searches new packs for LFS pointers, and warns of missing uploads. Returns True if every file was uploaded."""
         name = register.repository
         if name == REGISTER.key:
             return False
-        if searched and (searched.deleted_at_version, searched.dropped) != (register.deleted_at_version, register.dropped):
+        if searched and not all(file in register.files for file in searched.files):
             searched = None
         packs = [pack for pack in register.needs(0).packs if searched is None or pack.name not in searched.packs]
         try:
@@ -281,13 +317,3 @@ class Run:
             else:
                 lacking.append(file.sha256)
         return lacking
-
-    def _other_cluster(self, name: RepoId) -> CommandError:
-        """Builds the error for a saved repository that is unknown to the cluster. The cluster has probably lost its disks.
-        If such a cluster were backed up to this folder, ``--keep`` could remove the repository's last copy."""
-        path = self._folder.path
-        return CommandError(
-            f"{path} has a version of {name} that this cluster never had. A restored or different cluster needs a new "
-            f"folder for its backups. If the cluster has lost data and is not restored yet, run: gitquorum restore {path}",
-            Exit.USAGE,
-        )

@@ -2,29 +2,31 @@
 
     gitquorum-backups-1          an empty file that marks the folder and serves as its lock
     backups/000007.json          one backup: the public keys, and the snapshot of each repository
+    backups/000005.given-up      an empty file in place of a protected backup that an operator has removed
     files/3f/3f9a….snapshot      a repository's value, last change and certificate
     files/c0/c04e….pack, .idx    as git reads them
     files/9d/9d41….lfs           a large file
     files/52/52b7….table         from format 3, the snapshots or the names of a backup with many repositories
-    partial/                     files that are being written
+    partial/                     files that are being written, and the notes of ``notes.py``
 
 Everything in ``files`` is named by its SHA-256, and gets that name only when it is complete and synced. The backup's own file
 is renamed last, so an interrupted backup is never listed, and the next one reuses its files.
 
 Each backup has its own format version, which equals its cluster's level. An older program refuses a folder's newer backups, but
-can still restore the earlier ones.
+can still restore the earlier ones. It ignores fields that it does not know, so an optional field needs no new format.
 """
 
 import errno
 import fcntl
 import os
 import re
+import shlex
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from hashlib import file_digest, sha256
 from pathlib import Path
-from typing import TypeVar
+from typing import Literal, TypeVar
 
 import msgspec
 
@@ -59,6 +61,22 @@ class Damaged(Exception):
         self.flaw = flaw
 
 
+class NewerFormat(Damaged):
+    """A later version of gitquorum has made the backup."""
+
+
+@dataclass(frozen=True, slots=True)
+class Creation:
+    """What the change that created a repository says about its origin."""
+
+    digest: str
+    """The start of the change's digest. It distinguishes repositories that have had the same ID."""
+    restored_from: str = ""
+    """The digest of the saved position from which a restore created the repository."""
+    parent: str = ""
+    """The ID of the repository that was forked or recovered."""
+
+
 @dataclass(frozen=True, slots=True)
 class Saved:
     """One repository in a backup."""
@@ -68,6 +86,22 @@ class Saved:
     """The SHA-256 of the snapshot file."""
     pointers_listed: bool = False
     """True if every LFS pointer in the packs refers to an uploaded file. The next backup need not search these packs again."""
+    creation: Creation | None = None
+    """``None`` in the backups of 0.4.0 and earlier, and if the node lacked that part of the history."""
+
+
+Reason = Literal["behind", "diverged", "missing", "unfinished", "large files", "unverified"]
+
+
+@dataclass(frozen=True, slots=True)
+class OnlyCopy:
+    """A repository in an earlier backup that has something which the cluster lacks, and which no user has deleted."""
+
+    number: int
+    repository: RepoId
+    name: RepoId
+    position: Position
+    reason: Reason
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +130,9 @@ class Backup:
     tables: tuple[str, str] | None = None
     """The SHA-256 digests of the two table files that store the ``repositories`` and ``names`` fields, one row per line.
     ``None`` if both fields are stored in the backup's JSON file."""
+    cluster_id: str = ""
+    only_copies: tuple[OnlyCopy, ...] | None = None
+    """What pruning must keep (``losses.py``). ``None`` if the earlier backups were not compared with the cluster's history."""
 
     def key_of(self, repository: RepoId) -> RepoId:
         """Returns the repository's name in lower case."""
@@ -137,6 +174,36 @@ class Folder:
         """Returns the numbers of the backups, oldest first."""
         return sorted(int(file.stem) for file in self.path.glob("backups/*.json") if re.fullmatch("[0-9]+", file.stem))
 
+    @property
+    def quoted(self) -> str:
+        """The folder as an argument of a printed command."""
+        plain = str(self.path)
+        return shlex.quote(f"./{plain}" if plain.startswith("-") else plain)
+
+    def newest_first(self, below: int | None = None) -> Iterator[tuple[int, Backup]]:
+        """Yields the backups that can be read, with their numbers."""
+        for number in reversed(self.numbers()):
+            if below is None or number < below:
+                with suppress(Damaged):
+                    yield number, self.backup(number)
+
+    def only_copies(self, backup: Backup) -> Iterator[OnlyCopy]:
+        """Yields the only copies that ``backup`` lists, except those that were given up. If the file of a listed backup has
+        disappeared, the newest earlier backup of the repository takes its place."""
+        numbers = self.numbers()
+        for copy in backup.only_copies or ():
+            if copy.number in numbers:
+                yield copy
+            elif not self.given_up(copy.number).exists():
+                for number, earlier in self.newest_first(copy.number):
+                    if saved := earlier.repositories.get(key := copy.repository):
+                        yield OnlyCopy(number, key, earlier.key_of(key), saved.position, copy.reason)
+                        break
+
+    def given_up(self, number: int) -> Path:
+        """Returns the file whose existence shows that a backup was removed on purpose."""
+        return (self.path / backup_file(number)).with_suffix(".given-up")
+
     def backup(self, number: int) -> Backup:
         """Raises ``Damaged``."""
         file = backup_file(number)
@@ -144,7 +211,7 @@ class Folder:
             with self._reading(file):
                 sealed = msgspec.json.decode((self.path / file).read_bytes(), type=_Sealed)
             if sealed.format > HIGHEST:
-                raise Damaged(file, f"has format {sealed.format}, which needs a newer version of gitquorum")
+                raise NewerFormat(file, f"has format {sealed.format}, which needs a newer version of gitquorum")
             if sha256(sealed.backup).hexdigest() == sealed.sha256:
                 backup = msgspec.json.decode(sealed.backup, type=Backup)
                 if not backup.tables:
@@ -254,16 +321,23 @@ def writing(path: Path) -> Iterator[Folder]:
             finally:
                 (path / "partial" / "file").unlink(missing_ok=True)
     except OSError as error:
-        advice = "make room, and run it again" if error.errno in (errno.ENOSPC, errno.EDQUOT) else "check the folder"
+        advice = _making_room(Folder(path)) if error.errno in (errno.ENOSPC, errno.EDQUOT) else "check the folder"
         raise CommandError(f"{path} cannot be written: {error.strerror}; earlier backups are intact; {advice}") from error
 
 
+def _making_room(folder: Folder) -> str:
+    if not (keep := len(folder.numbers()) // 2):
+        return "make room, and run it again"
+    return f"make room, and run it again; to remove old backups, run: gitquorum backup prune {folder.quoted} --keep {keep}"
+
+
 @contextmanager
-def reading(path: Path) -> Iterator[Folder]:
-    """Opens the folder without writing to it, so the disk may be read-only. Raises ``CommandError``."""
+def reading(path: Path, *, alone: bool = False) -> Iterator[Folder]:
+    """Opens the folder without writing to it, so the disk may be full or read-only. ``alone`` excludes all other commands.
+    Raises ``CommandError``."""
     if not (path / MARK).is_file():
         raise CommandError(f"{path} is not a backup folder: specify a folder created by gitquorum backup", Exit.NOT_FOUND)
-    with _locked(path, os.O_RDONLY, fcntl.LOCK_SH):
+    with _locked(path, os.O_RDWR, fcntl.LOCK_EX) if alone else _locked(path, os.O_RDONLY, fcntl.LOCK_SH):
         folder = Folder(path)
         if not folder.numbers():
             raise CommandError(f"{path} contains no completed backup", Exit.NOT_FOUND)

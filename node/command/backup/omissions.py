@@ -1,9 +1,14 @@
-"""Lists the items omitted by a restore, by comparing the saved access records with the cluster's records afterwards."""
+"""Lists the items omitted by a restore: it compares the saved access records with the cluster's records afterwards, and names
+the relations between repositories, which are never restored."""
 
 from collections.abc import Collection, Iterator, Mapping
 
 from node.access.hooks import PREFIX, patterns_of
+from node.catalog.recovery_edits import may_succeed
+from node.catalog.repositories import Lists
 from node.command.access.records import Record
+from node.command.backup.folder import Backup
+from node.protocol.model.ids import RepoId
 
 _ENTRIES = {
     "grants": "grant to",
@@ -22,6 +27,9 @@ _FLAGS = {
     "quota_bytes": "quota",
     "archive_lfs": "large files in archives",
     "lost_files": "accepted loss of large files",
+    "admin": "cluster admin flag",
+    "disabled": "disabled flag",
+    "team": "team",
 }
 
 
@@ -32,13 +40,32 @@ def omissions(
     patterns = {pattern for name in repositories for pattern in patterns_of(name)}
     for name, record in sorted(saved.items()):
         if name.startswith(PREFIX):
-            if name not in present and (accounts or not patterns.isdisjoint(record["repos"])):
-                yield f"webhook {name.removeprefix(PREFIX)}"
+            if record != present.get(name) and (accounts or not patterns.isdisjoint(record["repos"])):
+                yield f"webhook {name.removeprefix(PREFIX)}" + ": its saved settings" * (name in present)
         elif name in repositories:
             yield from _differences(name, record, present.get(name, {}))
         elif accounts and record.get("kind") in ("user", "group"):
             exists = present.get(name, {}).get("kind") == record["kind"]
             yield from _differences(name, record, present[name]) if exists else [f"{record['kind']} {name}"]
+
+
+def relations(backup: Backup, lists: Lists, restored: Mapping[RepoId, RepoId], *, trash: bool) -> Iterator[str]:
+    """Yields the parents, outposts and former names of the ``restored`` repositories, which maps saved IDs to present names."""
+    generated = set()
+    for key, name in restored.items():
+        creation, listing = backup.repositories[key].creation, lists.get(key)
+        parent = lists.get(creation.parent) if creation else None
+        recovered = creation and parent and parent.state == "abandoned" and may_succeed(key, creation.parent)
+        if recovered or (listing and listing.follows):
+            generated.add(key)  # the cluster chose this ID, so it is no former name
+        if creation and creation.parent and not recovered:
+            yield f"{name}: the record that it is a fork of {lists.name_of(creation.parent)}"
+        yield from (f"{name}: its outpost in {each.region}" for each in (listing.outposts if listing else ()))
+    for former, entry in lists.entries.items():
+        if (key := lists.id_of(former)) in restored and former != backup.key_of(key) and former not in generated:
+            yield f"{restored[key]}: the redirect from {former}"
+        if trash and entry.listing and entry.listing.state == "trash":
+            yield f"{lists.name_of(former)}: it was in the trash, which is not backed up"
 
 
 def _differences(name: str, saved: Record, present: Record) -> Iterator[str]:

@@ -11,10 +11,10 @@ import msgspec
 
 from node.access.records import REGISTER
 from node.catalog.repositories import ENTRY_PREFIX
-from node.command.backup.folder import Damaged, Folder, Saved, file_of
+from node.command.backup.folder import Backup, Damaged, Folder, Saved, file_of
 from node.crypto.keys import read_public, verify_by
 from node.protocol.messages import SnapshotPage
-from node.protocol.model.ids import NodeId, RefName, RepoId
+from node.protocol.model.ids import NodeId, Position, RefName, RepoId
 from node.protocol.model.refs import Ref, RefTable
 from node.protocol.model.register import Register
 from node.protocol.model.table import MODULUS, entry_hash
@@ -54,6 +54,18 @@ def pages_in(lines: Iterable[bytes]) -> Iterator[SnapshotPage]:
         yield from map(_PAGE.decode, lines)
     except (msgspec.DecodeError, UnicodeError) as error:
         raise HistoryRefused(f"the data is not a snapshot: {error}") from error
+
+
+def value_of(folder: Folder, backup: Backup, repository: RepoId) -> Register:
+    """Returns a repository of a backup. Raises ``Damaged``."""
+    return saved_value(folder, repository, backup.repositories[repository], backup.signers)
+
+
+def base_of(folder: Folder, saved: Saved) -> Position | None:
+    """Returns the position before the last change of a snapshot that has been verified."""
+    with (folder.path / file_of(saved.snapshot, "snapshot")).open("rb") as lines:
+        outline = next(pages_in(lines)).outline
+    return outline.entry.change.base if outline else None
 
 
 def saved_value(folder: Folder, repository: RepoId, saved: Saved, signers: Signers) -> Register:

@@ -14,6 +14,10 @@ from node.command.access.transfer import as_stored, difference
 IN_PROGRESS = "Restore in progress"
 
 
+def is_interim(record: Record) -> bool:
+    return record.get("about") == IN_PROGRESS
+
+
 class Protections:
     """Restores branch protection and related settings. Restored rules may refer only to roles and ``trusted`` names."""
 
@@ -34,8 +38,11 @@ class Protections:
         if self._final.get(name) and name not in self._present:
             self._write(name, {}, self._interim(name))
 
+    def is_unfinished(self, name: str) -> bool:
+        return is_interim(self._present.get(name, {}))
+
     def finish(self, name: str) -> None:
-        if self._final.get(name) and self._present.get(name, {}).get("about") == IN_PROGRESS:
+        if self._final.get(name) and self.is_unfinished(name):
             self._write(name, self._interim(name), self._final[name])
 
     def _interim(self, name: str) -> Record:

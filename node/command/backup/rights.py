@@ -4,12 +4,15 @@
 - **A new cluster** gets the saved records. It has no repositories of its own, and at most one account: an admin, who is kept.
 - **Any other cluster** keeps its records too. A repository is skipped if an account or group of that cluster would own it.
 
+After a rollback, the cluster that was backed up counts as any other, because it may have given a name to someone else since.
+``write_back`` replaces its records on request.
+
 Branch protection is restored on all three (``protection.py``).
 """
 
 import json
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
 
 from node.access.hooks import PREFIX
@@ -17,11 +20,13 @@ from node.access.records import REGISTER, name_of
 from node.access.ssh_keys import fingerprint_of_line
 from node.catalog.repositories import is_right
 from node.command.access.records import Record, change, records
-from node.command.access.transfer import as_stored, possible_of, steps_of
+from node.command.access.transfer import as_stored, difference, possible_of, steps_of
 from node.command.backup.folder import Backup, Folder
+from node.command.backup.identity import Identity, Relation, is_from
+from node.command.backup.notes import Notes
 from node.command.backup.objects import objects_of
 from node.command.backup.omissions import omissions
-from node.command.backup.proof import saved_value
+from node.command.backup.proof import value_of
 from node.command.backup.protection import Protections
 from node.command.backup.source import Source
 from node.command.client import get
@@ -33,20 +38,28 @@ class Rights:
     """Compares the saved access records with the cluster's, and restores them. Raises ``Damaged`` and ``CommandError``."""
 
     def __init__(
-        self, source: Source, folder: Folder, backup: Backup, *, trust_names: bool = False, moved: tuple[str, str] | None = None
+        self,
+        source: Source,
+        folder: Folder,
+        backup: Backup,
+        identity: Identity,
+        *,
+        trust_names: bool = False,
+        moved: tuple[str, str] | None = None,
     ) -> None:
         """``moved`` is the pair (saved name, new name) when a single repository is restored under a new name."""
         self._trust_names = trust_names
-        self._source = source
+        self._source, self._folder, self._backup, self._identity = source, folder, backup, identity
         self._unsure = set(map(backup.key_of, backup.unsure))
         self._listed = bool(backup.names)
-        self._saved = _saved(folder, backup)
+        self._saved = saved_records(folder, backup)
         if moved is not None:
             old, new = moved
             others = {name: record for name, record in self._saved.items() if name not in moved}
             self._saved = others | ({new: self._saved[old]} if old in self._saved else {})
             self._unsure = {RepoId(new)} if old in self._unsure else set()
-        closed = get(source.url, "/whoami").body.get("access") == "tokens"
+        self._caller = get(source.url, "/whoami").body
+        closed = self._caller.get("access") == "tokens"
         if self._saved and not closed:
             raise CommandError(
                 "the backup is from a cluster with access control, but this cluster has no access control", Exit.USAGE
@@ -68,7 +81,8 @@ class Rights:
         """The cluster's access records, except those that an earlier restore attempt wrote."""
 
     @property
-    def _is_new(self) -> bool:
+    def is_new(self) -> bool:
+        """Whether this is a new cluster, which gets the saved records."""
         return not self._same and len(self._own) <= 1 and all(record.get("admin") for record in self._own.values())
 
     @property
@@ -80,15 +94,15 @@ class Rights:
         """Returns the repository's owner on this cluster, if that account or group might not be the original owner."""
         owner = repository.partition("/")[0]
         record = self._present.get(owner)
-        harmless = self._same or self._is_new or record is None or record.get("admin") or record["kind"] == "removed"
+        harmless = self._same or self.is_new or record is None or record.get("admin") or record["kind"] == "removed"
         return "" if harmless or self._trust_names else owner
 
     def restore(self, restored: AbstractSet[str], other: str) -> str:
         """Restores the records, unless the cluster has accounts or a repository (``other``) of its own. Returns a summary."""
         if not self._saved:
             return "the backup has no accounts"
-        if not self._is_new or other:
-            own = "accounts" if not self._is_new else f"repositories ({other})"
+        if not self.is_new or other:
+            own = "accounts" if not self.is_new else f"repositories ({other})"
             return f"this cluster has {own} of its own, so no accounts or rights were restored"
         named = self._named()
         patch = {
@@ -105,10 +119,50 @@ class Rights:
             said.append(f"{name} exists here, so its old tokens do not work; run: gitquorum token create NAME --user {name}")
         return "; ".join(said)
 
+    def relation(self, number: int) -> Relation:
+        """Compares the cluster's accounts and rights with those of the backup, whose number is ``number``."""
+        if self._same or not self._saved:
+            return "ahead"
+        if not is_from(self._backup, self._source):
+            return "other"
+        written_at = Notes(self._folder).accounts_written_at(number)
+        if (written_at and self._source.has_committed(REGISTER.key, written_at)) or not self._lost(records(self._source.url)):
+            return "ahead"
+        found = self._source.snapshot(REGISTER.key)
+        is_behind = found is None or self._identity.relation(self._backup, REGISTER.key, found[0]) == "behind"
+        return "behind" if is_behind else "diverged"
+
+    def write_back(self) -> str:
+        """Replaces the cluster's accounts, groups, hooks and repository settings with the saved ones. Accounts, groups and
+        hooks that only the cluster has stay, and so does the caller's access. Returns a summary."""
+        patch = self._lost(present := records(self._source.url))
+        if (account := self._caller.get("account")) in patch:
+            own, label = patch.pop(account) or {}, self._caller["name"].rpartition("/")[2]
+            tokens = (own["tokens"] or dict.fromkeys(present[account]["tokens"])) if "tokens" in own else {}
+            patch[account] = {field: value for field, value in own.items() if field not in ("kind", "admin", "disabled")}
+            patch[account]["tokens"] = {each: token for each, token in tokens.items() if each != label}
+        for step in steps_of(patch, present):
+            change(self._source.url, step, "not all accounts and rights are restored", check_with="gitquorum user list")
+        return "; ".join([f"{len(patch)} records of accounts, groups, settings and hooks overwritten", *self._keys_left_out])
+
+    def _lost(self, present: Mapping[str, Record]) -> Record:
+        """Returns the merge patch that gives the cluster the saved records. It skips repositories that only share a name."""
+        there = set()
+        for key in self._backup.repositories:
+            name = self._backup.key_of(key)
+            differs = name not in self._unsure and self._wanted.get(name, {}) != present.get(name, {})
+            if differs and (found := self._source.named(name)) and self._identity.relation(self._backup, key, found) != "other":
+                there.add(name)
+        removed = {name for name, record in present.items() if record.get("kind") == "removed"}
+        wanted, _ = possible_of({name: {} for name in there} | self._wanted, there, removed | self._removed)
+        differing = {name: record for name, record in as_stored(wanted).items() if record != present.get(name, {})}
+        patch = {name: difference(present.get(name, {}), record) if record else None for name, record in differing.items()}
+        return patch | dict.fromkeys((self._removed & present.keys()) - removed)
+
     def left_out(self, restored: AbstractSet[str], *, accounts: bool) -> Iterator[str]:
         """Yields the items that were not restored. Call this method last. Set ``accounts`` when restoring a whole backup."""
         if accounts and self._listed and not self._same:
-            yield "the trash, redirects from former names, the nodes, and the settings for replicas and trash days"
+            yield "the nodes, the regions, and the settings for replicas, read replicas and trash days"
         if not self._saved:
             return
         yield from omissions(self._saved, records(self._source.url), restored, accounts=accounts)
@@ -148,10 +202,10 @@ class Rights:
         return {name for name, count in writes.items() if count > 2 or not self.protections.wrote(name)}
 
 
-def _saved(folder: Folder, backup: Backup) -> dict[str, Record]:
+def saved_records(folder: Folder, backup: Backup) -> dict[str, Record]:
     if REGISTER.key not in backup.repositories:
         return {}
-    register = saved_value(folder, REGISTER.key, backup.repositories[REGISTER.key], backup.signers)
+    register = value_of(folder, backup, REGISTER.key)
     oids = {name_of(tag): str(ref.oid) for tag, ref in register.refs.items() if is_right(tag)}
     with objects_of(folder, register) as objects:
         return dict(zip(oids, map(json.loads, objects.blobs(list(oids.values()))), strict=True))
@@ -160,6 +214,4 @@ def _saved(folder: Folder, backup: Backup) -> dict[str, Record]:
 def _is_same(source: Source, backup: Backup) -> bool:
     """Whether the cluster's history contains the saved access records. Names and keys can match even after a disk loss."""
     saved, found = backup.repositories.get(REGISTER.key), source.snapshot(REGISTER.key)
-    if saved is None or found is None or found[0].position.version < (version := saved.position.version):
-        return False
-    return next(source.changes(REGISTER.key, version - 1, version)).position == saved.position
+    return bool(saved and found and source.has_committed(REGISTER.key, saved.position))

@@ -3,7 +3,7 @@
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
-from functools import partial
+from functools import cached_property, partial
 from http import HTTPStatus
 from http.client import HTTPException, HTTPResponse, IncompleteRead
 from itertools import count
@@ -13,17 +13,18 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from node.command.backup.folder import Folder
+from node.command.backup.folder import Creation, Folder
 from node.command.backup.proof import value_in
-from node.command.client import LOCAL, NodeSilent, answer_of, authorization, connection_to, refuse, silence
+from node.command.client import LOCAL, NodeSilent, answer_of, authorization, connection_to, get, refuse, silence
 from node.command.disk_map import DiskMap, temporary_writes
 from node.command.output import CommandError, Exit
 from node.command.recovery.copies import all_copies, copies
 from node.protocol.levels import LOWEST
 from node.protocol.messages import SUMMARY_PAGE, SummaryPage
-from node.protocol.model.change import Change, PackRef
-from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.change import Change, ChangeKind, PackRef
+from node.protocol.model.ids import NodeId, Position, RepoId
 from node.protocol.model.lfs import LargeFile
+from node.protocol.model.names import RESTORE_KEY_PREFIX
 from node.protocol.model.register import Register
 from node.protocol.recovery.catch_up import HistoryRefused
 from node.service.repositories.snapshot_reports import LISTED, Signers
@@ -34,6 +35,7 @@ PAUSES_S = (0.0, 0.25, 1.0, 2.0)
 PIECE_BYTES = 256 * 1024
 IN_MEMORY_BYTES_MAX = 4 * 1024**2
 """A larger snapshot is received into a temporary file."""
+CREATION_DIGITS = 16
 
 Got = TypeVar("Got")
 
@@ -67,6 +69,11 @@ class Source:
     def level(self) -> int:
         """Asks the node for its cluster level. Nothing that the node has served so far needs a higher level."""
         return int(msgspec.json.decode(self._get("", "cannot read the cluster level", self._all)).get("level", LOWEST))
+
+    @cached_property
+    def cluster_id(self) -> str:
+        """Identifies the founding of the cluster. A rollback keeps it. It is empty if the node is older than 0.3.0."""
+        return str(get(self.url, "/health").body.get("cluster_id", ""))
 
     def repositories(self) -> Iterator[RepoId]:
         """Yields the id of every repository, even a deleted one. An id may repeat. If the cluster has no list of
@@ -155,6 +162,26 @@ class Source:
             for line in lines.splitlines():
                 yield msgspec.json.decode(line, type=Change)
                 since += 1
+
+    def has_committed(self, repository: RepoId, position: Position) -> bool:
+        """Whether the repository's history has this position, even if the repository was deleted later. The node must have
+        served a snapshot of the repository first, because only that makes it catch up."""
+        try:
+            line = self._get(f"/{repository}/changes?since={position.version - 1}&limit=1", repository, self._all)
+        except CommandError as error:
+            if error.code is Exit.NOT_FOUND:
+                return False
+            raise
+        return bool(line) and msgspec.json.decode(line, type=Change).position == position
+
+    def creation(self, register: Register) -> Creation:
+        """Reads the change that created the repository. Handovers and labels may precede it."""
+        name, versions = register.repository, range(register.deleted_at_version, register.position.version)
+        changes = (change for since in versions for change in self.changes(name, since, since + 1))
+        change = next(change for change in changes if change.kind is ChangeKind.CREATE)
+        key = change.requests[0].key or ""
+        restored_from = key.removeprefix(RESTORE_KEY_PREFIX).partition("-")[0] if key.startswith(RESTORE_KEY_PREFIX) else ""
+        return Creation(change.position.digest[:CREATION_DIGITS], restored_from, change.requests[0].parent)
 
     def copy(self, repository: RepoId, pack: PackRef, folder: Folder) -> bool:
         """Copies a pack and its index. Returns False if the node has replaced the pack, or if the node's copy is damaged."""

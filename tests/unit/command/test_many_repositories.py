@@ -12,7 +12,7 @@ from node.catalog.repositories import entry_tag
 from node.command.backup.folder import Backup, Saved, backup_file, file_of, writing
 from node.command.backup.objects import objects_of
 from node.command.backup.proof import value_in
-from node.command.backup.prune import prune
+from node.command.backup.prune import remove_old
 from node.command.backup.verify import verify
 from node.command.disk_map import DiskMap, TemporaryFileFailed
 from node.command.local.home import ClusterNode
@@ -60,8 +60,8 @@ def test_pruning_removes_nothing_if_the_temporary_folder_is_full(tmp_path, monke
         for _ in range(2):
             folder.add(Backup("now", SIGNERS, {}, {}, ()))
         monkeypatch.setattr(DiskMap, "__setitem__", fail)
-        with pytest.raises(CommandError, match=r"backup 2 is complete, but no old backup was removed: .* set TMPDIR"):
-            prune(folder, 1)
+        with pytest.raises(TemporaryFileFailed, match="set TMPDIR"):
+            remove_old(folder, 1)
         assert (folder.numbers(), list(folder.files())) == ([1, 2], [unneeded])
 
 
@@ -90,7 +90,7 @@ def test_a_large_backup_uses_separate_table_files_in_format_3(tmp_path, monkeypa
         for level, name in ((2, "acme/Web"), (3, "acme/old"), (3, "acme/new"), (3, "acme/new")):
             folder.add(Backup("now", SIGNERS, {NAME: saved}, {}, (), {NAME: name}), level)
         assert json.loads((tmp_path / backup_file(1)).read_bytes())["backup"]["names"] == {NAME: "acme/Web"}
-        assert prune(folder, 2) == [1, 2]
+        assert remove_old(folder, 2).removed == [1, 2]
         last = folder.backup(4)
         tables = [file_of(digest, "table") for digest in last.tables]
         assert (last.repositories, last.names) == ({NAME: saved}, {NAME: "acme/new"})

@@ -6,7 +6,7 @@ from hashlib import sha256
 import pytest
 
 from node.command.backup import backup as backing_up
-from node.command.backup import restore as restoring
+from node.command.backup import rebuild
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
 from node.command.client import request
@@ -58,7 +58,7 @@ def test_a_partial_restore_blocks_clones_and_can_be_resumed(node, monkeypatch, t
         return written(url, name, refs, pack, *others, **options)
 
     monkeypatch.setattr(pieces, "written", interrupted)
-    monkeypatch.setattr(restoring, "LARGE_BYTES", LIMIT_BYTES)
+    monkeypatch.setattr(rebuild, "LARGE_BYTES", LIMIT_BYTES)
     for protocol in (0, 2):  # the first run stops before sending any piece, and the second run after two pieces
         with pytest.raises(KeyboardInterrupt):
             restore(node.url, node.backup, Recorder(), only=[BIG], number=1)
@@ -71,7 +71,7 @@ def test_a_partial_restore_blocks_clones_and_can_be_resumed(node, monkeypatch, t
     assert backup(node.url, tmp_path / "second", None, Recorder())["unfinished"] == [BIG]
     with pytest.raises(CommandError, match="is incomplete, because"):
         mirror(node.url, BIG, tmp_path / "part.git", Recorder(), by_id=True)
-    with pytest.raises(CommandError, match="not restored; fix the errors"):
+    with pytest.raises(CommandError, match="not restored; run the commands above"):
         restore(node.url, node.backup, Recorder(), only=[BIG], number=2)
 
     assert restore(node.url, node.backup, Recorder(), only=[BIG], number=1)["restored"] == [BIG]

@@ -57,4 +57,4 @@ async def test_a_restore_suggests_a_working_command_if_a_name_is_taken(tmp_path,
         await new.create("acme/erased", {"name": "unrelated"})
         assert "another repository" in (await shell.run(f"restore '{folder}' --number 1 --only acme/erased", code=1)).err
         await shell.run(f"restore '{folder}' --number 1 --only acme/kept")
-        assert "it exists" in (await shell.run(f"restore '{folder}' --number 2 --only acme/kept")).out
+        assert "1 behind" in (await shell.run(f"restore '{folder}' --number 2 --only acme/kept", code=1)).out

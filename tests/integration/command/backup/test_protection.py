@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.command.backup import restore as restoring
+from node.command.backup import rebuild
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
 from tests.support.fakes.command_cluster import Recorder
@@ -57,7 +57,7 @@ def test_an_interrupted_restore_keeps_the_protection_rules_and_can_be_resumed(no
 
     node.do("DELETE", f"/repos/{WEB}")
     with monkeypatch.context() as patch:
-        patch.setattr(restoring, step, interrupt)
+        patch.setattr(rebuild, step, interrupt)
         with pytest.raises(KeyboardInterrupt):
             restore(node.url, node.backup, Recorder(), only=[WEB])
     assert "protected: push needs admin" in push_as_bob(node)

@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from node.command.backup.folder import Backup, Damaged, Folder, Saved, backup_file, file_of, reading, writing
 from node.command.backup.proof import saved_value
-from node.command.backup.prune import prune
+from node.command.backup.prune import remove_old
 from node.command.output import CommandError
 from node.crypto.keys import public_text
 from node.protocol.messages import HistoryEntry
@@ -123,11 +123,11 @@ def test_pruning_removes_nothing_while_a_retained_backup_is_damaged(tmp_path: Pa
     with writing(tmp_path) as folder:
         _, *kept = (file_of(add(folder, snapshot(at_ms=number)).snapshot, "snapshot") for number in range(3))
         (tmp_path / kept[0]).rename(tmp_path / "aside")
-        with pytest.raises(CommandError, match="no old backup was removed"):
-            prune(folder, 2)
+        with pytest.raises(CommandError, match="--give-up 2"):
+            remove_old(folder, 2)
         assert folder.numbers() == [1, 2, 3]
         (tmp_path / "aside").rename(tmp_path / kept[0])
-        assert (prune(folder, 2), set(folder.files())) == ([1], set(kept))
+        assert (remove_old(folder, 2).removed, set(folder.files())) == ([1], set(kept))
 
 
 def test_symbolic_links_in_the_folder_do_not_damage_other_files(tmp_path: Path) -> None:
@@ -139,7 +139,7 @@ def test_symbolic_links_in_the_folder_do_not_damage_other_files(tmp_path: Path) 
         (folder.path / "files/00").symlink_to(others[0].parent)
         (folder.path / "partial/file").symlink_to(others[0])
         add(folder, snapshot())
-        prune(folder, 1)
+        remove_old(folder, 1)
     assert [each.read_text() for each in others] == ["mine", "mine"]
 
 
