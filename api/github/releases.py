@@ -42,6 +42,8 @@ NAME_LENGTH_MAX = 255
 
 _BLANK_LETTERS = "\u115f\u1160\u3164\uffa0"
 """The fillers of Hangul, which are displayed as spaces."""
+_JOINERS = "\u200c\u200d"
+"""These invisible characters are part of the spelling in Persian and in Indic scripts. They never follow an ASCII character."""
 _NO_HASH = Digest("0" * 64)
 _Name = Annotated[str, Meta(max_length=NAME_LENGTH_MAX)]
 
@@ -183,6 +185,7 @@ def _file_name(given: str) -> str:
     marked = "."
     for char in given:
         is_kept = char in "_+@-" or category(char)[0] in ("LN" if marked[-1] == "." else "LMN")  # a mark needs a base
+        is_kept |= char in _JOINERS and not marked[-1].isascii()
         marked += char if is_kept and char not in _BLANK_LETTERS else "."
     if not 0 < len((name := re.sub(r"\.+", ".", marked).strip(".")).encode()) <= NAME_LENGTH_MAX:
         raise problem("invalid-request", f"Invalid asset name: must have a letter, and at most {NAME_LENGTH_MAX} bytes.")

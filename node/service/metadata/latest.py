@@ -8,7 +8,9 @@ from node.service.metadata.records import Release
 UNRANKED, LEGACY_DRAFT = 1, 2
 """The ranks of a release that is not published yet. Publishing treats them like ``make_latest`` true and legacy."""
 
-_VERSION = re.compile(r"(\d{1,30}(?:\.\d{1,30})*)(-[0-9A-Za-z.-]+)?(?:\+[0-9A-Za-z.-]+)?\Z", re.ASCII)
+_SUFFIXES = r"(-[0-9A-Za-z.-]+)?(?:\+[0-9A-Za-z.-]+)?\Z"
+_DOTTED = re.compile(r"(\d{1,30}(?:\.\d{1,30})+)" + _SUFFIXES, re.ASCII)
+_SINGLE = re.compile(r"(\d{1,30})" + _SUFFIXES, re.ASCII)
 
 
 def latest_of(releases: Iterable[Release]) -> Release | None:
@@ -42,5 +44,6 @@ def _is_newer(one: Release, other: Release) -> bool:
 
 def _version(tag: str) -> tuple[list[int], bool] | None:
     """Returns the numbers that end a tag such as ``app/v1.2.0``, and whether no suffix such as ``-rc1`` follows them."""
-    found = _VERSION.search(tag, max(tag.rfind("/"), tag.rfind("@"), 0))
+    start = max(tag.rfind("/"), tag.rfind("@"), 0)
+    found = _DOTTED.search(tag, start) or _SINGLE.search(tag, start)  # the 3 in s3-v1.2 is not the version
     return (list(map(int, found[1].split("."))), not found[2]) if found else None

@@ -179,6 +179,8 @@ def test_git_reaches_the_files_of_live_assets_and_deleting_frees_the_others(tmp_
         (["v1.0.0", "v2.0.0", "v1.0.1"], "v2.0.0", "v1.0.1"),
         (["v1.10.0", "v1.9.0"], "v1.10.0", "v1.9.0"),
         (["app2/v1.0", "app1/v2.0"], "app1/v2.0", "app2/v1.0"),
+        (["s3-v2.0.0", "s3-v1.0.1"], "s3-v2.0.0", "s3-v1.0.1"),
+        (["v10", "v9"], "v10", "v9"),
         (["1.0.0", "1.0.0-rc.2"], "1.0.0", "1.0.0-rc.2"),
         (["v3", "autumn", "spring"], "spring", "autumn"),
     ],

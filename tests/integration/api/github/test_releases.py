@@ -232,6 +232,7 @@ async def test_a_release_and_its_tag_are_one_change_and_a_refusal_changes_nothin
 
 async def test_releases_of_level_3_are_converted_unchanged_and_assets_keep_their_names(tmp_path):
     names = {"説明.pdf": "", "Gro\u0308ßen.csv": "", "हिन्दी.txt": "", "a\u202efdp.exe": "a.fdp.exe", '../\u3164"\u0301b\\': "b"}
+    names |= {"\u0646\u0631\u0645\u200c\u0627\u0641\u0632\u0627\u0631.zip": "", "app\u200d.zip": "app.zip"}
     async with site(tmp_path, access="open") as here:
         levels = here.cluster[A].journal.levels
         levels.current = replace(levels.current, active=3)
