@@ -157,11 +157,10 @@ class Repeats:
 
     async def _before(self, arrival: Arrival, replica: ReplicaHost) -> Outcome | None:
         """Searches this node's history before the push runs. For a new push, that needs no peer and no write to the disk."""
-        register, key = replica.register, arrival.key
-        if not (_has_new_value(arrival, register) or await self._journal.find_key(replica.repository, key, flush=False)):
+        if not await self._journal.find_key(replica.repository, arrival.key, flush=_has_new_value(arrival, replica.register)):
             return None
         with suppress(ReadUnavailable):  # run the push: if it is a repeat, it is either applied again or examined again
-            return await self._earlier(arrival, register)
+            return await self._earlier(arrival, await self._read(arrival))
         return None
 
     async def _may_be_for_previous_holder(self, arrival: Arrival, replica: ReplicaHost) -> bool:
@@ -193,7 +192,8 @@ class Repeats:
                     register = await self._read(arrival)
                     if earlier := await self._earlier(arrival, register):
                         return earlier
-                    if not any(report and report.pending for report in reports) and not _premature(arrival, failure, register):
+                    pending = any(report and report.pending for report in reports)
+                    if not pending and (all(reports) or not _premature(arrival, failure, register)):
                         break
                     await asyncio.sleep(PAUSE_S)
             if not (self._may_be_unseen(arrival, reports, transient) or _may_be_elsewhere(arrival, reports, register)):
@@ -216,8 +216,7 @@ class Repeats:
     async def _with_earlier_refs(self, arrival: Arrival, outcome: Outcome) -> Outcome:
         """Removes the rejections of refs that an earlier copy has written. The two copies passed different checks."""
         with suppress(NodeError):
-            register = (await self._registry.get(arrival.name.key)).register
-            search = await self._search(register, arrival.key, without=outcome.txn)
+            search = await self._search(await self._read(arrival), arrival.key, without=outcome.txn)
             if search.found and not search.moved_back_at:
                 written = {update.ref for update in search.found[1].updates}
                 return replace(outcome, rejections=tuple(each for each in outcome.rejections if each[0] not in written))
@@ -229,6 +228,7 @@ class Repeats:
 
     async def _earlier(self, arrival: Arrival, register: Register) -> Outcome | None:
         """Returns the outcome for a repeat of a push that was committed up to ``register``, and ``None`` for any other push.
+        ``register`` must come from a linearizable read: a lagging copy may not show that the refs were moved back (D2).
 
         Raises:
             ReadUnavailable: this node cannot tell. Running the push does no harm, but its refusal would prove nothing.
@@ -244,7 +244,8 @@ class Repeats:
             if search.found is None or not self._may_query:
                 raise ReadUnavailable("an identical push was committed before")
             version = search.found[0].change.position.version
-            if not (search.same_voters and all(report and report.forgotten_to < version for report in reports)):
+            remembered = all(report and report.forgotten_to < version for report in reports)
+            if not (remembered and search.same_voters) or _has_other_end(arrival.name):
                 return _unknown(f"an identical push was committed as version {version}, and its refs were moved back")
             if not shown:
                 return None  # this client pushes without reading the refs, so its silence proves nothing
@@ -321,11 +322,20 @@ def _premature(arrival: Arrival, failure: Outcome | NodeError, register: Registe
         return False
     draft = Draft(register.refs, register.head)
     updates, _ = select(arrival.commands, HIGHEST, client=True)
-    return not any(map(draft.refuses, updates))
+    for update in sorted(updates, key=lambda update: not update.deletes):
+        if draft.refuses(update):
+            return False
+        draft.apply(update)
+    return bool(updates)
 
 
 def _has_new_value(arrival: Arrival, register: Register) -> bool:
     return any(_value(register, command.ref) == command.new for command in arrival.commands)
+
+
+def _has_other_end(name: RepositoryName) -> bool:
+    """Whether an outpost or its home serves the same name, with other voters and another history."""
+    return isinstance(name, Resolved) and (name.has_outposts or name.outpost is not None)
 
 
 def _may_be_elsewhere(arrival: Arrival, reports: Sequence[PushReport | None], register: Register) -> bool:
@@ -334,7 +344,7 @@ def _may_be_elsewhere(arrival: Arrival, reports: Sequence[PushReport | None], re
     name = arrival.name
     if not isinstance(name, Resolved):
         return False
-    if (name.has_outposts or name.outpost is not None) and _has_new_value(arrival, register):
+    if _has_other_end(name) and _has_new_value(arrival, register):
         return True
     return name.key != name.asked.key and all(report and not report.advertised for report in reports)
 

@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 
 from node.access.rules import Credential
+from node.catalog.repositories import Resolved
 from node.ports.errors import Busy, PreReceiveFailed
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.levels import Levels
@@ -288,3 +289,36 @@ async def test_a_repeat_is_not_written_to_the_next_holder_of_the_name(way):
         assert not (await cluster[C].service.reads.read(new, Consistency.LINEARIZABLE)).refs
         await advertise(C, "acme/web")
         assert (await cluster.send(B, CREATE, name=new, proxied=True)).kind is COMMITTED
+
+
+@pytest.mark.parametrize("level", [3, 4])
+@simulated
+async def test_a_node_that_has_missed_the_move_back_does_not_take_a_new_push_for_a_repeat(level):
+    async with Cluster(level) as cluster:
+        await cluster.git_push(A, CREATE)
+        await cluster.read(C)
+        lose(cluster, lambda _, to, message: to == C and isinstance(message, Prepare | Commit))
+        await cluster.git_push(A, DELETE)
+        await cluster.advertise(A)
+        assert (await cluster[C].replica()).register.position.version == 3
+        lose(cluster)
+        assert (await cluster.send(C, CREATE, proxied=True)).position.version == 5
+
+
+@simulated
+async def test_a_moved_back_ref_is_left_alone_if_an_outpost_may_have_advertised_it():
+    async with Cluster() as cluster:
+        name = Resolved(NAME.owner, NAME.name, NAME.key, NAME, has_outposts=True)
+        await cluster.git_push(A, CREATE)
+        await cluster.git_push(A, DELETE)
+        assert (await cluster.send(B, CREATE, name=name)).kind is UNKNOWN
+        await cluster.advertise(A)
+        assert (await cluster.send(B, CREATE, name=name)).position.version == 5
+
+
+@pytest.mark.parametrize("level", [3, 4])
+@simulated
+async def test_refs_that_conflict_with_each_other_are_refused_behind_a_proxy(level):
+    async with Cluster(level) as cluster:
+        below = Command(f"{TOPIC}/more", oid(0), oid(7))
+        assert (await cluster.send(B, CREATE, below, atomic=True, proxied=True)).kind is REJECTED
