@@ -14,10 +14,11 @@ from api.github.pushes import require_committed
 from api.github.request import PREFIX, ApiRequest, from_terraform
 from api.github.settings import fixed
 from api.problems import Problem, problem
-from node.access.records import Group
+from node.access.records import Group, RecordRefused
 from node.access.rules import CLUSTER, Right
 from node.config import Config
 from node.hooks import github
+from node.ports.errors import QuotaExceeded
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import RepositoryName, check_owner
 from node.protocol.model.register import Register
@@ -121,9 +122,10 @@ async def create(req: ApiRequest) -> Response:
     new = _created(req, name, await req.service.names.create(name, by=req.by, head=None, key=None))
     try:
         await _initialize(new, name, asked)
-    except Problem as error:
+    except (Problem, QuotaExceeded, RecordRefused) as error:
         await new.read_repository()
-        if error.kind.status < 500 and not new.register.refs:  # a refused request must leave no repository
+        is_refused = not isinstance(error, Problem) or error.kind.status < 500
+        if is_refused and not new.register.refs:  # a refused request must leave no repository
             await req.service.names.delete(await new.target(), by=req.by, key=None)
         raise
     await new.read_repository()
