@@ -11,6 +11,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
 from tests.support.in_process.forwarding import forwarding_site
+from tests.support.in_process.git_node import git
 from tests.support.in_process.git_server import CLIENT_ENVIRONMENT
 from tests.support.in_process.runtime import OPERATOR
 
@@ -48,10 +49,12 @@ async def balancer(site, first, then, meanwhile):
 
 
 async def test_git_is_told_the_truth_about_a_push_that_it_sent_twice(tmp_path, monkeypatch):
-    async def git_push(port, *arguments, name=WEB, token=""):
+    async def git_push(port, *arguments, name=WEB, token="", proxied=False):
         url = f"http://x:{token or ada.token}@127.0.0.1:{port}/{name}.git"
         process = await asyncio.create_subprocess_exec(
-            *("git", "-c", f"http.extraHeader=Host: {URL(site.url(outsider)).raw_authority}", "push", url, *arguments),
+            *("git", "-c", f"http.extraHeader=Host: {URL(site.url(outsider)).raw_authority}"),
+            *(("-c", "http.extraHeader=Via: 1.1 proxy") if proxied else ()),
+            *("push", url, *arguments),
             cwd=site.client(WEB),
             env={**os.environ, **CLIENT_ENVIRONMENT},
             stderr=asyncio.subprocess.PIPE,
@@ -67,6 +70,10 @@ async def test_git_is_told_the_truth_about_a_push_that_it_sent_twice(tmp_path, m
         assert f"version {before + 1} committed" in said, said
         assert (await read()).position.version == before + changes
         return code, said
+
+    def commit(message):
+        author = "-c", "user.name=Ada", "-c", "user.email=ada@example.org"
+        return git(*author, "commit-tree", "-p", "main", "-m", message, "main^{tree}", cwd=site.client(WEB)).decode().strip()
 
     async def delete_topic():
         assert (await git_push(direct, ":topic"))[0] == 0
@@ -86,6 +93,23 @@ async def test_git_is_told_the_truth_about_a_push_that_it_sent_twice(tmp_path, m
 
         code, said = await twice(voters[0], voters[1], "main:refs/heads/kept", "main:refs/replace/x")
         assert (code, said.count("remote rejected"), said.count("new branch")) == (1, 1, 1), said
+
+        async def restrict(settings):
+            await site.edit({WEB: settings})
+            for box in site.cluster.boxes.values():
+                await box.service.access.refresh()
+
+        await site.edit({"bob": {"kind": "user"}})
+        protect = partial(restrict, {"protect": {"refs/heads/frozen*": {"push": ["bob"]}}})
+        assert (await twice(voters[0], voters[1], "main:refs/heads/frozen", meanwhile=protect))[0] == 0
+        fill = partial(restrict, {"quota_bytes": 1})
+        assert (await twice(voters[1], voters[2], f"{commit('fits')}:refs/heads/fits", meanwhile=fill))[0] == 0
+        for refspec, reason in (("main:refs/heads/frozen2", "protected"), (f"{commit('more')}:refs/heads/more", "quota")):
+            said = (await git_push(direct, refspec, proxied=True))[1]
+            assert "[remote rejected]" in said, said
+            assert reason in said
+            assert "unknown" not in said
+        await restrict({"quota_bytes": None})
 
         async def unknown(*_, **__):
             return Outcome(OutcomeKind.UNKNOWN, "t9", reason="quorum not reached")
