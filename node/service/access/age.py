@@ -42,10 +42,20 @@ class AccessAge:
     def time(self) -> Now:
         """Returns the bounds for credentials: the cluster's if it has any, or else those of a resumed confirmation."""
         now = self._clock.bounds()
-        if now.known or self._resumed_ms is None or not self.acceptable:
+        if now.known:
+            return self._after_sleep(now) if self._long else now
+        if self._resumed_ms is None or not self.acceptable:
             return now
         earliest_ms, latest_ms = (each + 1000 * self._clock.instant().boot_s for each in self._resumed_ms)
-        return Now.between(earliest_ms, now.best_ms, max(latest_ms, now.best_ms))
+        return Now.between(earliest_ms, now.best_ms, max(latest_ms, now.best_ms, self._clock.among_known().latest_ms))
+
+    def _after_sleep(self, now: Now) -> Now:
+        """The readings of silent peers lag if the boot clock has stood still since the last confirmation (B2)."""
+        if (asked_at := self._confirmation.asked_at) is None:
+            return now
+        instant = self._clock.instant()
+        slept_ms = int(1000 * ((instant.wall_s - asked_at.wall_s) - (instant.boot_s - asked_at.boot_s)))
+        return now._replace(latest_ms=max(now.latest_ms, min(self._clock.own_ms(), now.latest_ms + slept_ms)))
 
     async def renew(self, asked_at: Instant, version: int) -> None:
         """Record that a majority, queried at ``asked_at``, has confirmed ``version``. A wrong clock stores no stamp."""

@@ -41,7 +41,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import EMPTY
 from node.protocol.model.register import Register
-from node.protocol.model.times import Now
+from node.protocol.model.times import END_MS, Now
 from node.protocol.reads.staleness import Instant
 from node.protocol.unset import UNSET, Unset
 from node.replica.parts import ClusterView, Environment, Storage
@@ -132,14 +132,23 @@ class Access:
         Only Git LFS accepts ``tickets``."""
         if not secret:
             return Credential()
+        if not (secret.startswith((lfs_tickets.PREFIX, operators.PREFIX)) or logins.is_jwt(secret)):
+            return Credential.of(secret)
+        by = await self._credential(secret, time := self.time, tickets)
+        if by.flaw and time.known and not self._env.clock.bounds().known:
+            # No majority backs this latest time, so it cannot prove that a secret is from the future.
+            return await self._credential(secret, time._replace(latest_ms=END_MS), tickets)
+        return by
+
+    async def _credential(self, secret: str, time: Now, tickets: bool) -> Credential:
         if tickets and secret.startswith(lfs_tickets.PREFIX):
-            return lfs_tickets.credential(secret, self._env.config.cluster, self.time, self._env.signer.verify)
+            return lfs_tickets.credential(secret, self._env.config.cluster, time, self._env.signer.verify)
         if secret.startswith(operators.PREFIX):
             config, signer = self._env.config, self._env.signer
             called = request.via if (request := current()) and request.via else config.me
-            return operators.credential(secret, config.cluster, called, self.time, signer.verify)
+            return operators.credential(secret, config.cluster, called, time, signer.verify)
         if logins.is_jwt(secret):
-            return await self.issuers.credential(secret, self.time)
+            return await self.issuers.credential(secret, time)
         return Credential.of(secret)
 
     def ticket(self, credential: Credential, repository: RepoId, right: Right) -> str:

@@ -237,3 +237,46 @@ async def test_requests_are_forwarded_while_the_clocks_disagree(days):
         for sender, to in ((A, B), (B, A)):
             signature, txn = cluster[sender].service.routing.sign(to, b"request")
             assert cluster[to].service.routing.verify(signature, b"request") == (sender, txn)
+
+
+async def restarted_without_majority(cluster, *nodes):
+    """Restarts only these nodes, six hours later. The clock of B has stood still meanwhile."""
+    await cluster.settle(30)
+    for node in cluster.nodes:
+        await cluster[node].crash()
+        cluster[node].clock.ahead_ms = 0 if node == B else DAY_MS // 4
+    cluster.grace_s = 1.0
+    for node in nodes:
+        await cluster[node].start()
+        await cluster.settle(10)
+    assert not clock_of(cluster[B]).bounds().known
+
+
+@simulated
+async def test_a_peer_that_starts_later_keeps_a_slow_node_from_accepting_an_expired_token():
+    nodes = (A, B, C, "node-4", "node-5")
+    async with InProcessCluster(nodes, access="tokens", access_max_age_s=86_400, **SLOW_HEARTBEATS) as cluster:
+        expired, valid = await token(cluster, "a", minutes=60), await token(cluster, "b", 30)
+        await restarted_without_majority(cluster, B, A)
+        assert [await ruling(cluster[B], by) for by in (expired, valid)] == [Ruling.UNKNOWN, Ruling.ALLOWED]
+
+
+@simulated
+async def test_a_slow_node_that_restarts_alone_does_not_reject_a_new_secret():
+    async with InProcessCluster(access="tokens", access_max_age_s=86_400, **SLOW_HEARTBEATS) as cluster:
+        await token(cluster, "a")
+        await restarted_without_majority(cluster, B)
+        secret = operators.secret("gitquorum", A, cluster[A].clock.wall_ms() // 1000, cluster.signers[A].sign)
+        assert await ruling(cluster[B], await cluster[B].service.access.credential(secret)) is Ruling.UNKNOWN
+
+
+@simulated
+async def test_a_machine_that_sleeps_during_a_partition_does_not_accept_an_expired_token():
+    async with InProcessCluster(access="tokens", access_max_age_s=86_400, **SLOW_HEARTBEATS) as cluster:
+        expired, valid = await token(cluster, "a", minutes=60), await token(cluster, "b", 30)
+        await cluster.settle(30)
+        for node in (A, C):
+            await cluster[node].crash()
+        cluster[B].clock.ahead_ms = DAY_MS // 4  # the boot clock, which advances the peers' readings, has stood still
+        await cluster.settle(10)
+        assert [await ruling(cluster[B], by) for by in (expired, valid)] == [Ruling.UNKNOWN, Ruling.ALLOWED]
