@@ -121,7 +121,7 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
         optional(gauge("certificate_end_timestamp_seconds", "When this node's TLS certificate expires. Absent without one.")),
         gauge("clock_seconds", "The current time on this node's clock."),
         gauge(
-            "clock_skew_seconds", "How far this node's clock is ahead of the median of all members. Negative if it is behind."
+            "clock_skew_seconds", "How far this node's clock is ahead of a majority of the members. Negative if it is behind."
         ),
     ),
     "Limits": (

@@ -1,9 +1,10 @@
 """Checks that the nodes' clocks agree, and that each node knows enough of them to tell the time."""
 
 from collections.abc import Mapping
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Any
 
+from node.access.operators import VALID_S
 from node.command.doctor.check import Check, Statuses
 
 SKEW_S_MAX = 5
@@ -21,6 +22,23 @@ def clocks_agree(statuses: Statuses) -> list[Check]:
         if "clock_offsets_s" in health and _is_undecided(health):
             undecided[node.id] = health
     return [*found, _why_undecided(undecided)] if undecided else found
+
+
+def details_withheld(node: str, health: Mapping[str, Any]) -> Check | None:
+    """Explains a reduced health report if the clocks can have caused it, by making the node refuse a valid credential."""
+    if "time" not in health:  # nodes before 0.5.0
+        return None
+    skipped = "it showed no details, so most checks were skipped"
+    if time := health["time"]:
+        earliest, latest = (datetime.fromisoformat(time[bound]) for bound in ("earliest", "latest"))
+        if (latest - earliest).total_seconds() <= VALID_S:
+            if abs(offset_s := (datetime.now(UTC) - latest).total_seconds()) <= VALID_S:
+                return None
+            detail = f"this machine's clock is {_offset(offset_s)} the time of {node}; {skipped}"
+            return Check("clock", "problem", detail, "on this machine: timedatectl set-ntp true")
+    detail = f"{node} cannot tell the time, and may refuse valid credentials; {skipped}"
+    fix = f"start the nodes that are down; {_SYNCHRONIZE}; for details, run doctor in the folder of {node}"
+    return Check("clock", "problem", detail, fix)
 
 
 def _is_undecided(health: Mapping[str, Any]) -> bool:

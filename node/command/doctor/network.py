@@ -6,6 +6,7 @@ from contextlib import suppress
 from node.command.client import NodeSilent, get, request
 from node.command.cluster.status import REQUEST_TIMEOUT_S
 from node.command.doctor.check import Check, Statuses
+from node.command.doctor.clocks import details_withheld
 from node.command.local.home import Home
 from node.command.remote import trust
 from node.common.text.files import read_toml
@@ -89,7 +90,8 @@ def identities(statuses: Statuses) -> list[Check]:
                 f"{node.id} reports '{health['status']}' and shows details only to cluster admins: most checks were skipped"
             )
             fix = "run doctor with a cluster admin's token, or in a node's folder"
-            checks.append(Check("access", "note" if health["status"] == "ok" else "problem", detail, fix))
+            by_rights = Check("access", "note" if health["status"] == "ok" else "problem", detail, fix)
+            checks.append(details_withheld(node.id, health) or by_rights)
         elif health.get("node_id", node.id) != node.id:
             detail = f"{health['node_id']} answers at {node.url} instead of {node.id}"
             checks.append(Check("nodes", "problem", detail, "use each node's own URL, not that of a load balancer"))

@@ -1,13 +1,14 @@
 """What clients and operators see on a node whose clocks cannot decide."""
 
 import json
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 
 from node.access.rules import UNDECIDED_EXPIRY
 from node.command.doctor.clocks import clocks_agree
+from node.command.doctor.network import identities
 from node.command.local.home import ClusterNode
 from node.protocol.model.times import END_MS, Now
 from node.service.access import authorizer
@@ -78,6 +79,26 @@ async def test_doctor_names_the_clocks_that_keep_a_node_from_deciding(tmp_path):
         assert check.detail.startswith(f"{A}, {B} cannot tell the time")
         assert f"{B} is 500 days ahead of {A}; {A} does not hear {C}" in check.detail
         assert check.fix == f"start {C}, or restore the connection; on each node's machine: timedatectl set-ntp true"
+
+
+@pytest.mark.parametrize(
+    ("days", "detail"),
+    [
+        ((0, 0), "only to cluster admins"),
+        ((0, 500), "cannot tell the time"),
+        (None, "cannot tell the time"),
+        ((-500, -500), "this machine's clock is 500 days ahead of"),
+    ],
+)
+async def test_doctor_blames_the_clocks_if_they_can_have_hidden_a_nodes_details(tmp_path, days, detail):
+    async with site(tmp_path) as here:
+        now_ms = int(1000 * datetime.now(UTC).timestamp())
+        earliest_ms, latest_ms = (now_ms + each * DAY_MS for each in days) if days else (0, END_MS)
+        here.cluster[A].runtime.env.clock.bounds = lambda: Now.between(earliest_ms, now_ms, latest_ms)
+        health = json.loads((await ask(here.apps[A], "GET", "/health")).body)
+        (check,) = identities({ClusterNode(A, 0, Path()): {"health": health}})
+        assert detail in check.detail
+        assert ("token" in check.fix) == (days == (0, 0))
 
 
 async def test_the_last_day_of_a_key_is_counted_from_the_clusters_time(tmp_path, capsys):
