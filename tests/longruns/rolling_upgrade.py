@@ -57,6 +57,8 @@ class Plan:
     """How many pushes each running node must acknowledge after a node has stopped or started."""
     pause_s: float
     """The pause between two writes of one client."""
+    idle_pause_s: float = 0
+    """A further pause while no check waits for writes. Without it, a slow machine would write and check much more."""
     broker: str = "direct"
     grown: bool = False
 
@@ -68,7 +70,9 @@ FULL = Plan(
     progress=10,
     pause_s=0.5,
 )
-SHORT = Plan(("upgrade", "go_back", "upgrade_again", "finalize"), going_back=(1,), pushers=3, progress=2, pause_s=0.3)
+SHORT = Plan(
+    ("upgrade", "go_back", "upgrade_again", "finalize"), going_back=(1,), pushers=3, progress=2, pause_s=0.2, idle_pause_s=4
+)
 
 
 class Load:
@@ -78,6 +82,7 @@ class Load:
         self.up = NODES
         self.pushes, self.publishers = [], publishers
         self._cluster, self._plan, self._stop, self._clients = cluster, plan, threading.Event(), []
+        self._awaited = threading.Event()
 
     @contextmanager
     def running(self):
@@ -88,18 +93,24 @@ class Load:
                 yield self
             finally:
                 self._stop.set()
+                self._awaited.set()
                 for client in self._clients:
                     client.result()
 
+    def _pause(self):
+        """Waits for a client's next write. Returns false if the client must stop."""
+        self._awaited.wait(self._plan.idle_pause_s)
+        return not self._stop.wait(self._plan.pause_s)
+
     def _publish(self, publisher):
-        while not self._stop.wait(self._plan.pause_s):
+        while self._pause():
             pushed = (each for name, each in reversed(self.pushes) if name == publisher.name and each.fate is Fate.ACKNOWLEDGED)
             if newest := next(pushed, None):
                 publisher.write(self.up, newest.new)
 
     def _push(self, number):
         name, tip = REPOSITORIES[number % len(REPOSITORIES)], ZERO
-        while not self._stop.wait(self._plan.pause_s):
+        while self._pause():
             word, up = os.urandom(8).hex(), self.up
             if tip == ZERO:
                 ref = f"refs/heads/{word}"
@@ -129,7 +140,9 @@ class Load:
 
     def _wait(self, condition, what):
         """Like ``wait``, but fails at once if a client has failed."""
+        self._awaited.set()
         wait(lambda: any(each.done() and each.result() for each in self._clients) or condition(), PATIENCE_S, what, 0.1)
+        self._awaited.clear()
 
 
 def gitquorum(python, home, *arguments, code=0):
