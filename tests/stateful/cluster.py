@@ -1,0 +1,178 @@
+"""A cluster of three nodes, as its users and its operator reach it: by HTTP, by commands, and by its folder and its clocks."""
+
+import errno
+import json
+import os
+import shutil
+import subprocess
+import tempfile
+import time
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from unittest.mock import patch
+
+from node.command.local.home import Home
+from tests.longruns.accidents.deployment import Deployment, Violation
+from tests.longruns.accidents.seed import IN_MEMORY
+from tests.longruns.accidents.shortcuts import shortcuts
+from tests.stateful.disks import DiskSimulation
+from tests.stateful.limits import SETTINGS, small_limits
+
+NODES = ("node-1", "node-2", "node-3")
+SETTLE_S = 3.0
+"""The time in which the nodes notice a change of their peers."""
+
+
+@dataclass(frozen=True)
+class Answer:
+    status: int
+    body: bytes
+
+    @property
+    def ok(self):
+        return 200 <= self.status < 300
+
+    @property
+    def json(self):
+        return json.loads(self.body or b"null")
+
+    def __str__(self):
+        return f"{self.status} {self.body[:400].decode(errors='replace')}"
+
+
+@contextmanager
+def new_cluster():
+    with (
+        tempfile.TemporaryDirectory(prefix="stateful-", dir=IN_MEMORY) as folder,
+        shortcuts(SETTINGS),
+        small_limits(),
+        DiskSimulation(Home(Path(folder) / "cluster")).running() as simulation,
+    ):
+        yield Cluster(simulation)
+
+
+class Cluster(Deployment):
+    """At most one node is stopped, and at most one has a wrong clock."""
+
+    def __init__(self, simulation):
+        super().__init__(simulation.home)
+        self.folder = simulation.home.folder.parent
+        """The folder that holds the cluster's own folder and the backups."""
+        self.stopped = self.skewed = ""
+        self._simulation = simulation
+        self._token, self._nodes = "", {}
+
+    def found(self):
+        """Starts a new cluster. The clients' token never expires, because years may pass."""
+        self.must("up", "--broker", "direct", "--admin", "ada")
+        self._nodes = {node.id: node for node in self.nodes}
+        self._token = self.must("token", "create", "test", "--user", "ada", "--may", "all", "--days", 0, "--json").json["token"]
+
+    def found_again(self):
+        """Erases all nodes, and starts an empty cluster in their place."""
+        self.correct_clock()
+        self.must("down", "--purge", "--yes")
+        self.stopped = ""
+        self.found()
+
+    def call(self, node, method, path, body=None, headers=None):
+        """Sends a request with the token of a cluster admin. A body other than bytes is sent as JSON."""
+        headers = {"Authorization": f"Bearer {self._token}", "Content-Type": "application/json", **(headers or {})}
+        sent = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
+        status, _, received = self.request(self._nodes[node], method, path, sent, headers)
+        answer = Answer(status, received)
+        if method != "GET" and not path.endswith("git-upload-pack"):
+            shown = "" if isinstance(body, bytes) else (sent or b"")[:120].decode()
+            self.record(f"{node}: {method} {path} {shown} -> {status if answer.ok else answer}")
+        return answer
+
+    @property
+    def serving(self):
+        return [node for node in NODES if node != self.stopped]
+
+    @property
+    def reliable(self):
+        """The running nodes whose clocks are right."""
+        return [node for node in self.serving if node != self.skewed]
+
+    def operate(self, *arguments):
+        """Runs a command. An operator's credential expires, so a majority of good clocks must be running."""
+        if self.skewed:
+            self.start_node()
+        with patch.dict(os.environ, GITQUORUM_NODE=self.reliable[0]):
+            return self.run(*arguments)
+
+    def check_logs(self):
+        if errors := self._simulation.errors + self._simulation.loop.problems:
+            raise Violation(f"a node had an internal error: {errors[0]}")
+
+    # ------------------------------------------------------------ faults
+
+    def stop_node(self, node):
+        self.start_node()
+        self.must("kill", node)
+        self.stopped = node
+        time.sleep(SETTLE_S)
+
+    def start_node(self):
+        if self.stopped:
+            self.must("start", self.stopped)
+            self.stopped = ""
+            time.sleep(SETTLE_S)
+
+    def restart_node(self, node):
+        self.must("kill", node)
+        self.must("start", node)
+        time.sleep(SETTLE_S)
+
+    def set_clock(self, node, ahead_s):
+        self.correct_clock()
+        self.record(f"the clock of {node} is {ahead_s:+,} s off")
+        self._simulation.clocks[node].ahead_ms, self.skewed = ahead_s * 1000, node
+
+    def correct_clock(self):
+        if self.skewed:
+            self.record(f"the clock of {self.skewed} is right again")
+            self._simulation.clocks[self.skewed].ahead_ms, self.skewed = 0, ""
+            time.sleep(2 * SETTLE_S)
+
+    def skip_time(self, seconds):
+        """Advances all clocks at once, because simulating the heartbeats of a year would take a day."""
+        self.record(f"{seconds:,} s pass")
+        self._simulation.loop.jump(seconds)
+        time.sleep(SETTLE_S)
+
+    @contextmanager
+    def shut_down(self):
+        """Stops all nodes, and starts them afterwards."""
+        self.correct_clock()
+        self.must("down")
+        yield
+        self.must("up")
+        self.stopped = ""
+        time.sleep(SETTLE_S)
+
+    @contextmanager
+    def full_disk(self, folder, free_bytes):
+        """Lets the folder grow by only ``free_bytes``. A file that does not fit fails when it is synced."""
+        capacity_bytes, fsync = _size_of(folder) + free_bytes, os.fsync
+
+        def sync(descriptor):
+            path = Path(os.readlink(f"/proc/self/fd/{descriptor}"))
+            if path.is_relative_to(folder) and path.is_file() and _size_of(folder) > capacity_bytes:
+                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+            fsync(descriptor)
+
+        self.record(f"the disk of {folder.name} has room for {free_bytes:,} bytes")
+        with patch.object(os, "fsync", sync):
+            yield
+
+    def copy_folder(self, source, target):
+        """Replaces a folder with a copy of another, as the manual's cold copies do."""
+        shutil.rmtree(target, ignore_errors=True)
+        subprocess.run(["cp", "-a", source, target], check=True)
+
+
+def _size_of(folder):
+    return sum(file.stat().st_size for file in folder.rglob("*") if file.is_file())

@@ -1,0 +1,162 @@
+"""Extends the simulation of ``tests/longruns/accidents`` with the real journal and real git storage.
+
+Simulated time must stand still while a node works. So every job for a thread or a worker process runs on the event loop, and
+the loop waits for git's processes before it advances the time. A busy machine therefore causes no timeout.
+"""
+
+import asyncio
+import math
+import subprocess
+import time
+from concurrent.futures import Executor, Future
+from contextlib import ExitStack, contextmanager, suppress
+from queue import Empty
+from types import SimpleNamespace
+from unittest.mock import patch
+
+from api.github.request import rest_workers
+from node import serve
+from node.ports.errors import StorageError
+from node.storage import threads
+from node.storage.access_stamp import AccessStampFile
+from node.storage.git import memory
+from node.storage.git.store import DiskObjects
+from node.storage.hook_marks import SqliteMarks
+from node.storage.journal import group_commit
+from node.storage.journal.journal import SqliteJournal
+from node.workers import git, pool, worker
+from tests.longruns.accidents.machine import Machine, serving
+from tests.longruns.accidents.simulation import SerialLoop, Simulation
+from tests.support.fakes.fakes import LoopClock
+from tests.support.in_process import runtime
+
+GIT_S = 120.0
+"""The real time after which a silent git process counts as hung."""
+
+_real_sleep = time.sleep
+
+
+class DiskSimulation(Simulation):
+    """Nodes that keep everything in their data directories."""
+
+    def __init__(self, home):
+        super().__init__(home, DiskMachine, _GitLoop())
+        self.clocks = {}
+        """The clock of each machine. A wrong clock stays wrong when its node restarts."""
+
+    @contextmanager
+    def running(self):
+        replacements = {
+            time: {"time": self._wall_s},
+            subprocess: {"time": SimpleNamespace(sleep=_real_sleep)},
+            threads: {"ThreadPoolExecutor": _InlineExecutor},
+            group_commit: {"Thread": _JournalWriter},
+            memory.MemoryWatch: {"add": lambda *_: None},
+            pool.Workers: {"_run_in_process": _run_job},
+            git: {"GIT_S": GIT_S},
+        }
+        with patch.object(runtime, "SIMULATED_S_MAX", math.inf), super().running(), ExitStack() as stack:
+            for owner, values in replacements.items():
+                stack.enter_context(patch.multiple(owner, **values))
+            stack.callback(lambda: self._stop([each.local_node for each in self.machines.values()], 0))
+            yield self
+
+    def _wall_s(self):
+        machine = serving.get(None)
+        return 1_700_000_000 + self.loop.time() + (machine.clock.ahead_ms / 1000 if machine else 0)
+
+    def _sleep(self, seconds):
+        if asyncio._get_running_loop():  # a job for a thread is polling a process
+            _real_sleep(0.0002)
+        else:
+            super()._sleep(seconds)
+
+
+class DiskMachine(Machine):
+    """One process of a node. Stopping it has the effect of SIGKILL: queued writes are lost."""
+
+    def _mount(self):
+        config = self.config
+        self.clock = self._simulation.clocks.setdefault(self.node, LoopClock())
+        self.journal = SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster)
+        self.store = DiskObjects(config.data_dir, serve.GitLimits(free_bytes_min=0, warm_max=0))
+        self.marks, self.stamp = SqliteMarks(config.data_dir), AccessStampFile(config.data_dir)
+        self.workers = rest_workers(self.store.git_environment)
+
+    async def crash(self):
+        stopping = self.release()
+        self._simulation.network.down.add(self.node)
+        self.journal.fail("killed")
+        for replica in stopping._registry._replicas.values():
+            replica._applier._gave_up = True  # otherwise ``stop`` would write pending changes to the repository
+        with suppress(StorageError):
+            await stopping.stop()
+
+
+class _GitLoop(SerialLoop):
+    """Advances the time only while no git process has an open pipe."""
+
+    def __init__(self):
+        super().__init__()
+        self._clock_resolution = 1e-5  # after simulated years, a float cannot hold nanoseconds
+        selector, jump = self._selector, self._selector.select
+
+        def select(timeout):
+            if timeout == 0 or len(selector.get_map()) == 1:  # the loop's own socket is always registered
+                return jump(timeout)
+            if ready := super(type(selector), selector).select(GIT_S):
+                return ready
+            raise RuntimeError("a git process hangs")
+
+        selector.select = select
+
+
+class _InlineExecutor(Executor):
+    def __init__(self, *_):
+        pass
+
+    def submit(self, function, *arguments):
+        future = Future()
+        try:
+            future.set_result(function(*arguments))
+        except Exception as error:
+            future.set_exception(error)
+        return future
+
+
+class _JournalWriter:
+    """Stands in for the thread of a ``GroupCommit``, and for the queue that wakes it."""
+
+    def __init__(self, target, **_):
+        self._commits, self._loop, self._woken = target.__self__, asyncio.get_running_loop(), False
+        self._commits._wake = self
+
+    def start(self):
+        self._timer = self._loop.call_later(group_commit.LINGER_S, self._linger)
+
+    def join(self):
+        self._timer.cancel()
+        self._commits._serve()
+
+    def put(self, _):
+        self._woken = True
+        self._loop.call_soon(self._write)
+
+    def get(self, *_):
+        woken, self._woken = self._woken, False
+        if not woken:
+            raise Empty
+
+    def _linger(self):
+        self._write()
+        self.start()
+
+    def _write(self):
+        commits = self._commits
+        if not commits._closing and (self._woken or commits._writes or commits._deferred):
+            commits._transaction(commits._gather())
+
+
+async def _run_job(workers, job, *_):
+    with patch.object(git, "os", SimpleNamespace(**vars(git.os) | {"environ": workers._environment})):
+        return worker.run(job)

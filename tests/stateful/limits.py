@@ -1,0 +1,29 @@
+"""Makes the product's limits so small that a few requests reach eviction, compaction and refusals."""
+
+from contextlib import ExitStack, contextmanager
+from unittest.mock import patch
+
+HOOK_ORIGIN = "https://ci.example.org"
+"""The simulation delivers events in memory."""
+SETTINGS = {"client_requests_per_s": 0, "hook_targets": (HOOK_ORIGIN,), "join_packs": 48}
+
+STATUS_BYTES = 16 * 1024
+"""The size of statuses that a repository keeps. The manual promises 100 MB."""
+RELEASE_BYTES = 128 * 1024
+"""The size of all release notes of a repository."""
+
+_CONSTANTS = {
+    "node.service.metadata.retention.REPOSITORY_BYTES_MAX": STATUS_BYTES,
+    "node.service.metadata.retention.HISTORY_MAX": 4,
+    "node.service.metadata.releases.TEXT_BYTES_MAX": RELEASE_BYTES,
+    "node.service.metadata.chains.SLACK_BYTES": 0,
+    "node.service.metadata.chains.DEPTH_MAX": 8,
+}
+
+
+@contextmanager
+def small_limits():
+    with ExitStack() as stack:
+        for name, value in _CONSTANTS.items():
+            stack.enter_context(patch(name, value))
+        yield

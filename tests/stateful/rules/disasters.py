@@ -1,0 +1,61 @@
+"""Rolling back to a cold copy, and losing all disks. Backups and restores follow in any order."""
+
+from copy import deepcopy
+
+from tests.stateful.model import Backups, Model
+from tests.stateful.rules import backups, repositories, restores, rule, settings
+from tests.stateful.scenario import NoEffect
+
+
+@rule(1)
+def make_cold_copy(s):
+    s.repository()
+    with s.cluster.shut_down():
+        s.cluster.copy_folder(s.cluster.home.folder, s.cluster.folder / "cold")
+    s.backups.cold_copy = deepcopy(s.model)
+    s.doubt()
+
+
+@rule(5)
+def roll_back(s):
+    if not s.backups.cold_copy or s.chance(0.4):
+        make_cold_copy(s)
+        s.write_randomly(s.pick((1, 2, 4)))
+        if s.chance(0.3):
+            s.attempt(s.pick((repositories.create_repository, repositories.rename, settings.change_setting)))
+    if s.chance(0.9):
+        backups.back_up(s)
+    with s.cluster.shut_down():
+        s.cluster.copy_folder(s.cluster.folder / "cold", s.cluster.home.folder)
+    _replace_model(s, deepcopy(s.backups.cold_copy))
+    s.check()
+    for _ in range(s.pick((1, 2, 3))):
+        s.write_randomly(s.pick((0, 0, 6)))
+        s.attempt(s.pick((back_up_and_keep_one, back_up_and_keep_one, backups.prune, restore_after_loss)))
+
+
+@rule(1)
+def lose_all_disks(s):
+    if backups.back_up(s).code:
+        raise NoEffect
+    s.cluster.found_again()
+    _replace_model(s, Model())
+    if s.chance(0.5):
+        back_up_and_keep_one(s)
+    restore_after_loss(s)
+    s.backups = Backups(s.backups.folder + 1)
+
+
+def _replace_model(s, model):
+    s.backups.lost |= s.model.writes
+    s.model, s.backups.cluster_replaced = model, True
+    backups.note_recovered(s)
+    s.doubt()
+
+
+def back_up_and_keep_one(s):
+    backups.back_up(s, 1)
+
+
+def restore_after_loss(s):
+    restores.restore_fully(s, *(("--number", s.pick(s.backups.saved)) if not s.backups.saved or s.chance(0.3) else ()))

@@ -1,0 +1,143 @@
+"""Releases and their assets."""
+
+from contextlib import suppress
+from urllib.parse import quote
+
+from tests.stateful.limits import RELEASE_BYTES
+from tests.stateful.model import Release
+from tests.stateful.rules import refs, repository_check, rule
+from tests.stateful.scenario import NoEffect, require, require_equal
+
+ASSET_NAMES = ("app.tar.gz", "app.zip", "説明.pdf", "仕様.pdf", "Größen.csv")
+OVERHEAD_BYTES = 300
+"""The size of a release or an asset, apart from its texts and its content."""
+
+
+@rule(5, writes=True)
+def create_release(s, *, draft=None, length=None):
+    name, _ = refs.with_commits(s)
+    fields = {"tag_name": s.pick(refs.TAGS), "name": s.text(10), "body": s.text(length or s.pick((10, 3000)))}
+    fields |= {"draft": s.chance(0.3) if draft is None else draft, "prerelease": s.chance(0.2)}
+    return _save(s, name, None, fields, len(fields["body"]) + OVERHEAD_BYTES)
+
+
+@rule(2, writes=True)
+def edit_release(s):
+    name, key, release = _some_release(s)
+    fields = s.pick(({"body": s.text(len(release.fields["body"]) + 500)}, {"draft": False}))
+    _save(s, name, key, fields, len((release.fields | fields)["body"]) + OVERHEAD_BYTES)
+
+
+@rule(1, writes=True)
+def shorten_notes(s):
+    name, key, release = _some_release(s)
+    if not (body := release.fields["body"][: len(release.fields["body"]) // 2]):
+        raise NoEffect
+    _save(s, name, key, {"body": body}, size_bytes=0)
+    s.model.live[name].allow(len(body), requests=0)
+
+
+@rule(2, writes=True)
+def delete_release(s):
+    name, key, _ = _some_release(s)
+    s.write(name, "DELETE", f"/api/v3/repos/{name}/releases/{key}")
+    repository = s.model.live[name]
+    del repository.releases[key]
+    repository.latest_release = None
+
+
+@rule(5, writes=True)
+def upload_asset(s, key=None, file_name=None, label=""):
+    name, key, release = _some_release(s, key)
+    file_name, content = file_name or s.pick(ASSET_NAMES), s.rng.randbytes(10 if label else s.pick((10, 500, 20_000)))
+    path = f"/api/v3/repos/{name}/releases/{key}/assets?name={quote(file_name)}&label={quote(label)}"
+    size_bytes, kind = len(content) + len(file_name) + len(label) + OVERHEAD_BYTES, {"Content-Type": "application/octet-stream"}
+    checks = {"invalid": file_name in release.assets, "too_large": _is_nearly_full(s.model.live[name], 1000)}
+    asset = s.write(name, "POST", path, content, kind, size_bytes=size_bytes, **checks).json
+    release.assets[file_name] = asset["id"], content
+
+
+@rule(2, writes=True)
+def delete_asset(s):
+    name, repository = s.repository()
+    release = s.pick(each for each in repository.releases.values() if each.assets)
+    file_name = s.pick(release.assets)
+    s.write(name, "DELETE", f"/api/v3/repos/{name}/releases/assets/{release.assets[file_name][0]}")
+    del release.assets[file_name]
+
+
+@rule(1)
+def create_and_delete_many_releases(s):
+    """Long notes may reach the limit of all releases."""
+    for _ in range(s.pick((8, 14))):
+        s.attempt(create_release, draft=s.chance(0.7), length=12_000)
+    s.check()
+    for _ in range(len(s.repository()[1].releases) - 2):
+        s.attempt(shorten_notes if s.chance(0.2) else delete_release)
+
+
+@rule(1)
+def upload_many_assets(s):
+    key = create_release(s, draft=True, length=10)
+    for _ in range(20):
+        upload_asset(s, key, s.rng.randbytes(100).hex(), s.text(250))
+    s.check()
+    for _ in range(4):
+        s.attempt(delete_asset)
+    s.write(name := s.focus, "DELETE", f"/api/v3/repos/{name}/releases/{key}")  # its assets would slow down every check
+    del s.model.live[name].releases[key]
+
+
+def _some_release(s, key=None):
+    if not s.repository()[1].releases:
+        with suppress(NoEffect):
+            create_release(s)
+    name, repository = s.repository()
+    return name, (key := key or s.pick(repository.releases)), repository.releases[key]
+
+
+def _save(s, name, key, changes, size_bytes):
+    """Creates a release, or edits the one with the ID ``key``. Publishing creates a missing tag."""
+    repository = s.model.live[name]
+    old = repository.releases[key].fields if key else {"draft": True}
+    new = old | changes
+    publishes, others = old["draft"] and not new["draft"], (each.fields for each in repository.releases.values())
+    is_duplicate = publishes and any(each["tag_name"] == new["tag_name"] and not each["draft"] for each in others)
+    make_latest = s.pick(("true", "false", "legacy")) if publishes else None
+    body = changes | (
+        {"target_commitish": repository.refs[repository.head].oid, "make_latest": make_latest} if publishes else {}
+    )
+    method, path = ("PATCH", f"/api/v3/repos/{name}/releases/{key}") if key else ("POST", f"/api/v3/repos/{name}/releases")
+    too_large = size_bytes and _is_nearly_full(repository, size_bytes)
+    saved = s.write(name, method, path, body, size_bytes=size_bytes, invalid=is_duplicate, too_large=too_large).json
+    s.require_present(saved["updated_at"], f"a new change to a release of {name}")
+    key = saved["id"]
+    repository.releases.setdefault(key, Release(new)).fields = new
+    if publishes:
+        repository.refs.setdefault(f"refs/tags/{new['tag_name']}", repository.refs[repository.head])
+        repository.latest_release = key if make_latest == "true" and not new["prerelease"] else None
+    return key
+
+
+def _is_nearly_full(repository, more_bytes):
+    sizes = (len(each.fields["body"]) + 1000 * (1 + len(each.assets)) for each in repository.releases.values())
+    return sum(sizes) + more_bytes > RELEASE_BYTES
+
+
+@repository_check
+def check_releases(s, name, repository):
+    path, stored = f"/api/v3/repos/{name}/releases", repository.releases
+    shown = {each["id"]: each for each in s.read(f"{path}?per_page=100")}
+    require(shown.keys() == stored.keys(), f"{name} has the releases {sorted(shown)}, but {sorted(stored)} were stored")
+    for key, release in stored.items():
+        require_equal({field: shown[key][field] for field in release.fields}, release.fields, f"release {key} of {name}")
+        assets = {each["name"]: (each["id"], each["size"]) for each in shown[key]["assets"]}
+        wanted = {file_name: (number, len(content)) for file_name, (number, content) in release.assets.items()}
+        require_equal(assets, wanted, f"the assets of release {key} of {name}")
+        for number, content in release.assets.values():
+            if s.is_unverified(name, number):
+                answer = s.must("GET", f"{path}/assets/{number}", headers={"Accept": "application/octet-stream"})
+                require(answer.body == content, f"the asset {number} of {name} has changed")
+    if repository.latest_release:
+        latest = s.read(f"{path}/latest")["id"]
+        require(latest == repository.latest_release, f"the latest release of {name} is {latest}")

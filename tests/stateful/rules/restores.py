@@ -1,0 +1,154 @@
+"""Restoring backups. Exit code 0 means that the cluster has everything, and a failure prints commands that achieve this."""
+
+from copy import deepcopy
+from dataclasses import replace
+
+from tests.stateful.rules import backups, refs, repositories, rule, settings, situation
+from tests.stateful.scenario import NoEffect, require
+from tests.support.interruptions import killed_before
+
+LIVE_MAX = 4
+LEFT_OUT_AS = {
+    "about": "description",
+    "topics": "topics",
+    "public": "public access",
+    "archived": "archived flag",
+    "archive_lfs": "large files in archives",
+    "quota_bytes": "quota",
+    "grants": "grant",
+    "protect": "protection",
+}
+"""The word by which a restore lists each setting that it leaves out."""
+RESTORED = situation("a repository is restored")
+ADVISED = situation("a restore fails, and its commands are run")
+FORK = situation("a fork is restored")
+
+
+@rule(3)
+def restore(s):
+    if not s.backups.saved:
+        backups.back_up(s)
+    if s.model.live and s.chance(0.5):
+        s.attempt(s.pick((repositories.delete, repositories.delete_permanently, repositories.reuse_name)))
+    restore_fully(s, *(("--number", s.pick(s.backups.saved)) if s.chance(0.4) else ()))
+
+
+@rule(2)
+def restore_a_copy(s):
+    if not s.backups.saved or s.chance(0.3):
+        s.attempt(repositories.fork)
+        backups.back_up(s)
+    number = max(s.backups.saved) if s.chance(0.5) else s.pick(s.backups.saved)
+    name, new = s.pick(s.backups.saved[number].live), f"acme/copy-{next(s.numbers)}"
+    restore_fully(s, "--number", number, "--only", name, "--as", new)
+
+
+@rule(4)
+def interrupt_restore(s):
+    """Kills the restore of an erased repository. Before the operator runs it again, the nightly backup may run."""
+    s.attempt(refs.push_large_file if s.chance(0.6) else refs.push_commit)
+    if backups.back_up(s).code:
+        raise NoEffect
+    name, repository = s.repository()
+    repositories.delete_permanently(s, name)
+    options = s.pick(((), ("--only", name)))
+    step = s.pick((1, 2, 2, 3, 3, 4))
+    s.cluster.record(f"the next restore is killed before its write number {step + 1}")
+    if not killed_before(
+        step, lambda: s.cluster.operate("restore", backups.folder_of(s), *options), files=False, processes=False
+    ):
+        s.cluster.record("it has ended before that")
+    s.backups.restore_interrupted = True
+    for new in sorted(s.listed().keys() - s.model.live.keys()):
+        s.model.unfinished[new] = deepcopy(next(_saved_as(s, new)))
+        s.backups.lost |= s.model.unfinished[new].writes
+    require(name in s.model.unfinished, f"the restore has not begun with {name}")
+    for _ in range(s.pick((0, 1, 1, 2))):
+        backups.back_up(s, s.pick((1, 30)))
+    restore_fully(s, *options)
+    require(any(each.holds(repository) for each in s.model.live.values()), f"the rerun has not brought {name} back")
+
+
+def restore_fully(s, *options):
+    """Restores, and runs the commands that a failure prints. Afterwards the cluster must have what the backup has."""
+    arguments = "restore", str(backups.folder_of(s)), *map(str, options)
+    number, only = int(_option(arguments, "--number") or max(s.backups.saved)), _option(arguments, "--only")
+    wanted = {name: each for name, each in s.backups.saved[number].live.items() if only in (None, name)}
+    if (result := _restore(s, arguments)).code:
+        commands = backups.printed_commands(result.err)
+        require(commands, f"the restore failed, and suggests no command: {result.err}")
+        for command in (each for each in commands if each[0] == "restore"):  # other commands are alternatives
+            require(not (followed := _restore(s, command)).code, f"the suggested command failed: {followed.err}")
+        s.counts[ADVISED] += 1
+    for name, saved in wanted.items():
+        held = any(repository.holds(saved) for repository in s.model.live.values())
+        require(held, f"the restore exited with {result.code}, but the cluster lacks writes of {name} in backup {number}")
+    require(not s.model.unfinished, f"the restore exited with {result.code}, but {list(s.model.unfinished)} are incomplete")
+    s.check()
+    for name in sorted(s.model.live, key=lambda name: name in repositories.NAMES)[:-LIVE_MAX]:
+        repositories.delete_permanently(s, name)
+
+
+def _restore(s, arguments):
+    """Runs a restore, and adds what it has restored to the model."""
+    if not (result := s.cluster.operate(*arguments, "--json")).out:
+        return result
+    report, model, (records, hooks) = result.json, s.model, settings.shown_settings(s)
+    failed = report["failed"].keys() - report["restored"]  # two backups may have different repositories under one name
+    for name in sorted(s.listed().keys() - model.live.keys() - failed):
+        if saved := _original_of(s, name, arguments, report):
+            shown = records.get(name, {})
+            _check_omissions(s, name, saved, shown, report["left_out"])
+            model.live[name] = replace(deepcopy(saved), number=next(s.numbers), parent=0, unreferenced={}, settings=shown)
+            model.unfinished.pop(name, None)
+            s.counts[RESTORED] += 1
+        else:
+            s.must("DELETE", f"/repos/{name}?permanent=true")
+    if "--accounts" in arguments:
+        for name, repository in model.live.items():
+            repository.settings = records.get(name, {})
+    if "--only" not in arguments:
+        for name, hook in s.backups.saved[report["number"]].hooks.items():
+            require(name in hooks or f"webhook {name}" in report["left_out"], f"the webhook {name} is left out silently")
+            if hooks.get(name) == hook:
+                model.hooks[name] = deepcopy(hook)
+    backups.note_recovered(s)
+    return result
+
+
+def _original_of(s, name, arguments, report):
+    """Returns the saved repository that a restored one equals, or ``None`` if it was saved in the middle of a restore.
+
+    Without ``--number``, a restore may use any backup.
+    """
+    source = _option(arguments, "--only") if "--as" in arguments else name
+    candidates = _saved_as(s, source, report["number"] if "--number" in arguments else None)
+    for each in [s.model.unfinished[name]] if name in s.model.unfinished else candidates:
+        if backups.is_copy_of(s, name, each):
+            return each
+    difference = s.cluster.trace[-1].strip()
+    was_partial = name not in s.model.unfinished and source in s.backups.saved[report["number"]].unfinished
+    require(was_partial, f"the restore reports no failure for {name}, but {difference}")
+    is_refused = s.send("GET", f"/repos/{name}/refs").status == 409
+    require(not is_refused or "incomplete" in str(report["left_out"]), f"{name} is restored as incomplete, silently")
+    return None
+
+
+def _saved_as(s, name, number=None):
+    """Yields the complete copies that were saved under a name, newest first."""
+    for each in [number] if number else sorted(s.backups.saved, reverse=True):
+        if name in s.backups.saved[each].live:
+            yield s.backups.saved[each].live[name]
+
+
+def _check_omissions(s, name, saved, shown, left_out):
+    listed = " ".join(line for line in left_out if line.startswith(f"{name}:"))
+    for key, value in saved.settings.items():
+        require(shown.get(key) == value or LEFT_OUT_AS[key] in listed, f"the setting {key} of {name} is left out silently")
+    if saved.parent:
+        require("fork" in listed, f"{name} was a fork, and that is left out silently")
+        s.counts[FORK] += 1
+
+
+def _option(arguments, name):
+    return arguments[arguments.index(name) + 1] if name in arguments else None

@@ -1,0 +1,81 @@
+"""The settings of repositories, and webhooks."""
+
+import time
+
+from tests.stateful.limits import HOOK_ORIGIN
+from tests.stateful.rules import cluster_check, refs, rule
+from tests.stateful.scenario import require_equal
+
+HOOKS = ("ci", "chat")
+_VALUES = {
+    "about": ("A project", "説明"),
+    "topics": (["git"], ["a", "b"]),
+    "public": (True,),
+    "archive_lfs": (True,),
+    "grants": ({"ada": "write"},),
+    "protect": ({"refs/heads/stable": {}},),
+}
+
+
+@rule(3)
+def change_setting(s):
+    key = s.pick(_VALUES)
+    set_setting(s, s.repository()[0], key, s.pick(_VALUES[key]) if s.chance(0.8) else None)
+
+
+@rule(1)
+def archive(s):
+    name, _ = refs.with_commits(s)
+    set_setting(s, name, "archived", True)
+    s.write_randomly(3)
+    if s.chance(0.8):
+        set_setting(s, name, "archived", None)
+
+
+@rule(1)
+def lift_restrictions(s):
+    name, repository = s.repository()
+    for key in ("archived", "quota_bytes"):
+        if key in repository.settings:
+            set_setting(s, name, key, None)
+
+
+@rule(2)
+def add_hook(s):
+    name = s.pick(name for name in HOOKS if name not in s.model.hooks)
+    hook = {"url": f"{HOOK_ORIGIN}/{next(s.numbers)}", "repos": [s.pick(("acme/*", s.repository()[0]))]}
+    s.must("POST", "/hooks", {"name": name, **hook})
+    s.model.hooks[name] = hook
+
+
+@rule(1)
+def remove_hook(s):
+    if not s.model.hooks:
+        s.attempt(add_hook)
+    s.must("DELETE", f"/hooks/{(name := s.pick(s.model.hooks))}")
+    del s.model.hooks[name]
+
+
+def set_setting(s, name, key, value):
+    """``None`` removes the setting."""
+    s.must("PATCH", "/access", {name: {key: value}})
+    settings = s.model.live[name].settings
+    settings[key] = value
+    if value is None:
+        del settings[key]
+    time.sleep(0.1)
+
+
+def shown_settings(s):
+    """Returns the settings of each repository, and the webhooks."""
+    records = s.read("/access")["records"]
+    hooks = {key[5:]: {"url": each["url"], "repos": each["repos"]} for key, each in records.items() if key.startswith("hook:")}
+    return records, hooks
+
+
+@cluster_check
+def check_settings(s):
+    records, hooks = shown_settings(s)
+    require_equal(hooks, s.model.hooks, "webhooks")
+    for name, repository in s.model.live.items():
+        require_equal(records.get(name, {}), repository.settings, f"the settings of {name}")
