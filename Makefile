@@ -9,7 +9,7 @@ UP_OPTIONS = $(if $(NODES),--nodes $(NODES)) $(if $(PORT),--base-port $(PORT)) $
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help up down status test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-nemesis test-crash test-upgrade test-tx-show test-uploads test-seaweedfs test-octokit test-chart lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release clean
+.PHONY: help up down status test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-nemesis test-crash test-upgrade test-tx-show test-uploads test-seaweedfs test-octokit test-chart lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -65,6 +65,9 @@ format: .venv/.installed ## ruff's formatting and safe fixes
 test-accidents: .venv/.installed ## operators' accidents, repaired by doctor's advice alone; SEEDS=480 FROM=0 REAL=20
 	$(PY) -m tests.longruns.accidents --seeds $(or $(SEEDS),480) --from $(FROM)
 	$(PY) -m tests.longruns.accidents --seeds $(or $(REAL),20) --from $$(($(FROM) + $(or $(SEEDS),480))) --real
+
+test-stateful: .venv/.installed ## random operations and faults on stored data, compared with a model; MINUTES=20 SEED=1
+	$(PY) -m tests.stateful --minutes $(or $(MINUTES),20) --seed $(or $(SEED),1)
 
 test-nemesis: setup ## ten minutes of faults on real nodes; MINUTES=60 SEED=1 ARGS=--placement
 	$(PY) -m tests.longruns.nemesis --minutes $(or $(MINUTES),10) $(if $(SEED),--seed $(SEED)) $(ARGS)
