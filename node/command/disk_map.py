@@ -4,6 +4,7 @@ SQLite creates the file only when the mapping outgrows its cache, and unlinks th
 """
 
 import sqlite3
+import sys
 import weakref
 from collections.abc import ItemsView, Iterable, Iterator, MutableMapping
 from contextlib import contextmanager
@@ -82,6 +83,11 @@ class DiskMap(MutableMapping[Key, Value]):
 
     def items(self) -> ItemsView[Key, Value]:
         return _Items(self)
+
+    def starting_with(self, prefix: str) -> list[Key]:
+        """Returns the keys that have this prefix, in order, without reading the others."""
+        rows = self._run("SELECT key FROM map WHERE key >= ? AND key < ? ORDER BY key", prefix, prefix + chr(sys.maxunicode))
+        return [key for (key,) in rows]
 
     def _rows(self) -> Iterator[tuple[Key, bytes]]:
         page = self._run("SELECT key, value FROM map ORDER BY key LIMIT ?", PAGE)

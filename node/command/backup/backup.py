@@ -112,7 +112,7 @@ def backup(
         raise CommandError(f"backup {number} lacks large files of {incomplete}: see 'Lost files' in docs/lfs.md")
     if run.unsearched:
         unsearched = ", ".join(map(run.reference, sorted(run.unsearched)))
-        raise CommandError(f"git cannot read {unsearched} in backup {number}; run: gitquorum backup verify {path}")
+        raise CommandError(f"git cannot read {unsearched} in backup {number}; run: gitquorum backup verify {folder.quoted}")
     return result
 
 

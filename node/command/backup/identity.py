@@ -15,7 +15,7 @@ from functools import cached_property
 from typing import Literal
 
 from node.access.records import REGISTER
-from node.catalog.recovery_edits import may_succeed
+from node.catalog.recovery_edits import may_succeed, successor_prefix
 from node.command.backup.folder import Backup, Creation, Folder
 from node.command.backup.objects import linked
 from node.command.backup.outposts import merged
@@ -168,7 +168,8 @@ class Identity:
 
     def successors(self, saved_id: RepoId) -> list[RepoId]:
         """Returns the IDs that a recovery may have given the repository."""
-        return [key for key, (state, _) in self._listed.items() if state != "abandoned" and may_succeed(key, saved_id)]
+        similar = self._listed.starting_with(successor_prefix(saved_id))
+        return [key for key in similar if self.state(key) != "abandoned" and may_succeed(key, saved_id)]
 
     def state(self, repository: RepoId) -> str:
         """Returns the state in the cluster's list of repositories, or an empty string if the ID is not listed."""
@@ -179,7 +180,7 @@ class Identity:
         return self._origins.get(digest) if digest else None
 
     @cached_property
-    def _listed(self) -> Mapping[RepoId, tuple[str, RepoId]]:
+    def _listed(self) -> DiskMap[RepoId, tuple[str, RepoId]]:
         listed = all_copies(self._source.url, fresh=True) or ()
         return DiskMap(tuple[str, RepoId], ((each.id, (each.state, RepoId(each.name.lower()))) for each in listed))
 

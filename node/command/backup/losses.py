@@ -7,6 +7,7 @@ A repository that a user has deleted is no loss: its history continues with the 
 """
 
 from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, lru_cache
 from itertools import chain
@@ -39,6 +40,7 @@ class Losses:
         self._not_uploaded = not_uploaded
         self._identity = Identity(source, folder)
         self._backup = lru_cache(2)(folder.backup)
+        self._homes = lru_cache(2)(self._homes_in)
         self._found: list[OnlyCopy] = []
         self._checked: DiskMap[str, bool] = disk_set()
 
@@ -58,7 +60,7 @@ class Losses:
     def _changed_since(self, number: int, backup: Backup, *, is_previous: bool) -> Iterator[OnlyCopy]:
         """Yields the repositories that the new backup does not have in the same version, and those with outposts. Of an older
         backup, it skips the versions that precede an only copy, and those whose history has ended with a recovery."""
-        homes = {home for home, _ in backup.outposts.values()}
+        homes = self._homes(number)
         lost = {copy.repository: copy.position.version for copy in self._found if copy.reason in LOST and copy.number > number}
         for key, saved in backup.repositories.items():
             now = self._made.repositories.get(key)
@@ -78,8 +80,8 @@ class Losses:
 
     def _check(self, copy: OnlyCopy) -> None:
         """Outposts change independently of their home, so a home is checked in each backup."""
-        has_outposts = any(home == copy.repository for home, _ in self._backup(copy.number).outposts.values())
-        if (checked := f"{copy.position.digest} {copy.number * has_outposts}") in self._checked:
+        checked = f"{copy.position.digest} {copy.number * (copy.repository in self._homes(copy.number))}"
+        if checked in self._checked:
             return
         try:
             reason = self._reason(copy)
@@ -88,6 +90,12 @@ class Losses:
         if reason:
             self._found.append(replace(copy, reason=reason))
         self._checked[checked] = True
+
+    def _homes_in(self, number: int) -> Collection[RepoId]:
+        """Returns the repositories that have outposts in a backup. An unreadable backup must not prevent a new one."""
+        with suppress(Damaged):
+            return {home for home, _ in self._backup(number).outposts.values()}
+        return ()
 
     def _reason(self, copy: OnlyCopy) -> Reason | None:
         backup = self._backup(copy.number)

@@ -29,13 +29,15 @@ class Notes:
         self._path = folder.path / "partial"
 
     @contextmanager
-    def restoring(self, number: int, request: Sequence[str], command: str) -> Iterator[None]:
-        """Leaves a note behind unless the block ends normally."""
-        note = self._path / f"{number:06}-{_digest(request)}.restore"
-        self._write(note, os.fsencode(command))
+    def restoring(self, number: int, request: Sequence[str], command: str, *, chosen: bool = False) -> Iterator[None]:
+        """Leaves a note behind unless the block ends normally. If the operator has ``chosen`` the number, the note protects the
+        backup, but no restore of the last backup continues from it: the operator may have stopped a wrong choice."""
+        last, numbered = (self._path / f"{number:06}-{_digest(each)}.restore" for each in (request, ("--number", *request)))
+        self._write(numbered if chosen else last, os.fsencode(command))
         yield
-        with suppress(OSError):
-            note.unlink()
+        for note in (last, numbered):
+            with suppress(OSError):
+                note.unlink()
 
     def interrupted(self, request: Sequence[str] | None = None) -> dict[int, str]:
         """Maps the numbers of backups to the commands that began to restore them and have not ended."""

@@ -1,9 +1,11 @@
 """Progress reporting for work on many small items."""
 
 import time
+from collections.abc import Sequence
 
 from node.command.output import Output
 
+SHOWN_MAX = 10
 EVERY_S = 2.0
 
 
@@ -22,3 +24,8 @@ class Progress:
 
 def megabytes(size_bytes: int) -> str:
     return f"{size_bytes / 1e6:.1f} MB"
+
+
+def some(items: Sequence[object]) -> str:
+    """Names the first few items, and counts the others."""
+    return ", ".join(map(str, items[:SHOWN_MAX])) + f" and {len(items) - SHOWN_MAX:,} more" * (len(items) > SHOWN_MAX)

@@ -13,7 +13,7 @@ import typer
 
 from node.command.backup.folder import Damaged, Folder, backup_file, file_of, needed_by, reading
 from node.command.backup.notes import Notes
-from node.command.backup.progress import megabytes
+from node.command.backup.progress import SHOWN_MAX, megabytes, some
 from node.command.backup.proof import value_of
 from node.command.backup.retention import Protected, protected
 from node.command.disk_map import DiskMap, disk_set
@@ -21,8 +21,6 @@ from node.command.options import BackupFolder
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.repositories import counted
 from node.storage.files import fsync
-
-SHOWN_MAX = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +65,7 @@ def prune(
         "files_removed": pruned.files,
         "bytes_freed": pruned.size_bytes,
     }
-    backups = f"backup{'s' * (len(pruned.removed) > 1)} {_some(pruned.removed)}" if pruned.removed else "no backup"
+    backups = f"backup{'s' * (len(pruned.removed) > 1)} {some(pruned.removed)}" if pruned.removed else "no backup"
     told = f"{'would remove' if dry_run else 'removed'} {backups} and {counted(pruned.files, 'file')}"
     told += f", {megabytes(pruned.size_bytes)}; {counted(len(pruned.kept), 'backup')} kept"
     output.result(result, "\n".join([told, *notices(folder, pruned.protected, pruned.last_copies)]))
@@ -89,7 +87,8 @@ def remove_old(folder: Folder, keep: int, give_up: Collection[int] = (), *, dry_
         for number in kept:
             _add_needed(folder, number, needed)
     except Damaged as error:
-        advice = f"to remove backup {number}, run: gitquorum backup prune {folder.quoted} --keep {keep} --give-up {number}"
+        options = " ".join(f"--give-up {each}" for each in (*give_up, number))
+        advice = f"to remove backup {number}, run: gitquorum backup prune {folder.quoted} --keep {keep} {options}"
         raise CommandError(f"{error}; see: gitquorum backup verify {folder.quoted}; {advice}") from error
     removed = [number for number in numbers if number not in kept]
     unneeded = DiskMap(int, ((file, _size(folder.path / file)) for file in folder.files() if file not in needed))
@@ -103,7 +102,7 @@ def remove_old(folder: Folder, keep: int, give_up: Collection[int] = (), *, dry_
 def notices(folder: Folder, reasons: Collection[Protected], last_copies: Sequence[str]) -> Iterator[str]:
     """Yields the lines that say which backups are protected and how to end that, and which repositories no backup has now."""
     if last_copies:
-        yield f"only the removed backups had: {_some(last_copies)}"
+        yield f"only the removed backups had: {some(last_copies)}"
     yield from map(str, list(reasons)[:SHOWN_MAX])
     if len(reasons) > SHOWN_MAX:
         yield f"and {len(reasons) - SHOWN_MAX:,} more; --json lists them all"
@@ -158,7 +157,3 @@ def _remove(folder: Folder, pruned: Pruned, give_up: Collection[int], unneeded: 
 
 def _size(file: Path) -> int:
     return file.lstat().st_size
-
-
-def _some(items: Sequence[object]) -> str:
-    return ", ".join(map(str, items[:SHOWN_MAX])) + f" and {len(items) - SHOWN_MAX:,} more" * (len(items) > SHOWN_MAX)

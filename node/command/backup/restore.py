@@ -98,7 +98,7 @@ class Run:
         absent = set(order.only).difference(backup.key_of(key) for key in backup.repositories if key != REGISTER.key)
         if not resumed and (nowhere := absent.difference(each.name for each in wanted if each.name != REGISTER.key)):
             raise self._absent(order, min(nowhere))
-        with self._notes.restoring(order.number, request, order.command(self._folder)):
+        with self._notes.restoring(order.number, request, order.command(self._folder), chosen=not self._any_backup):
             self._restore(order, backup, rights, skip=absent)
             self._restore_only_copies(replace(order, trust_names=order.trust_names or rights.is_new), wanted)
         if not order.only:
@@ -125,6 +125,12 @@ class Run:
             rights = self._from(earlier, skip=[REGISTER.key])
             if not order.only:
                 self._compare_accounts(number, rights)
+                if REGISTER.key in earlier.only and rights.relation(number) == "other":
+                    command = Order(number, trust_names=True, accounts=True).command(self._folder)
+                    self.report.left_out.append(
+                        f"the accounts and rights that a rollback had lost, so revoked access may work again; to overwrite "
+                        f"this cluster's with those of backup {number}, run: {command}"
+                    )
 
     def write_back(self, order: Order) -> None:
         """Replaces the cluster's accounts and rights with the saved ones."""

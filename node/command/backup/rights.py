@@ -26,6 +26,7 @@ from node.command.backup.identity import Identity, Relation, is_from
 from node.command.backup.notes import Notes
 from node.command.backup.objects import objects_of
 from node.command.backup.omissions import omissions
+from node.command.backup.progress import some
 from node.command.backup.proof import value_of
 from node.command.backup.protection import Protections
 from node.command.backup.source import Source
@@ -143,7 +144,15 @@ class Rights:
             patch[account]["tokens"] = {each: token for each, token in tokens.items() if each != label}
         for step in steps_of(patch, present):
             change(self._source.url, step, "not all accounts and rights are restored", check_with="gitquorum user list")
-        return "; ".join([f"{len(patch)} records of accounts, groups, settings and hooks overwritten", *self._keys_left_out])
+        said = [f"{len(patch)} records of accounts, groups, settings and hooks overwritten"]
+        if patch:
+            said[0] += f": {some(sorted(patch))}; access that was revoked there after {self._backup.at} may work again"
+        if account in patch:
+            said.append(f"{account} keeps its admin flag and the token in use, and is neither disabled nor removed")
+        living = (name for name, record in present.items() if record.get("kind") != "removed")
+        if newer := sorted(name for name in living if name not in self._saved and ("/" not in name or name.startswith(PREFIX))):
+            said.append(f"not in the backup, and unchanged: {some(newer)}")
+        return "; ".join([*said, *self._keys_left_out])
 
     def _lost(self, present: Mapping[str, Record]) -> Record:
         """Returns the merge patch that gives the cluster the saved records. It skips repositories that only share a name."""

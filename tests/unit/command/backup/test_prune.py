@@ -118,3 +118,14 @@ def test_pruning_refuses_a_busy_folder_and_wrong_arguments(tmp_path):
             assert code() is Exit.UNAVAILABLE
     assert (code(give_up=[3]), code(give_up=[1, 2]), code(tmp_path / "typo")) == (Exit.NOT_FOUND, Exit.USAGE, Exit.NOT_FOUND)
     assert (Folder(tmp_path).numbers(), (tmp_path / "typo").exists()) == ([1, 2], False)
+
+
+def test_the_advice_leads_past_several_damaged_backups(tmp_path):
+    fill(tmp_path, {}, {}, {}, {})
+    for number in (2, 3):
+        (tmp_path / backup_file(number)).write_bytes(b"damaged")
+    with pytest.raises(CommandError, match=r"--keep 3 --give-up 2$"):
+        prune(tmp_path, 3, Recorder())
+    with pytest.raises(CommandError, match=r"--keep 3 --give-up 2 --give-up 3$"):
+        prune(tmp_path, 3, Recorder(), give_up=[2])
+    assert prune(tmp_path, 3, Recorder(), give_up=[2, 3])["kept"] == [1, 4]
