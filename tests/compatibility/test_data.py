@@ -138,7 +138,8 @@ def test_a_killed_cluster_recovers_and_supports_the_maintenance_commands(release
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", long_unless_latest(WITH_BACKUPS))
+@pytest.mark.long
+@pytest.mark.parametrize("release", WITH_BACKUPS)
 @pytest.mark.xdist_group("webhook port")
 def test_a_backup_is_restored_into_a_new_cluster(release, tmp_path):
     check_restore(unpack(release, richest(release), tmp_path / "old"), tmp_path / "new")
