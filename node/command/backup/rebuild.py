@@ -159,14 +159,17 @@ class Rebuild:
         """Returns the snapshot that an unfinished restore is copying to this name. That restore may have been interrupted in
         this cluster, or in the one that was backed up."""
         if found is None:
-            creation, copies = self._backup.repositories[key].creation, self._backup.only_copies or ()
-            unfinished = {copy.position.digest for copy in copies if copy.reason == "unfinished"}
-            is_unfinished = creation and creation.restored_from in unfinished and self._finish
-            return self._identity.origin(creation.restored_from) if creation and is_unfinished else None
+            return self._unfinished_at_backup(key) if self._finish else None
         if (origin := self._identity.origin(digest)) is None:
             return None
         rest = remainder(self._source, wanted_of(self._folder, self._folder.backup(origin.number), origin.repository), found)
         return origin if rest.can_be_written(self._folder) or self._rights.protections.is_unfinished(name) else None
+
+    def _unfinished_at_backup(self, key: RepoId) -> Origin | None:
+        """Returns the snapshot that a restore was still copying to the saved repository. It may have had no marker yet."""
+        creation, copies = self._backup.repositories[key].creation, self._backup.only_copies or ()
+        unfinished = {copy.position.digest for copy in copies if copy.reason == "unfinished"}
+        return self._identity.origin(creation.restored_from) if creation and creation.restored_from in unfinished else None
 
     def _finish_from(self, order: Order) -> None:
         if self._finish is None:
@@ -252,6 +255,8 @@ class Rebuild:
             if number := next((number for number, each in earlier if complete_copy(self._folder, each, saved_name)), 0):
                 other = next(other for other, holder in self._other_names(name) if holder is None)
                 yield f"{name}: for the complete copy in backup {number}, {self._suggest(Order(number, (saved_name,), other))}"
+        elif origin := self._unfinished_at_backup(key):
+            yield f"{name}: all that its restore from backup {origin.number} had not yet written at this backup"
 
     def _send(self, key: RepoId, name: RepoId, wanted: Register, rest: Remainder, *, created: bool) -> None:
         if (size := wanted.pack_bytes) >= LARGE_BYTES:

@@ -74,6 +74,9 @@ def test_a_half_restored_repository_is_recognized_without_a_note(node, tmp_path,
     remove_notes(folder)
     for _ in range(2):
         assert (1, NAMES[0], "unfinished") in reasons(backup(node.url, folder, 1, Recorder()), "protected")
+    copy = restore(node.url, folder, Recorder(), number=3, only=NAMES[:1], as_="acme/copy")
+    assert "acme/copy: all that its restore from backup 1 had not yet written at this backup" in copy["left_out"]
+    node.do("DELETE", "/repos/acme/copy")
     result = restore(node.url, folder, Recorder())
     assert (result["failed"], state_of_first(node)) == ({}, (node.saved[0][0], NAMES[0]))
     restore(node.url, folder, Recorder(), number=1)
