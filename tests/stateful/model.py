@@ -111,6 +111,8 @@ class Backups:
     """The writes that the cluster has lost by an accident, and that no restore has brought back."""
     cluster_replaced: bool = False
     """Whether the cluster was rolled back or founded again since the folder's first backup."""
+    left_out: list[str] = field(default_factory=list)
+    """What a restore has listed as left out, if it ended before it could be interrupted. Its rerun need not list that again."""
     restore_interrupted: bool = False
     cold_copy: Model | None = None
 

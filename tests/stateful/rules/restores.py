@@ -54,9 +54,12 @@ def interrupt_restore(s):
     options = s.pick(((), ("--only", name)))
     step = s.pick((1, 2, 2, 3, 3, 4))
     s.cluster.record(f"the next restore is killed before its write number {step + 1}")
-    if not killed_before(
-        step, lambda: s.cluster.operate("restore", backups.folder_of(s), *options), files=False, processes=False
-    ):
+
+    def first_run():
+        if (result := s.cluster.operate("restore", backups.folder_of(s), *options, "--json")).out:
+            s.backups.left_out = result.json["left_out"]
+
+    if not killed_before(step, first_run, files=False, processes=False):
         s.cluster.record("it has ended before that")
     s.backups.restore_interrupted = True
     for new in sorted(s.listed().keys() - s.model.live.keys()):
@@ -66,6 +69,7 @@ def interrupt_restore(s):
     for _ in range(s.pick((0, 1, 1, 2))):
         backups.back_up(s, s.pick((1, 30)))
     restore_fully(s, *options)
+    s.backups.left_out = []
     require(any(each.holds(repository) for each in s.model.live.values()), f"the rerun has not brought {name} back")
 
 
@@ -98,7 +102,7 @@ def _restore(s, arguments):
     for name in sorted(s.listed().keys() - model.live.keys() - failed):
         if saved := _original_of(s, name, arguments, report):
             shown = records.get(name, {})
-            _check_omissions(s, name, saved, shown, report["left_out"])
+            _check_omissions(s, name, saved, shown, report["left_out"] + s.backups.left_out)
             model.live[name] = replace(deepcopy(saved), number=next(s.numbers), parent=0, unreferenced={}, settings=shown)
             model.unfinished.pop(name, None)
             s.counts[RESTORED] += 1
