@@ -252,6 +252,8 @@ class Repeats:
         if search.found is None:
             return None
         entry, request = search.found
+        if _has_other_end(arrival.name):  # the other end may have moved the refs back, and advertised them for a new push
+            return _unknown(f"an identical push was committed as version {entry.change.position.version}")
         outcome = await self._as_committed(arrival.name, entry, request.txn)
         reasons, written = dict(outcome.rejections), {update.ref for update in request.updates}
         refused = (RefName(command.ref) for command in arrival.commands if command.ref not in written)

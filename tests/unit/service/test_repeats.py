@@ -306,10 +306,11 @@ async def test_a_node_that_has_missed_the_move_back_does_not_take_a_new_push_for
 
 
 @simulated
-async def test_a_moved_back_ref_is_left_alone_if_an_outpost_may_have_advertised_it():
+async def test_a_repeat_is_not_acknowledged_if_an_outpost_may_have_moved_its_ref_back():
     async with Cluster() as cluster:
         name = Resolved(NAME.owner, NAME.name, NAME.key, NAME, has_outposts=True)
         await cluster.git_push(A, CREATE)
+        assert (await cluster.send(B, CREATE, name=name)).kind is UNKNOWN
         await cluster.git_push(A, DELETE)
         assert (await cluster.send(B, CREATE, name=name)).kind is UNKNOWN
         await cluster.advertise(A)
