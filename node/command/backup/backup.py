@@ -124,7 +124,7 @@ def _latest(source: Source, folder: Folder, output: Output) -> Mapping[RepoId, S
         except Damaged as error:
             output.warning(f"{error}; check the folder with: gitquorum backup verify {folder.quoted}")
             continue
-        if latest.repositories and not is_from(latest, source):
+        if latest.repositories and not is_from(folder, latest, source):
             raise CommandError(
                 f"{folder.path} has repositories that this cluster never had. A new or different cluster needs a new folder "
                 f"for its backups. If it has lost data and is not restored yet, run: gitquorum restore {folder.quoted}",

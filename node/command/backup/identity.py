@@ -16,7 +16,7 @@ from typing import Literal
 
 from node.access.records import REGISTER
 from node.catalog.recovery_edits import may_succeed, successor_prefix
-from node.command.backup.folder import Backup, Creation, Folder
+from node.command.backup.folder import Backup, Creation, Damaged, Folder
 from node.command.backup.objects import linked
 from node.command.backup.outposts import merged
 from node.command.backup.proof import base_of, value_of
@@ -45,14 +45,28 @@ class Origin:
     name: RepoId
 
 
-def is_from(backup: Backup, source: Source) -> bool:
+def is_from(folder: Folder, backup: Backup, source: Source) -> bool:
     """Whether the backup is from this cluster, which may have been rolled back since. Without an ID, shared history decides."""
     if not _shares_keys(backup, source):
         return False
     if backup.cluster_id and backup.cluster_id == source.cluster_id:
         return True
     keys = [REGISTER.key] if backup.cluster_id and REGISTER.key in backup.repositories else backup.repositories
-    return any(source.has_committed(key, backup.repositories[key].position) for key in keys if source.snapshot(key))
+    for key in keys:
+        if found := source.snapshot(key):
+            if source.has_committed(key, backup.repositories[key].position):
+                return True
+            with suppress(Damaged):
+                if not backup.cluster_id and _began_alike(value_of(folder, backup, key), found[0], source):
+                    return True
+    return False
+
+
+def _began_alike(saved: Register, present: Register, source: Source) -> bool:
+    """Whether both got the same pack in the same version. That proves nothing for ``gitquorum/access``, whose first records are
+    alike in all clusters, nor for a restored repository."""
+    shared = any(saved.packs.get(name) == listed for name, listed in present.packs.items())
+    return shared and present.repository != REGISTER.key and not source.creation(present).restored_from
 
 
 def _shares_keys(backup: Backup, source: Source) -> bool:

@@ -135,7 +135,7 @@ class Run:
     def write_back(self, order: Order) -> None:
         """Replaces the cluster's accounts and rights with the saved ones."""
         backup, rights = self._open(order)
-        if not (order.trust_names or is_from(backup, self._source)):
+        if not (order.trust_names or is_from(self._folder, backup, self._source)):
             raise CommandError("the backup is from another cluster, whose names may mean others: add --trust-names", Exit.USAGE)
         self.report.rights = rights.write_back()
         if found := self._source.snapshot(REGISTER.key):

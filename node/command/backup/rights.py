@@ -124,7 +124,7 @@ class Rights:
         """Compares the cluster's accounts and rights with those of the backup, whose number is ``number``."""
         if self._same or not self._saved:
             return "ahead"
-        if not is_from(self._backup, self._source):
+        if not is_from(self._folder, self._backup, self._source):
             return "other"
         written_at = Notes(self._folder).accounts_written_at(number)
         if (written_at and self._source.has_committed(REGISTER.key, written_at)) or not self._lost(records(self._source.url)):

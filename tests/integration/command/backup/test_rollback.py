@@ -111,6 +111,20 @@ async def test_a_loss_that_an_earlier_version_has_backed_up_over_is_found(tmp_pa
         assert [file.name for file in op.backups.glob("backups/*")] == ["000006.json"]
 
 
+async def test_an_earlier_version_s_backup_is_recognized_if_all_of_it_was_rolled_back(tmp_path, capsys):
+    async with operator(tmp_path, capsys) as op:
+        await op.site.create("acme/web", {"file": "1"})
+        await op.copy_cold()
+        await op.site.commit("acme/web", {"file": "2"})
+        await op.site.edit({"ada": {"kind": "user"}})
+        await op.run("backup")
+        await op.roll_back()
+        as_made_by_0_4_0(op.backups)
+        assert reasons(await op.run("backup", code=2)) == [(1, "acme/web", "behind"), (1, "gitquorum/access", "behind")]
+        await op.follow(await op.run("restore", code=1))
+        assert (await op.run("backup", "--keep 1"))["removed"] == [1, 2]
+
+
 async def test_pushes_that_a_recovery_has_given_up_are_protected_and_restored(tmp_path, capsys):
     async with operator(tmp_path, capsys) as op:
         await op.site.create("acme/web", {"file": "1"})
