@@ -46,6 +46,8 @@ class Repository:
     latest_release: int | None = None
     """The release that was explicitly made the latest, until another write can change that."""
     settings: dict[str, Any] = field(default_factory=dict)
+    set_at: dict[str, float] = field(default_factory=dict)
+    """When each setting was last written or removed."""
     parent: int = 0
     """The ``number`` of the repository that this one is a fork of."""
     allowed_bytes: int = 0

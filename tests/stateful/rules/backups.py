@@ -112,7 +112,7 @@ def _follow_folder(s):
         saved = backups.saved[number] = deepcopy(s.model)
         for name in [name for name, repository in saved.unfinished.items() if is_copy_of(s, name, repository)]:
             saved.live[name] = saved.unfinished.pop(name)  # only its settings were missing
-            saved.live[name].settings = {}
+            saved.live[name].settings, saved.live[name].set_at = {}, {}
     before, removed = backups.writes, backups.saved.keys() - numbers
     for number in removed:
         del backups.saved[number]

@@ -1,5 +1,6 @@
 """Restoring backups. Exit code 0 means that the cluster has everything, and a failure prints commands that achieve this."""
 
+import time
 from copy import deepcopy
 from dataclasses import replace
 
@@ -78,7 +79,11 @@ def restore_fully(s, *options):
     arguments = "restore", str(backups.folder_of(s)), *map(str, options)
     number, only = int(_option(arguments, "--number") or max(s.backups.saved)), _option(arguments, "--only")
     wanted = {name: each for name, each in s.backups.saved[number].live.items() if only in (None, name)}
-    if (result := _restore(s, arguments)).code:
+    result = _restore(s, arguments)
+    require(not s.model.unfinished, f"the rerun exited with {result.code}, but {list(s.model.unfinished)} are incomplete")
+    if not (result.code or only):
+        _check_settings_kept(s, wanted)
+    if result.code:
         commands = backups.printed_commands(result.err)
         require(commands, f"the restore failed, and suggests no command: {result.err}")
         for command in (each for each in commands if each[0] == "restore"):  # other commands are alternatives
@@ -87,7 +92,6 @@ def restore_fully(s, *options):
     for name, saved in wanted.items():
         held = any(repository.holds(saved) for repository in s.model.live.values())
         require(held, f"the restore exited with {result.code}, but the cluster lacks writes of {name} in backup {number}")
-    require(not s.model.unfinished, f"the restore exited with {result.code}, but {list(s.model.unfinished)} are incomplete")
     s.check()
     for name in sorted(s.model.live, key=lambda name: name in repositories.NAMES)[:-LIVE_MAX]:
         repositories.delete_permanently(s, name)
@@ -110,7 +114,7 @@ def _restore(s, arguments):
             s.must("DELETE", f"/repos/{name}?permanent=true")
     if "--accounts" in arguments:
         for name, repository in model.live.items():
-            repository.settings = records.get(name, {})
+            repository.settings, repository.set_at = records.get(name, {}), dict.fromkeys(LEFT_OUT_AS, time.time())
     if "--only" not in arguments:
         for name, hook in s.backups.saved[report["number"]].hooks.items():
             require(name in hooks or f"webhook {name}" in report["left_out"], f"the webhook {name} is left out silently")
@@ -152,6 +156,16 @@ def _check_omissions(s, name, saved, shown, left_out):
     if saved.parent:
         require("fork" in listed, f"{name} was a fork, and that is left out silently")
         s.counts[FORK] += 1
+
+
+def _check_settings_kept(s, wanted):
+    """A restore must not succeed while a rollback has left a repository with an older setting than the backup has."""
+    present = {repository.number: repository for repository in s.model.live.values()}
+    for name, saved in wanted.items():
+        for key, at in saved.set_at.items() if saved.number in present else ():
+            now = present[saved.number]
+            is_kept = now.set_at.get(key, 0) >= at or now.settings.get(key) == saved.settings.get(key)
+            require(is_kept, f"the restore exited with 0, but the setting {key} of {name} is older than in the backup")
 
 
 def _option(arguments, name):

@@ -60,7 +60,7 @@ def set_setting(s, name, key, value):
     """``None`` removes the setting."""
     s.must("PATCH", "/access", {name: {key: value}})
     settings = s.model.live[name].settings
-    settings[key] = value
+    settings[key], s.model.live[name].set_at[key] = value, time.time()
     if value is None:
         del settings[key]
     time.sleep(0.1)
