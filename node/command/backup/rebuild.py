@@ -214,7 +214,7 @@ class Rebuild:
         for number in count(1):
             suffix = SUGGESTED_SUFFIX + f"-{number}" * (number > 1)
             holder = self._source.named(other := RepoId(f"{owner}/{short[: SEGMENT_MAX - len(suffix)]}{suffix}"))
-            if holder or (other not in self.ids and other not in self._report.suggested):
+            if holder or (other not in self.ids and other not in self._report.reserved):
                 yield other, holder
 
     def _suggest(self, order: Order, verb: str = "run") -> str:
@@ -222,7 +222,7 @@ class Rebuild:
         stranger = self._rights.stranger(order.new_name or order.only[0])
         command = replace(order, trust_names=order.trust_names or bool(stranger)).command(self._folder)
         self._report.commands.append(command)
-        self._report.suggested.add(order.new_name)
+        self._report.reserved.add(order.new_name)
         return f"{verb}{f' if the existing {stranger} may have access' * bool(stranger)}: {command}"
 
     # ------------------------------------------------------------ repositories that are missing or half restored

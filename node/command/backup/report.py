@@ -39,8 +39,8 @@ class Report:
     compared: dict[str, Relation] = field(default_factory=dict)
     commands: list[str] = field(default_factory=list)
     """The commands that restore what has failed."""
-    suggested: set[str] = field(default_factory=set)
-    """The new names in these commands."""
+    reserved: set[str] = field(default_factory=set)
+    """The names that must not be suggested: the new names in these commands, and those that earlier backups will restore."""
     rights: str = ""
     left_out: list[str] = field(default_factory=list)
     lacking: int = 0

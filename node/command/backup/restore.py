@@ -95,6 +95,7 @@ class Run:
         backup, rights = self._open(order)
         copies = self._folder.only_copies(backup) if self._any_backup and not order.new_name else ()
         wanted = [each for each in copies if each.reason != "unverified" and (not order.only or each.name in order.only)]
+        self.report.reserved.update(each.name for each in wanted)
         absent = set(order.only).difference(backup.key_of(key) for key in backup.repositories if key != REGISTER.key)
         if not resumed and (nowhere := absent.difference(each.name for each in wanted if each.name != REGISTER.key)):
             raise self._absent(order, min(nowhere))

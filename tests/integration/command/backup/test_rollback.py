@@ -196,3 +196,20 @@ async def test_rights_that_a_rollback_has_lost_are_reported_and_written_back(tmp
         for command in ("backup {} --keep 1", "restore {} --accounts"):
             await other.shell.run(command.format(f"'{op.backups}'"), code=2)
         assert [file.name for file in op.backups.glob("backups/*")] == ["000003.json"]
+
+
+async def test_a_suggested_name_is_not_one_that_the_same_restore_brings_back(tmp_path, capsys):
+    async with operator(tmp_path, capsys) as op:
+        await op.site.create("acme/web", {"name": "web"})
+        await op.copy_cold()
+        await op.site.create("acme/web-restored", {"name": "copy"})
+        await op.run("backup")
+        await op.roll_back()
+        lost = await op.site.commit("acme/web", {"lost": "push"})
+        await op.run("backup", code=2)
+        await op.roll_back()
+        await op.run("backup", code=2)
+        result = await op.run("restore", code=1)
+        assert result["restored"] == ["acme/web-restored"]
+        await op.follow(result)
+        assert await op.tip("acme/web-restored-2") == lost
