@@ -3,7 +3,7 @@
 from copy import deepcopy
 
 from tests.stateful.model import Backups, Model
-from tests.stateful.rules import backups, repositories, restores, rule, settings
+from tests.stateful.rules import backups, refs, repositories, restores, rule, settings, statuses
 from tests.stateful.scenario import NoEffect
 
 
@@ -18,20 +18,24 @@ def make_cold_copy(s):
 
 @rule(5)
 def roll_back(s):
-    if not s.backups.cold_copy or s.chance(0.4):
+    """Loses a few writes. The cluster may then take more writes than it has lost, before the operator notices."""
+    if not s.backups.cold_copy or s.chance(0.7):
         make_cold_copy(s)
-        s.write_randomly(s.pick((1, 2, 4)))
-        if s.chance(0.3):
-            s.attempt(s.pick((repositories.create_repository, repositories.rename, settings.change_setting)))
+        s.write_randomly(s.pick((0, 1, 2)))
+        s.attempt(s.pick((refs.push_commit, statuses.post_status, settings.change_setting)))
+        if s.chance(0.2):
+            s.attempt(s.pick((repositories.create_repository, repositories.rename)))
     if s.chance(0.9):
         backups.back_up(s)
     with s.cluster.shut_down():
         s.cluster.copy_folder(s.cluster.folder / "cold", s.cluster.home.folder)
     _replace_model(s, deepcopy(s.backups.cold_copy))
     s.check()
-    for _ in range(s.pick((1, 2, 3))):
-        s.write_randomly(s.pick((0, 0, 6)))
-        s.attempt(s.pick((back_up_and_keep_one, back_up_and_keep_one, backups.prune, restore_after_loss)))
+    for action in s.rng.sample((back_up_and_keep_one, restore_after_loss), 2):
+        s.write_randomly(s.pick((0, 6)))
+        s.attempt(action)
+    if s.chance(0.3):
+        s.attempt(backups.prune)
 
 
 @rule(1)

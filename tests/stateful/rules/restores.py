@@ -68,7 +68,7 @@ def interrupt_restore(s):
         s.backups.lost |= s.model.unfinished[new].writes
     require(name in s.model.unfinished, f"the restore has not begun with {name}")
     for _ in range(s.pick((0, 1, 1, 2))):
-        backups.back_up(s, s.pick((1, 30)))
+        backups.back_up(s, s.pick((1, 1, 1, 30)))
     restore_fully(s, *options)
     s.backups.left_out = []
     require(any(each.holds(repository) for each in s.model.live.values()), f"the rerun has not brought {name} back")
