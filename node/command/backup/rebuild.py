@@ -104,6 +104,14 @@ class Rebuild:
                 self._report.failed[name] = str(error)
                 self._output.warning(f"{name} is not restored: {error}")
 
+    def find_own(self) -> None:
+        """Adds the repositories that an earlier attempt has created to ``own``, without writing anything."""
+        for name, key in self.ids.items():
+            is_wanted = not is_system(name) and (not self._order.only or name in self._order.only)
+            found = self._source.named(name) if is_wanted else None
+            if found and self._source.creation(found).restored_from == self._backup.repositories[key].position.digest:
+                self.own[name] = key
+
     def other(self) -> str:
         """Returns the name of the first repository that this restore did not create, or an empty string if there is none."""
         names = ((name, each) for each, name in self._source.names().items() if name not in self._begun and not is_system(name))

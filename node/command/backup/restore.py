@@ -6,7 +6,7 @@ interrupted restore, so the command also finishes such a restore, and restores t
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from itertools import islice
 from typing import Annotated, Any
@@ -65,11 +65,12 @@ def restore(
         if order.number not in folder.numbers():
             raise CommandError(f"{path} has no backup {number}; see: gitquorum backup verify {folder.quoted}", Exit.NOT_FOUND)
         run = Run(source, folder, output, any_backup=number is None)
-        if accounts:
-            run.write_back(order)
-        else:
-            run.everything(order)
-    output.result(result := run.report.as_json(order.number), run.report.text())
+        with run.unreported:
+            if accounts:
+                run.write_back(order)
+            else:
+                run.everything(order)
+            output.result(result := run.report.as_json(order.number), run.report.text())
     run.report.check()
     return result
 
@@ -79,6 +80,8 @@ class Run:
 
     def __init__(self, source: Source, folder: Folder, output: Output, *, any_backup: bool) -> None:
         self.report = Report()
+        self.unreported = ExitStack()
+        """Holds the notes that mark this restore as interrupted. It counts as such until it has printed what it left out."""
         self._source = source
         self._folder = folder
         self._output = output
@@ -89,7 +92,7 @@ class Run:
 
     def everything(self, order: Order) -> None:
         request = self._source.cluster_id, order.new_name, *order.only
-        resumed = self._resume(order, request) if self._any_backup else False
+        resumed = self._resume(order, request) if self._any_backup else []
         if resumed and order.new_name:
             return
         backup, rights = self._open(order)
@@ -99,24 +102,38 @@ class Run:
         absent = set(order.only).difference(backup.key_of(key) for key in backup.repositories if key != REGISTER.key)
         if not resumed and (nowhere := absent.difference(each.name for each in wanted if each.name != REGISTER.key)):
             raise self._absent(order, min(nowhere))
-        with self._notes.restoring(order.number, request, order.command(self._folder), chosen=not self._any_backup):
-            self._restore(order, backup, rights, skip=absent)
-            self._restore_only_copies(replace(order, trust_names=order.trust_names or rights.is_new), wanted)
+        self._note(order, request)
+        self._restore(order, backup, rights, skip=absent)
+        self._restore_only_copies(replace(order, trust_names=order.trust_names or rights.is_new), wanted)
+        for number in resumed:
+            self._list_omissions(replace(order, number=number))
         if not order.only:
             self._compare_accounts(order.number, rights)
             self.report.left_out += self._only_in_earlier(order, backup) if self._any_backup else ()
 
-    def _resume(self, order: Order, request: Sequence[str]) -> bool:
-        """Finishes the same request from the earlier backups that it began with. Returns whether there were any. On the cluster
+    def _resume(self, order: Order, request: Sequence[str]) -> list[int]:
+        """Finishes the same request from the earlier backups that it began with. Returns their numbers. On the cluster
         that was backed up, the repositories of the last backup are left to that one, because it is newer."""
         numbers = sorted((self._notes.interrupted(request).keys() & self._folder.numbers()) - {order.number})
         for number in numbers:
             self._output.progress(f"finishing the interrupted restore of backup {number}")
             (last, rights), earlier = self._open(order), replace(order, number=number)
             newer = last.repositories if rights.same_cluster and not order.new_name else ()
-            with self._notes.restoring(number, request, earlier.command(self._folder)):
-                self._from(earlier, skip=map(last.key_of, newer))
-        return bool(numbers)
+            self._note(earlier, request)
+            self._from(earlier, skip=map(last.key_of, newer))
+        return numbers
+
+    def _note(self, order: Order, request: Sequence[str]) -> None:
+        note = self._notes.restoring(order.number, request, order.command(self._folder), chosen=not self._any_backup)
+        self.unreported.enter_context(note)
+
+    def _list_omissions(self, order: Order) -> None:
+        """Lists what an interrupted restore has left out of the repositories that it had already restored."""
+        backup, rights = self._open(order)
+        rebuild = Rebuild(self._source, self._folder, backup, order, self._identity, rights, self.report, self._output, None)
+        rebuild.find_own()
+        self.report.left_out += rebuild.relations()
+        self.report.left_out += rights.left_out(rebuild.own.keys(), accounts=False)
 
     def _restore_only_copies(self, order: Order, copies: Sequence[OnlyCopy]) -> None:
         for number in sorted({each.number for each in copies}, reverse=True):

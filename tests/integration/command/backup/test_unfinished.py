@@ -68,6 +68,17 @@ def test_the_rerun_finishes_the_restore_from_the_backup_that_it_began_with(node,
     assert backup(node.url, folder, 1, Recorder())["removed"] == [1, 2]
 
 
+def test_the_rerun_lists_what_a_restore_has_left_out_if_it_died_before_its_report(node, tmp_path):
+    shutil.copytree(node.first, saved := tmp_path / "public")
+    node.do("PATCH", "/access", {"acme/web": {"public": True}})
+    backup(node.url, saved, None, Recorder())
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(node, "first", saved)
+        interrupt(node, folder := tmp_path / "backups", "report.Report.text")
+    backup(node.url, folder, 1, Recorder())
+    assert "acme/web: public access" in restore(node.url, folder, Recorder())["left_out"]
+
+
 @pytest.mark.parametrize("step", ["protection.Protections.begin", "protection.Protections.finish"])
 def test_a_half_restored_repository_is_recognized_without_a_note(node, tmp_path, step):
     interrupt(node, folder := tmp_path / "backups", step)
