@@ -25,6 +25,7 @@ from node.command.output import CommandError, Exit
 from node.config import Config
 from node.crypto.keys import Keyring, read_private
 from node.protocol.model.ids import NodeId
+from node.protocol.model.times import Now
 from tests.support.fakes.canned_server import Server, answering
 from tests.support.fakes.command_cluster import Recorder, base_port, fake_home
 
@@ -52,7 +53,7 @@ def is_operator(home: Home, secret: str, on: str = "node-1") -> bool:
     """Returns whether the node named by ``on`` would accept ``secret`` as an operator secret. Uses node-3's key list."""
     config = Config.from_file(home.load().nodes[2].config)
     keys = Keyring(config.me, read_private(config.private_key), {NodeId(m.id): m.public_keys for m in config.members})
-    return credential(secret, "berlin", NodeId(on), int(time.time()), keys.verify).operator == "node-1"
+    return credential(secret, "berlin", NodeId(on), Now.exactly(int(1000 * time.time())), keys.verify).operator == "node-1"
 
 
 def test_an_operator_secret_is_sent_only_to_addresses_of_its_cluster(home: Home) -> None:

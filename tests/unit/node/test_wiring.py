@@ -37,6 +37,7 @@ async def test_packages_store_only_the_expected_callbacks_into_other_packages() 
         await cluster.create(A)
         await asyncio.sleep(1)
         assert sorted(kept(cluster[A].runtime, set())) == [
+            "AddressFinder._probe",  # calls an adapter
             "Catalog._on_change",
             "Catalog._source",
             "Heartbeats.since",

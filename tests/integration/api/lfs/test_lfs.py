@@ -117,7 +117,8 @@ async def test_a_ticket_is_limited_to_one_repository_and_one_operation(site: Lfs
             await ask(site.app, "GET", path, headers={"Host": "localhost", "Authorization": f"Bearer {down}"})
         ).status == 401
     assert site.service.access.session(down.removeprefix(tickets.PREFIX)) == Credential()
-    monkeypatch.setattr(tickets, "LIFETIME_S", -1)
+    long_ago_s = site.service.access.time.earliest_ms // 1000 - tickets.LIFETIME_S - 2
+    monkeypatch.setattr(site.service.access, "_issued_at_s", lambda _: long_ago_s)
     for bad in (await site.ticket("ada", "download"), down[:-9] + down[-9:].swapcase()):
         assert (await site.ask(bad, "GET", f"objects/{OID}")).status == 401
     await site.edit({"ada": {"tokens": {"t": None}}})

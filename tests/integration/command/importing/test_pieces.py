@@ -7,6 +7,7 @@ import pytest
 from node.command.output import CommandError
 from node.command.repo.importing import pieces, ref_batches
 from node.command.repo.importing.pieces import Sender, refs_of
+from node.protocol.levels import HIGHEST
 from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.git_server import serve
@@ -75,9 +76,9 @@ def test_an_interrupted_transfer_resumes_without_resending_data(node, monkeypatc
 
 
 def test_an_import_in_pieces_is_refused_if_the_cluster_level_is_too_low(node, monkeypatch):
-    monkeypatch.setattr(pieces, "MARK_LEVEL", 4)
+    monkeypatch.setattr(pieces, "MARK_LEVEL", HIGHEST + 1)
     node.create("team/old")
-    with pytest.raises(CommandError, match=r"in pieces needs cluster level 4.*upgrade finalize"):
+    with pytest.raises(CommandError, match=rf"in pieces needs cluster level {HIGHEST + 1}.*upgrade finalize"):
         send(node, history(node, "old", [9000] * 3), "team/old")
     assert node.refs("team/old") == {}
 
