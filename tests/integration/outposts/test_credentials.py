@@ -88,7 +88,7 @@ async def test_the_cleanup_of_an_expired_token_is_not_a_revocation(tmp_path, sta
 
             for node in w.regions:
                 w.cluster[node].clock.ahead_ms += 3 * 86_400_000
-            await w.wait_for(lambda: access.snapshot.tokens[bad["revoked-late"].sha256].token.ended(access.now))
+            await w.wait_for(lambda: access.snapshot.tokens[bad["revoked-late"].sha256].token.ended(access.time.earliest))
             await token(w, "reused", may="read")
             await token(w, "revoked")
             await token(w, "next", "eve")
