@@ -52,7 +52,7 @@ ENV PATH=/opt/gitquorum/bin:$PATH \
     GITQUORUM_PORT=3001 \
     GITQUORUM_DATA_DIR=/data \
     GITQUORUM_HOME=/etc/gitquorum
-# Group 0 is what /data belongs to, so that the container may run as any other user id as well (see docs/containers.md).
+# Group 0 is what /data belongs to, so that the container may run as any other user id as well (see docs/run/deploy.md).
 USER 10001:0
 WORKDIR /data
 VOLUME /data

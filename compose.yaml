@@ -1,8 +1,8 @@
-# Three nodes and RabbitMQ, for Compose v2 and docker-compose 1.29. Described in docs/containers.md.
+# Three nodes and RabbitMQ, for Compose v2 and docker-compose 1.29. Described in docs/run/deploy.md.
 #
 # First, once:  gitquorum init --compose     (writes .env and .gitquorum-compose/, and never overwrites them)
 # Published are the nodes and the pages for people, on 127.0.0.1 only; everything else stays on the project's network.
-# Profiles: broker-cluster; observability, traces and elk (docs/monitoring.md).
+# Profiles: broker-cluster; observability, traces and elk (docs/run/monitoring.md).
 
 x-logging: &logging
   driver: json-file

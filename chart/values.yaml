@@ -1,4 +1,4 @@
-# gitquorum init --helm generates these five values (docs/kubernetes.md).
+# gitquorum init --helm generates these five values (docs/run/kubernetes.md).
 cluster: gitquorum
 # One public key per pod, in order.
 publicKeys: []
@@ -59,6 +59,6 @@ resources:
 nodeSelector: {}
 tolerations: []
 
-# Further lines for node.toml, and further environment variables (docs/reference.md).
+# Further lines for node.toml, and further environment variables (docs/reference/settings.md).
 extraConfig: ""
 extraEnv: []

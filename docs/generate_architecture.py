@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 ROOT = Path(__file__).parents[1]
-PAGE = ROOT / "docs" / "architecture.md"
+PAGE = ROOT / "docs/internals/architecture.md"
 MARKS = "<!-- generated: layers -->\n", "<!-- end: layers -->"
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from node.telemetry.metrics import GROUPS, Metric
 
-PAGE = Path(__file__).with_name("metrics.md")
+PAGE = Path(__file__).parent / "reference/metrics.md"
 MARKS = "<!-- generated: metrics -->\n", "<!-- end: metrics -->"
 
 

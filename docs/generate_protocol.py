@@ -1,4 +1,5 @@
-"""Fills the generated parts of ``docs/protocol.md``: state diagrams from the machines' tables, numbers from ``quorum.py``.
+"""Fills the generated parts of ``docs/internals/protocol.md``: state diagrams from the machines' tables, numbers from
+``quorum.py``.
 
 ``python docs/generate_protocol.py`` rewrites them, and ``tests/tidy/test_protocol_docs.py`` checks them. The text between each
 pair of markers is generated.
@@ -19,7 +20,7 @@ from node.protocol.recovery import rejoin_states
 S = TypeVar("S", bound=Enum)
 T = TypeVar("T", bound=Enum)
 
-DOCUMENT = Path(__file__).with_name("protocol.md")
+DOCUMENT = Path(__file__).parent / "internals/protocol.md"
 
 
 def diagram(table: Mapping[S, Mapping[T, S]], first: S, last: S) -> str:

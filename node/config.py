@@ -170,7 +170,7 @@ class Config(BaseSettings):
     )
     members: tuple[Member, ...] = Field(
         description="The members that this node knows at its first start, including itself. Add and remove nodes with "
-        "gitquorum node (docs/scaling.md)."
+        "gitquorum node (docs/run/scaling.md)."
     )
     existing_cluster: bool = Field(
         default=False,
@@ -212,7 +212,7 @@ class Config(BaseSettings):
     )
 
     ssh_port: int | None = Field(
-        default=None, ge=1, le=65_535, description="Port for git over SSH (docs/ssh.md). Off if unset, or with open access."
+        default=None, ge=1, le=65_535, description="Port for git over SSH (docs/use/git.md). Off if unset, or with open access."
     )
     ssh_host: str | None = Field(default=None, description="Address on which ssh_port listens. Unset: host.")
     public_ssh: str | None = Field(
@@ -227,7 +227,10 @@ class Config(BaseSettings):
     )
 
     metrics_port: int | None = Field(
-        default=None, ge=1, le=65_535, description="Port for /metrics (docs/metrics.md). It needs no token. Off if unset."
+        default=None,
+        ge=1,
+        le=65_535,
+        description="Port for /metrics (docs/reference/metrics.md). It needs no token. Off if unset.",
     )
     metrics_host: str = Field(default="127.0.0.1", description="Address on which metrics_port listens.")
     metrics_names: bool = Field(
@@ -251,7 +254,7 @@ class Config(BaseSettings):
         default="info", description="Minimum log level. debug adds a line for every request and vote."
     )
 
-    pages: bool = Field(default=True, description="Enables the web UI (docs/web-ui.md).")
+    pages: bool = Field(default=True, description="Enables the web UI (docs/use/web-ui.md).")
 
     plaintext: bool = Field(
         default=False,
@@ -301,7 +304,7 @@ class Config(BaseSettings):
     issuers: tuple[Issuer, ...] = Field(
         default=(),
         description="OIDC issuers for single sign-on and CI jobs: name, url, audience, and the settings for the browser "
-        "(docs/access.md). The same on all nodes. Never reuse a name for another issuer.",
+        "(docs/use/access.md). The same on all nodes. Never reuse a name for another issuer.",
     )
 
     pre_receive: Path | None = Field(
@@ -422,7 +425,7 @@ class Config(BaseSettings):
         description="Object count at which a repository gets a reachability bitmap, which speeds up clones. 0: no new bitmaps.",
     )
     bundle_bytes_min: int = Field(
-        default=10 * 1024**2, ge=0, description="Size at which a repository offers a bundle for clones (docs/caching.md)."
+        default=10 * 1024**2, ge=0, description="Size at which a repository offers a bundle for clones (docs/run/scaling.md)."
     )
     bundles_bytes_max: int = Field(default=8 * 1024**3, ge=0, description="Disk space for all bundles of this node. 0: none.")
     bundle_url: str | None = Field(
@@ -450,7 +453,9 @@ class Config(BaseSettings):
         description="How long replaced packs stay on disk, for nodes that are behind. Below 5 s a page may miss an object.",
     )
 
-    lfs_file_bytes_max: int = Field(default=4 * 1024**3, ge=1, description="Maximum size of a Git LFS file (docs/lfs.md).")
+    lfs_file_bytes_max: int = Field(
+        default=4 * 1024**3, ge=1, description="Maximum size of a Git LFS file (docs/use/large-files.md)."
+    )
     lfs_repository_bytes_max: int = Field(
         default=0, ge=0, description="Maximum total size of a repository's LFS files. 0: no limit."
     )

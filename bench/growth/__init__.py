@@ -1,1 +1,1 @@
-"""Measures how costs grow with idle repositories and with refs. Each curve is one table of ``docs/performance.md``."""
+"""Measures how costs grow with idle repositories and with refs. The results are in ``docs/internals/performance.md``."""

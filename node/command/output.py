@@ -1,6 +1,6 @@
 """The output of a command: progress on stderr, the result on stdout (as JSON on request), one line per error, and an exit code.
 
-Scripts may rely on the exit codes (``docs/command.md``) and on the JSON; the text for people may change.
+Scripts may rely on the exit codes (``docs/reference/command.md``) and on the JSON; the text for people may change.
 """
 
 import json

@@ -116,7 +116,7 @@ class KeyFiles:
         except OSError as error:
             raise KeyRefused(
                 f"cannot write to {path.parent}: {error.strerror}; run the command where that folder is writable "
-                "(docs/maintenance.md, Read-only key folders)"
+                "(docs/run/maintenance.md, Read-only key folders)"
             ) from error
 
     def _write(self, change: KeyChange) -> None:
@@ -139,7 +139,7 @@ class KeyFiles:
 
 _PEERS_NEED_CA = (
     'with mutual_tls = "off", it checks its peers against the CA that it read at its start; '
-    "turn on mutual TLS first (docs/deployment.md, Between nodes)"
+    "turn on mutual TLS first (docs/run/deploy.md, Between nodes)"
 )
 
 

@@ -1,4 +1,4 @@
-"""Defines the name, kind, labels and meaning of every metric. ``docs/metrics.md`` is generated from this table.
+"""Defines the name, kind, labels and meaning of every metric. ``docs/reference/metrics.md`` is generated from this table.
 
 Alerts and dashboards depend on the names. The values of each label are listed here, so that every series starts out at 0.
 If a series appeared only with its first event, Prometheus would miss that event.

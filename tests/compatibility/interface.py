@@ -60,7 +60,7 @@ def documented_events(checkout):
 
 
 def _manual(checkout):
-    return "\n".join(path.read_text() for path in (checkout / "docs").glob("*.md"))
+    return "\n".join(path.read_text() for path in (checkout / "docs").rglob("*.md"))
 
 
 def observed(cluster, release, calls):

@@ -1,4 +1,4 @@
-"""Tests the alerts with promtool on synthetic series, and checks their entries in docs/alerts.md."""
+"""Tests the alerts with promtool on synthetic series, and checks their entries in docs/run/monitoring.md."""
 
 import re
 from pathlib import Path
@@ -8,7 +8,7 @@ import pytest
 from tests.observability.programs import RULES, alerts, faster, installed, tool
 from tests.observability.situations import SITUATIONS, rules_test
 
-PAGE = Path(__file__).parents[2] / "docs" / "alerts.md"
+PAGE = Path(__file__).parents[2] / "docs/run/monitoring.md"
 
 
 @pytest.mark.long
@@ -34,7 +34,7 @@ def test_the_alerts_and_their_documentation_match_one_to_one() -> None:
     entries = re.findall(r"^### (.*)", PAGE.read_text().partition("## What to do when")[2], re.MULTILINE)
     assert entries == list(alerts())
     for name, rule in alerts().items():
-        assert rule["annotations"]["runbook"] == f"docs/alerts.md#{name.lower()}"
+        assert rule["annotations"]["runbook"] == f"docs/run/monitoring.md#{name.lower()}"
 
 
 def test_the_documentation_states_the_severity_and_delay_of_every_alert() -> None:

@@ -1,4 +1,4 @@
-"""A running cluster with a real Prometheus, a real Alertmanager and a receiver, set up as docs/monitoring.md says."""
+"""A running cluster with a real Prometheus, a real Alertmanager and a receiver, set up as docs/run/monitoring.md says."""
 
 import shutil
 from collections.abc import Iterator

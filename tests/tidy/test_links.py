@@ -7,7 +7,7 @@ from pathlib import Path
 from markdown_it import MarkdownIt
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
+PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 REFERENCE = re.compile(r"(?<![\w/])(docs/[\w/-]+\.md)(?:#([\w-]+)|, ['\"]?([A-Z][a-z ][\w -]*))?")
 """Matches references such as ``docs/<page>.md``, ``docs/<page>.md#anchor`` and ``docs/<page>.md, "Heading"``."""
 

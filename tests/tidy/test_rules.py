@@ -1,4 +1,4 @@
-"""Checks that the rules defined in docs/rules.md match the rules cited in code and tests."""
+"""Checks that the rules defined in node/protocol/RULES.md match the rules cited in code and tests."""
 
 import io
 import re
@@ -12,7 +12,7 @@ RULE = re.compile(r"(?<![\w-])([BCDFGHIJKLMNOPRSUVW])(\d{1,2})(?:–[BCDFGHIJKLM
 
 
 def defined() -> set[str]:
-    return set(re.findall(r"^- \*\*([A-Z]\d+) ", (ROOT / "docs/rules.md").read_text(), re.MULTILINE))
+    return set(re.findall(r"^- \*\*([A-Z]\d+) ", (ROOT / "node/protocol/RULES.md").read_text(), re.MULTILINE))
 
 
 @cache

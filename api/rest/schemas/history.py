@@ -54,7 +54,7 @@ class SignatureBy(BaseModel):
 
 
 class CertificateState(BaseModel):
-    """The proof that a change is committed. It can be verified offline with the nodes' public keys (see docs/api.md)."""
+    """The proof that a change is committed. It can be verified offline with the nodes' public keys (docs/reference/rest.md)."""
 
     model_config = example(
         {

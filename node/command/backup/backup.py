@@ -109,7 +109,7 @@ def backup(
         raise CommandError(f"backup {number} missed {len(made.missed)} repositories: run the backup again with another --node")
     if run.incomplete:
         incomplete = ", ".join(map(run.reference, sorted(run.incomplete)))
-        raise CommandError(f"backup {number} lacks large files of {incomplete}: see 'Lost files' in docs/lfs.md")
+        raise CommandError(f"backup {number} lacks large files of {incomplete}: see 'Lost files' in docs/use/large-files.md")
     if run.unsearched:
         unsearched = ", ".join(map(run.reference, sorted(run.unsearched)))
         raise CommandError(f"git cannot read {unsearched} in backup {number}; run: gitquorum backup verify {folder.quoted}")

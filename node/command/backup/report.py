@@ -79,7 +79,9 @@ class Report:
             advice = "run the commands above" if len(self.commands) >= len(self.failed) else "fix the errors above"
             raise CommandError(f"{failed} not restored; {advice}, then run the same command to continue")
         if self.lacking:
-            raise CommandError(f"the backup lacks {counted(self.lacking, 'large file')}: see 'Lost files' in docs/lfs.md")
+            raise CommandError(
+                f"the backup lacks {counted(self.lacking, 'large file')}: see 'Lost files' in docs/use/large-files.md"
+            )
         if self.incomplete:
-            advice = "to use what has arrived, see 'Large repositories' in docs/backup.md"
+            advice = "to use what has arrived, see 'Large repositories' in docs/run/backup.md"
             raise CommandError(f"{self.incomplete[0]} was incomplete at the backup, and cannot be cloned; {advice}")

@@ -337,7 +337,7 @@ def _call(url: str, method: str, path: str, what: str, body: Mapping[str, Any] |
         code = Exit.UNKNOWN if error.sent and method != "GET" else Exit.UNAVAILABLE
         raise CommandError(f"{error}; it is safe to run this command again", code) from error
     if answer.body.get("type", "").endswith("/no-such-path"):
-        raise CommandError(f"{what}: {url} runs a version that is too old; upgrade the cluster first (docs/upgrading.md)")
+        raise CommandError(f"{what}: {url} runs a version that is too old; upgrade the cluster first (docs/run/upgrading.md)")
     if answer.body.get("type", "").endswith("/address-not-recorded"):
         raise CommandError(answer.reason, Exit.UNKNOWN)
     if not answer.ok:

@@ -211,7 +211,7 @@ class _Project:
                 there = read_toml(place.config).get("queue_type", "classic")
                 if there != wanted and self._options.broker_cluster:
                     raise CommandError(
-                        f"{self._home.folder} was made for a single broker; to change that, see docs/containers.md"
+                        f"{self._home.folder} was made for a single broker; to change that, see docs/run/deploy.md"
                     )
                 return "quorum" if there == "quorum" else "classic"
         return wanted
@@ -250,7 +250,7 @@ class _Project:
         urls = [f"amqp://{node}:{self._passwords[node]}@{host}:5672/{quote(VHOST, safe='')}" for host in _brokers(kind)]
         lines = [
             "# Made by gitquorum init --compose, which makes it again if it is removed, and otherwise leaves it alone.",
-            "# Every setting is described in docs/reference.md.",
+            "# Every setting is described in docs/reference/settings.md.",
             f"node_id = {toml_string(node)}",
             f"cluster = {toml_string(self._options.name)}",
             'data_dir = "/data"',
@@ -320,7 +320,7 @@ class _Project:
         if not lines:
             return
         if not self._env.exists():
-            head = "# Made by gitquorum init --compose, which only adds what is missing; see docs/containers.md."
+            head = "# Made by gitquorum init --compose, which only adds what is missing; see docs/run/deploy.md."
             write_private_text(
                 self._env, "\n".join([head, *lines]) + "\n", 0o644
             )  # this file holds no secret, and every Docker user needs to read it

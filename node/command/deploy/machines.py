@@ -67,7 +67,7 @@ def init_machines(parent: Path, urls: Sequence[str], name: str, output: Output) 
         write_private_text(folder / UNIT_FILE, UNIT.format(url=member.url, place=NODE_FOLDER, program=PROGRAM))
     marker.unlink()
     output.progress(f"made {', '.join(names)}: each has the private key of one node")
-    output.progress("next: copy them to their machines. docs/deployment.md has the commands")
+    output.progress("next: copy them to their machines. docs/run/deploy.md has the commands")
     return {"made": names}
 
 
@@ -87,12 +87,12 @@ def _folders(urls: Sequence[str]) -> list[str]:
 
 def _node_toml(me: Member, members: Sequence[Member], cluster: str) -> str:
     lines = [
-        "# Made by gitquorum init --url. Every setting is described in docs/reference.md.",
+        "# Made by gitquorum init --url. Every setting is described in docs/reference/settings.md.",
         f"node_id = {toml_string(me.id)}",
         f"cluster = {toml_string(cluster)}",
         f"host = {toml_string(listen_host(me.url))}",
         f"port = {urlsplit(me.url).port or 443}",
-        "# ssh_port = 3021  # turns on git over SSH: docs/ssh.md",
+        "# ssh_port = 3021  # turns on git over SSH: docs/use/git.md",
         'data_dir = "data"',
         'private_key = "key.pem"',
         'tls_certificate = "cert.pem"',

@@ -19,7 +19,7 @@ def alerts_delivered(home: Home) -> list[Check]:
         return [alert_receiver(path, "--observability")]
     with suppress(ValueError, OSError):  # another check reports this
         if not Config.from_file(home.config).metrics_port:
-            return [Check("alerts", "note", f"{NOBODY}: this node has no metrics_port", "docs/monitoring.md")]
+            return [Check("alerts", "note", f"{NOBODY}: this node has no metrics_port", "docs/run/monitoring.md")]
     return []
 
 

@@ -10,5 +10,5 @@ def broker_connections(statuses: Statuses) -> list[Check]:
         if broker.get("state") == "down":
             effect = "; pushes continue over HTTP" if state["ready"] else ""
             said = f"{node.id} cannot use RabbitMQ: {broker['detail']}{effect}"
-            found.append(Check("broker connection", "problem", said, "docs/troubleshooting.md, The broker is down"))
+            found.append(Check("broker connection", "problem", said, "docs/run/troubleshooting.md, The broker is down"))
     return found

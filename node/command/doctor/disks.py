@@ -29,7 +29,7 @@ def data_dirs(home: Home, cluster: Cluster) -> list[Check]:
 
 
 def _gone(node: ClusterNode) -> Check:
-    fix = "mount its volume, or put it back; if it is lost, start the node, which then rejoins (docs/recovery.md)"
+    fix = "mount its volume, or put it back; if it is lost, start the node, which then rejoins (docs/run/recovery.md)"
     return Check("disk", "problem", f"{node.data} is missing", fix)
 
 
@@ -39,7 +39,7 @@ def disks_encrypted(statuses: Statuses) -> list[Check]:
     if nodes := found.get(True):
         checks.append(Check("encryption", "ok", f"encrypted disk: {nodes}"))
     if nodes := found.get(False):
-        checks.append(Check("encryption", "note", f"no encrypted disk: {nodes}", "docs/deployment.md, Encrypted disks"))
+        checks.append(Check("encryption", "note", f"no encrypted disk: {nodes}", "docs/run/deploy.md, Encrypted disks"))
     if nodes := found.get(None):
         checks.append(Check("encryption", "note", f"cannot tell whether the disk is encrypted: {nodes}"))
     return checks

@@ -11,7 +11,7 @@ from node.command.repo.repositories import counted
 from node.protocol.recovery.founding import EMPTIED, RESET
 from node.storage.reset import former_data
 
-MANUAL = "docs/recovery.md"
+MANUAL = "docs/run/recovery.md"
 
 _Reports = dict[str, Mapping[str, Any]]
 """The health report of each node that returned one."""

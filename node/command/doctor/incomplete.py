@@ -50,6 +50,6 @@ def _unfinished_command(url: str, deadline_at: float, name: str) -> str | None:
 def _incomplete(name: str, command: str) -> Check:
     fix = (
         f"unless it is still running, run it again with the same arguments; or give up with: gitquorum repo delete {name}; "
-        "to keep what has arrived, see docs/backup.md, Large repositories"
+        "to keep what has arrived, see docs/run/backup.md, Large repositories"
     )
     return Check("incomplete", "note", f"{name} cannot be cloned until '{command}' has finished", fix)

@@ -79,7 +79,7 @@ def _never_uploaded(found: dict[str, Any]) -> Check:
 
 
 def bucket_works(statuses: Statuses) -> list[Check]:
-    fix = "check lfs_endpoint, lfs_access_key, lfs_secret_key and the bucket's policy: docs/lfs.md"
+    fix = "check lfs_endpoint, lfs_access_key, lfs_secret_key and the bucket's policy: docs/use/large-files.md"
     problems = by_answer(statuses, "lfs_store_problem")
     return [Check("bucket", "problem", f"{nodes}: {problem}", fix) for problem, nodes in problems.items() if problem]
 
@@ -90,7 +90,7 @@ def large_bodies(home: Home, cluster: Cluster) -> list[Check]:
     for node in cluster.nodes:
         with suppress(ValueError, OSError):  # the configuration check reports these errors
             urls.add(Config.from_file(node.config).public_url)
-    fix = "raise the proxy's limit: docs/deployment.md, Behind a proxy"
+    fix = "raise the proxy's limit: docs/run/deploy.md, Behind a proxy"
     return [
         Check("proxy", "problem", f"{url} refuses an upload of 2 MiB", fix) for url in sorted(filter(None, urls)) if _cuts(url)
     ]

@@ -75,7 +75,7 @@ def key_accepted(home: Home, statuses: Statuses) -> list[Check]:
     with suppress(NodeSilent):
         if all(f"not made with a key that {own.id} has" in get(node.url, "/whoami").reason for node in peers):
             detail = f"the other nodes refuse the key of {own.id}: it was removed or never added, or its key was replaced"
-            fix = "if it was removed, stop it and erase its disk; it can return only under a new name (docs/scaling.md)"
+            fix = "if it was removed, stop it and erase its disk; it can return only under a new name (docs/run/scaling.md)"
             return [Check("removed", "problem", detail, fix)]
     return []
 

@@ -39,7 +39,7 @@ def history(statuses: Statuses) -> list[Check]:
     members = {node: state for node, state in statuses.items() if (state["health"] or {}).get("standing") == "member"}
     if not (nodes := by_answer(members, "history_whole").get(False)):
         return []
-    wait = "do not remove another disk meanwhile; if this persists, see docs/troubleshooting.md, History is missing"
+    wait = "do not remove another disk meanwhile; if this persists, see docs/run/troubleshooting.md, History is missing"
     return [Check("history", "problem", f"not all past changes are downloaded yet on {nodes}", wait)]
 
 

@@ -92,7 +92,8 @@ def _replace(cluster: Availability, needed: Sequence[str]) -> Check:
     )
     fix = f"{_bring_back(cluster, needed)}; if lost for good, "
     if not all(name in cluster.by_id and is_lost(cluster.by_id[name]) for name in needed):
-        fix += f"start a new machine with the old settings and keys and an empty data directory (docs/recovery.md), and {AGAIN}"
+        fix += "start a new machine with the old settings and keys and an empty data directory (docs/run/recovery.md)"
+        fix += f", and {AGAIN}"
         return Check("lost nodes", "problem", detail, fix)
     commands = (f"gitquorum node replace {' '.join(needed)} --yes",)
     return Check("lost nodes", "problem", detail, f"{fix}start again with a new key and no data, and {AGAIN}", commands)
@@ -126,7 +127,7 @@ def _moves(cluster: Availability) -> list[Check]:
 def _not_added(node: ClusterNode) -> Check:
     detail = f"{node.id} runs, but has not been added to the cluster"
     if node.address:
-        return Check("nodes", "problem", detail, "add it with gitquorum node add --key (docs/scaling.md, Add a node)")
+        return Check("nodes", "problem", detail, "add it with gitquorum node add --key (docs/run/scaling.md, Add a node)")
     return Check("nodes", "problem", detail, "gitquorum up", ("gitquorum up",))
 
 

@@ -27,12 +27,12 @@ def node_configuration(node: ClusterNode) -> Check:
         if config.hook_targets:
             read_hook_key(config.hook_key)
     except KeyRefused as error:
-        return Check("configuration", "problem", str(error), "docs/webhooks.md, For operators")
+        return Check("configuration", "problem", str(error), "docs/use/webhooks.md, For operators")
     try:
         if config.ssh_url:
             read_host_keys(config.ssh_host_keys)
     except KeyRefused as error:
-        return Check("configuration", "problem", str(error), "docs/ssh.md, Host keys")
+        return Check("configuration", "problem", str(error), "docs/use/git.md, Host keys")
     if certificate is not None and certificate.problem:
         return Check("configuration", "problem" if certificate.expired else "note", certificate.problem)
     return Check("configuration", "ok", str(node.config))

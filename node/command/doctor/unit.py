@@ -8,7 +8,7 @@ from pathlib import Path
 from node.command.deploy import machines
 from node.command.doctor.check import Check
 
-MANUAL = "docs/upgrading.md, Replace the systemd unit"
+MANUAL = "docs/run/upgrading.md, Replace the systemd unit"
 
 
 def installed_unit(folder: Path) -> list[Check]:

@@ -47,7 +47,7 @@ def secrets_readable(statuses: Statuses) -> list[Check]:
     with suppress(NodeSilent, CommandError):  # other checks report a node that does not answer
         hooks = answer.body["hooks"] if url and (answer := get(url, "/hooks")).ok else []
         if names := [f"{each['name']} ({' '.join(each['repos'])})" for each in hooks if each["problem"] == SECRET_UNREADABLE]:
-            fix = "put the old hook.key on every node, or set each secret again through GitHub's API (docs/webhooks.md)"
+            fix = "put the old hook.key on every node, or set each secret again through GitHub's API (docs/use/webhooks.md)"
             return [Check("webhooks", "problem", f"hook.key cannot decrypt the secrets of {', '.join(names)}", fix)]
     return []
 

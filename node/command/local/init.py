@@ -119,7 +119,7 @@ def node_toml(place: ClusterNode, cluster: Cluster, keys: dict[str, str], access
     """The configuration of one node; paths are relative to the file's folder."""
     joins = place.region != cluster.nodes[0].region
     head = [
-        "# Made by gitquorum init. Every setting is described in docs/reference.md and node/config.py;",
+        "# Made by gitquorum init. Every setting is described in docs/reference/settings.md and node/config.py;",
         "# the environment (GITQUORUM_PREPARE_TIMEOUT_S=5 …) overrides this file.",
         f"node_id = {toml_string(place.id)}",
         f"cluster = {toml_string(cluster.name)}",
@@ -172,7 +172,7 @@ def settings_toml(settings: Mapping[str, Any], made_by: str) -> str:
     """Renders a ``node.toml``. Settings may be scalars, lists of scalars, or lists of tables."""
     tables = {name: rows for name, rows in settings.items() if isinstance(rows, list) and rows and isinstance(rows[0], dict)}
     return (
-        f"# Made by {made_by}. Every setting is described in docs/reference.md.\n"
+        f"# Made by {made_by}. Every setting is described in docs/reference/settings.md.\n"
         + _toml_pairs({name: value for name, value in settings.items() if name not in tables})
         + "".join(_toml_tables(name, rows) for name, rows in tables.items())
     )

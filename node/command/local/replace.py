@@ -48,7 +48,7 @@ def replace_nodes(
             )
         if not (others := [node for node in cluster.nodes if node.config.exists() and node not in lost]):
             raise CommandError(
-                "cannot rejoin: no node with data is left; restore a backup into a new cluster (docs/recovery.md)"
+                "cannot rejoin: no node with data is left; restore a backup into a new cluster (docs/run/recovery.md)"
             )
         up.check_ports([node for node in lost if not processes.running(node)])
         members = _members(cluster, others)

@@ -1,4 +1,4 @@
-# Made by gitquorum init --observability. Yours to edit; see docs/monitoring.md.
+# Made by gitquorum init --observability. Yours to edit; see docs/run/monitoring.md.
 route:
   receiver: people
   group_by: [cluster, alertname]

@@ -34,7 +34,7 @@ def init_observability(home: Home, receiver: Receiver | None, output: Output) ->
     output.progress(f"made {', '.join(made)} in {home.folder}" if made else "nothing is missing; nothing was changed")
     for line in (
         *folder.notes,
-        "next: start Prometheus and Alertmanager with these files. docs/monitoring.md has the commands",
+        "next: start Prometheus and Alertmanager with these files. docs/run/monitoring.md has the commands",
     ):
         output.progress(line)
     return {"made": made}

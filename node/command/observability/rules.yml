@@ -1,4 +1,4 @@
-# gitquorum's alerts, for Prometheus 2.42 and newer. docs/alerts.md says what to do about each.
+# gitquorum's alerts, for Prometheus 2.42 and newer. docs/run/monitoring.md says what to do about each.
 # They need the job "gitquorum", and the labels cluster and node on every target: see prometheus.yml.
 groups:
   - name: gitquorum
@@ -27,7 +27,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.cluster }}: no node accepts pushes"
-          runbook: docs/alerts.md#nowritequorum
+          runbook: docs/run/monitoring.md#nowritequorum
 
       # Fires if over 5 % of many requests keep failing, or if all of a few fail. In that case one success clears it.
       # The route "unread" (too many connections) has no successes of its own, so it is compared with all requests.
@@ -48,7 +48,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.cluster }}: more than 5 % of the requests fail (route {{ $labels.route }})"
-          runbook: docs/alerts.md#failing
+          runbook: docs/run/monitoring.md#failing
 
       - alert: DiskRefuses
         expr: gitquorum_disk_free_bytes < 2 * gitquorum_disk_reserve_bytes or gitquorum_disk_failed == 1
@@ -56,7 +56,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.cluster }}: the disk of {{ $labels.node }} is nearly full, or has failed"
-          runbook: docs/alerts.md#diskrefuses
+          runbook: docs/run/monitoring.md#diskrefuses
 
       # ------------------------------------------------------------ warning: it can wait until morning
 
@@ -66,7 +66,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: the disk of {{ $labels.node }} is {{ $value | humanizePercentage }} full"
-          runbook: docs/alerts.md#diskfilling
+          runbook: docs/run/monitoring.md#diskfilling
 
       - alert: NodeDown
         expr: up{job="gitquorum"} == 0
@@ -74,7 +74,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} does not answer Prometheus"
-          runbook: docs/alerts.md#nodedown
+          runbook: docs/run/monitoring.md#nodedown
 
       - alert: NodeCutOff
         expr: |
@@ -86,7 +86,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} runs, but does not reach the other nodes"
-          runbook: docs/alerts.md#nodecutoff
+          runbook: docs/run/monitoring.md#nodecutoff
 
       # The broker is dead, frozen or blocked, and pushes continue over HTTP. The average also catches a flapping connection.
       - alert: BrokerDown
@@ -95,7 +95,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} cannot use RabbitMQ"
-          runbook: docs/alerts.md#brokerdown
+          runbook: docs/run/monitoring.md#brokerdown
 
       - alert: NotAMember
         expr: gitquorum_member{state=~"rejoining|stopped"} == 1
@@ -103,7 +103,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} is {{ $labels.state }}, and does not vote"
-          runbook: docs/alerts.md#notamember
+          runbook: docs/run/monitoring.md#notamember
 
       - alert: Behind
         expr: gitquorum_behind_seconds > 60
@@ -111,7 +111,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} is {{ $value | humanizeDuration }} behind"
-          runbook: docs/alerts.md#behind
+          runbook: docs/run/monitoring.md#behind
 
       # While a majority is up, a change is settled within seconds.
       - alert: InDoubt
@@ -120,7 +120,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} has waited {{ $value | humanizeDuration }} for the outcome of a push"
-          runbook: docs/alerts.md#indoubt
+          runbook: docs/run/monitoring.md#indoubt
 
       # "for" is longer than the rate's window, so a single slow push never fires it.
       - alert: Slow
@@ -129,7 +129,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: one write in ten takes more than a second"
-          runbook: docs/alerts.md#slow
+          runbook: docs/run/monitoring.md#slow
 
       # A repair takes minutes.
       - alert: Alarm
@@ -138,7 +138,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} has an alarm that has not cleared"
-          runbook: docs/alerts.md#alarm
+          runbook: docs/run/monitoring.md#alarm
 
       # A counter would miss a fault that comes before the first scrape.
       - alert: Fault
@@ -146,14 +146,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} had an internal error"
-          runbook: docs/alerts.md#fault
+          runbook: docs/run/monitoring.md#fault
 
       - alert: Forged
         expr: increase(gitquorum_messages_refused_total{reason=~"bad signature|unknown sender"}[15m]) > 5
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} refuses messages: {{ $labels.reason }}"
-          runbook: docs/alerts.md#forged
+          runbook: docs/run/monitoring.md#forged
 
       - alert: NotLooked
         expr: time() - gitquorum_looked_timestamp_seconds > 3 * gitquorum_look_interval_seconds
@@ -161,7 +161,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} has not checked its files for {{ $value | humanizeDuration }}"
-          runbook: docs/alerts.md#notlooked
+          runbook: docs/run/monitoring.md#notlooked
 
       - alert: CertificateEnds
         expr: gitquorum_certificate_end_timestamp_seconds - time() < 14 * 86400
@@ -169,7 +169,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: the TLS certificate of {{ $labels.node }} expires in {{ $value | humanizeDuration }}"
-          runbook: docs/alerts.md#certificateends
+          runbook: docs/run/monitoring.md#certificateends
 
       - alert: ClockOff
         expr: abs(gitquorum_clock_seconds - timestamp(gitquorum_clock_seconds)) > 5
@@ -177,7 +177,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: the clocks of {{ $labels.node }} and Prometheus differ by {{ $value | humanizeDuration }}"
-          runbook: docs/alerts.md#clockoff
+          runbook: docs/run/monitoring.md#clockoff
 
       - alert: ClockSkew
         expr: abs(gitquorum_clock_skew_seconds) > 5
@@ -185,7 +185,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: the clocks of {{ $labels.node }} and its peers differ by {{ $value | humanizeDuration }}"
-          runbook: docs/alerts.md#clockskew
+          runbook: docs/run/monitoring.md#clockskew
 
       - alert: HistoryMissing
         expr: gitquorum_history_whole == 0 and on (cluster, node) gitquorum_member{state="member"} == 1
@@ -193,7 +193,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} lacks part of the history; do not replace another node's disk"
-          runbook: docs/alerts.md#historymissing
+          runbook: docs/run/monitoring.md#historymissing
 
       # A silent node is replaced after 15 minutes by default.
       - alert: UnderReplicated
@@ -202,7 +202,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $value }} repositories have too few copies"
-          runbook: docs/alerts.md#underreplicated
+          runbook: docs/run/monitoring.md#underreplicated
 
       - alert: OutpostBehind
         expr: max by (cluster) (gitquorum_outpost_unsent_seconds) > 600
@@ -210,7 +210,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: a push to an outpost has not reached home for {{ $value | humanizeDuration }}"
-          runbook: docs/alerts.md#outpostbehind
+          runbook: docs/run/monitoring.md#outpostbehind
 
       - alert: OutpostConflicts
         expr: sum by (cluster) (gitquorum_outpost_conflicts) > 0
@@ -218,7 +218,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: conflicts between outposts and home wait for a merge: {{ $value }}"
-          runbook: docs/alerts.md#outpostconflicts
+          runbook: docs/run/monitoring.md#outpostconflicts
 
       # Every node knows of the same events.
       - alert: HooksLate
@@ -227,7 +227,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: a webhook's event has waited {{ $value | humanizeDuration }}"
-          runbook: docs/alerts.md#hookslate
+          runbook: docs/run/monitoring.md#hookslate
 
       # Send this to an external service that notifies you when the alert stops arriving.
       - alert: Watchdog
@@ -235,4 +235,4 @@ groups:
         labels: {severity: none}
         annotations:
           summary: Prometheus and Alertmanager work; this alert always fires
-          runbook: docs/alerts.md#watchdog
+          runbook: docs/run/monitoring.md#watchdog

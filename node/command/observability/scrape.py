@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 def prometheus_yml(cluster: str, nodes: Mapping[str, str], alertmanager: str, brokers: Sequence[str] = ()) -> str:
     """``nodes`` maps node IDs to addresses. All addresses are ``HOST:PORT``. Values are quoted as JSON, which is valid YAML."""
     lines = [
-        "# Made by gitquorum, which makes it again if it is removed. Yours to edit; see docs/monitoring.md.",
+        "# Made by gitquorum, which makes it again if it is removed. Yours to edit; see docs/run/monitoring.md.",
         "global:",
         "  scrape_interval: 15s",
         "rule_files: [rules.yml]",

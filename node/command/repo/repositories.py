@@ -19,7 +19,9 @@ from node.protocol.model.object_format import ObjectFormat
 
 PAGE, LONG_PAGE = 100, 1000
 LIST_MAX = 10_000
-UPLOAD_ADVICE = "in a clone that has them, run git lfs push --all with this server's URL (with a .lfsconfig: docs/migrate.md)"
+UPLOAD_ADVICE = (
+    "in a clone that has them, run git lfs push --all with this server's URL (with a .lfsconfig: docs/use/migrate.md)"
+)
 FORK_S = 3600.0
 """The timeout of a fork. It is long because each node reads all packs once."""
 

@@ -1,7 +1,7 @@
 """The acceptor record, and the only functions that may change it.
 
 Each function takes the current record and returns the new one, or the reason for a refusal. The journal runs them *inside* the
-transaction that writes the result. So every write re-reads the record and checks its conditions again (docs/rules.md,
+transaction that writes the result. So every write re-reads the record and checks its conditions again (node/protocol/RULES.md,
 "Voters"), whatever happened while a prepare waited for objects.
 
 This module knows nothing of requests, answers or votes. See ``voter.py`` and ``coordinator.py``.

@@ -50,7 +50,7 @@ class Proposal:
     """The voters that were asked. The set is stored here because clients may be answered after a handover has replaced it."""
 
     def verdict(self, reach: Reach) -> Verdict:
-        """Tally the votes. An abort needs votes from a blocking set, not from the configured quorum (docs/rules.md, Terms)."""
+        """Tally the votes. An abort needs votes from a blocking set, not from the configured quorum (RULES.md, Terms)."""
         needed = reach.voters.blocking if self.kind is ProposalKind.NONE else self.quorum
         return tally(reach.voters, needed, self.yes, self.noes, reach.suspected)
 

@@ -1,7 +1,7 @@
 """One request in progress at a voter, and the table of its transitions.
 
-A session begins when a claim, prepare, abort or commit arrives, and ends with its one answer. ``docs/protocol.md`` shows this
-table as a diagram; ``voter.py`` fires the triggers.
+A session begins when a claim, prepare, abort or commit arrives, and ends with its one answer. ``docs/internals/protocol.md``
+shows this table as a diagram; ``voter.py`` fires the triggers.
 """
 
 from collections.abc import Mapping

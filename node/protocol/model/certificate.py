@@ -1,4 +1,4 @@
-"""Statements that nodes sign, and the commit certificate made of them (docs/rules.md, "Signatures").
+"""Statements that nodes sign, and the commit certificate made of them (node/protocol/RULES.md, "Signatures").
 
 A certificate consists of a quorum of yes-change signatures at one ballot, plus the ballot owner's signed ``decision`` on the
 same tuple. Votes alone prove only that those nodes stored the change: even an aborted change can have a full set of votes. This

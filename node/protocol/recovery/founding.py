@@ -1,4 +1,4 @@
-"""Founds a cluster, and tells separately founded clusters apart (I1 to I4 in ``docs/rules.md``).
+"""Founds a cluster, and tells separately founded clusters apart (I1 to I4 in ``node/protocol/RULES.md``).
 
 A journal's UUID is random, and a journal takes part in one founding only. The founders' journals therefore identify a cluster:
 every node that joins or rejoins copies their UUIDs, and two nodes belong to the same cluster if their ``founders`` overlap. The

@@ -274,7 +274,7 @@ def _record(repository: RepoId, kind: ChangeKind, request: Request) -> Transacti
 
 
 def first_try(txn: TxnId) -> TxnId:
-    """Strip the retry suffix from a transaction ID: ``20261123-ab12.3`` becomes ``20261123-ab12`` (docs/rules.md, C6)."""
+    """Strip the retry suffix from a transaction ID: ``20261123-ab12.3`` becomes ``20261123-ab12`` (C6)."""
     return TxnId(txn.partition(".")[0])
 
 

@@ -12,7 +12,7 @@ from node.protocol.messages import Refused, Vote, VoteKind
 from node.protocol.model.ids import NodeId
 
 PHASES = ("judge", "stage", "queue", "prepare", "decide", "answer", "abort")
-"""The phases of a transaction, in order. ``docs/troubleshooting.md`` explains each one."""
+"""The phases of a transaction, in order. ``docs/run/troubleshooting.md`` explains each one."""
 
 _WORDS = {VoteKind.YES: "yes", VoteKind.NO: "refused"}
 

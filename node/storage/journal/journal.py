@@ -10,7 +10,7 @@ This module is the entry point. It passes the port's queries and writes to the r
 
 ``write`` and ``set_aside`` are durable when they return. Marks and transaction records are visible to this process at once, and
 become durable after ``LINGER_S`` or with the next write. Late certificates become visible when they are durable. A
-query waits for the queued commits (J3). This module does not decide when a voter may answer; see ``docs/rules.md``.
+query waits for the queued commits (J3). This module does not decide when a voter may answer; see ``node/protocol/RULES.md``.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Tests cloning from four nodes behind nginx, configured as in docs/caching.md. One node has no copy of the repository.
+"""Tests cloning from four nodes behind nginx, configured as in docs/run/scaling.md. One node has no copy of the repository.
 
 Git before 2.40 does not ask for bundles, so the tests supply the bundle's URL. ``tools/clients all`` installs a newer git if
 possible. To test with a real repository rather than a generated one, set ``GITQUORUM_TEST_CLONED`` to its path.
@@ -27,7 +27,7 @@ from tests.support.waiting import wait
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.xdist_group("bundles")]
 
-PAGE = ROOT / "docs" / "caching.md"
+PAGE = ROOT / "docs/run/scaling.md"
 GIT = shutil.which("git", path=f"{sys.prefix}/git/bin:{os.environ['PATH']}")
 ASKS_FOR_BUNDLES = version_of(subprocess.check_output([GIT, "--version"], text=True)) >= (2, 40)
 

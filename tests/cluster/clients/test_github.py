@@ -171,7 +171,7 @@ def test_pygithub_uses_every_endpoint(ssh, unused, tmp_path):
 @pytest.mark.slow
 def test_the_examples_in_the_manual_work(ssh, tmp_path):
     env = os.environ | {"URL": ssh.url(1), "TOKEN": token_of(ssh, "alice")}
-    for code in re.findall(r"```python\n(.*?)```", (ROOT / "docs/github-api.md").read_text(), re.DOTALL):
+    for code in re.findall(r"```python\n(.*?)```", (ROOT / "docs/reference/github-api.md").read_text(), re.DOTALL):
         run([sys.executable, "-c", code], env, tmp_path)
     clone = ssh.clone(2, "alice/app", tmp_path / "clone")
     assert clone.git("ls-files").out.split() == ["VERSION", "bin/start"]

@@ -1,4 +1,4 @@
-"""Tests webhooks end to end: the CLI, stock git, the receiver in docs/webhooks.md, metrics, doctor and the audit log."""
+"""Tests webhooks end to end: the CLI, stock git, the receiver in docs/use/webhooks.md, metrics, doctor and the audit log."""
 
 import json
 import os
@@ -59,7 +59,7 @@ class People:
     @contextmanager
     def receiver(self, secret: str) -> Iterator[Path]:
         """Runs the example receiver from the documentation. Yields the file that collects its output."""
-        program = (ROOT / "docs/webhooks.md").read_text().partition("```python\n")[2].partition("```")[0]
+        program = (ROOT / "docs/use/webhooks.md").read_text().partition("```python\n")[2].partition("```")[0]
         printed, env = self.cluster.folder / "printed", {**os.environ, "HOOK_SECRET": secret, "PORT": str(self.port)}
         with printed.open("w") as file, subprocess.Popen([sys.executable, "-c", program], env=env, stdout=file) as process:
             try:

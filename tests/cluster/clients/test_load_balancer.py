@@ -1,4 +1,4 @@
-"""Tests the HAProxy configuration from docs/scaling.md with real nodes."""
+"""Tests the HAProxy configuration from docs/run/scaling.md with real nodes."""
 
 import json
 import shutil
@@ -17,7 +17,7 @@ from tests.support.cluster.harness import git
 from tests.support.fakes.command_cluster import base_port
 from tests.support.waiting import wait
 
-PAGE = ROOT / "docs" / "scaling.md"
+PAGE = ROOT / "docs/run/scaling.md"
 
 
 @pytest.mark.long

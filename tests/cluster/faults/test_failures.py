@@ -1,4 +1,4 @@
-"""Kills nodes and the broker at the worst moments (docs/rules.md C3–C8, R1, V6).
+"""Kills nodes and the broker at the worst moments (node/protocol/RULES.md C3–C8, R1, V6).
 
 To leave a push in doubt, the tests use git's ``pre-push`` hook, which runs after git has read the refs and before it sends
 anything. A fault point (node/common/fault_points.py) kills the coordinator between the votes and the decision. The tests count

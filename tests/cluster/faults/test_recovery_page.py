@@ -1,4 +1,4 @@
-"""Simulates each failure described in docs/recovery.md, and then runs the documented commands verbatim."""
+"""Simulates each failure described in docs/run/recovery.md, and then runs the documented commands verbatim."""
 
 import json
 import os
@@ -21,7 +21,7 @@ from tests.support.waiting import wait
 
 SECTIONS = {
     section.partition("\n")[0]: [line for block in blocks for line in block.splitlines()]
-    for section in (ROOT / "docs/recovery.md").read_text().split("\n## ")
+    for section in (ROOT / "docs/run/recovery.md").read_text().split("\n## ")
     if (blocks := re.findall(r"^```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL))
 }
 

@@ -38,7 +38,8 @@ defaults
   timeout client 1m
   timeout server 1m
 """
-"""The HAProxy configuration from docs/scaling.md. Health checks are removed, so that a stopping node still gets connections."""
+"""The HAProxy configuration from docs/run/scaling.md. Health checks are removed, so that a stopping node still gets
+connections."""
 
 
 @pytest.mark.parametrize("wanted", [{"nodes": 2}, {"regions": "us:1,eu:1"}], ids=["growth", "regions"])

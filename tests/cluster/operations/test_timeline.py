@@ -1,4 +1,4 @@
-"""Runs the transcripts of "A push is slow" in docs/troubleshooting.md, after causing the problems described there."""
+"""Runs the transcripts of "A push is slow" in docs/run/troubleshooting.md, after causing the problems described there."""
 
 import re
 import sys
@@ -14,7 +14,7 @@ from tests.support.transcript import Comparer, Shell, steps
 
 pytestmark = pytest.mark.cluster
 
-PAGE = (ROOT / "docs/troubleshooting.md").read_text().partition("### A push is slow")[2].partition("\n#")[0]
+PAGE = (ROOT / "docs/run/troubleshooting.md").read_text().partition("### A push is slow")[2].partition("\n#")[0]
 TRIES = 8
 """The maximum number of attempts. On a busy machine, ``tx show`` may correctly report a different node as the slowest."""
 

@@ -58,7 +58,7 @@ def test_the_tutorial_prints_the_documented_output(clone: Path) -> None:
     )
     shell = Shell(clone, _environment(clone.parent, base_port))
     try:
-        for step in steps((ROOT / "docs/tutorial.md").read_text()):
+        for step in steps((ROOT / "docs/start/tutorial.md").read_text()):
             comparer.check(step, shell.run(comparer.command(step), UP_TIMEOUT_S))
     finally:
         shell.close()
@@ -66,7 +66,7 @@ def test_the_tutorial_prints_the_documented_output(clone: Path) -> None:
 
 def test_the_tutorials_transcript_includes_expected_output() -> None:
     """Without expected output, the test that runs the tutorial would pass without comparing anything."""
-    found = steps((ROOT / "docs/tutorial.md").read_text())
+    found = steps((ROOT / "docs/start/tutorial.md").read_text())
     commands = [step.command for step in found]
     assert commands[0] == "make up"
     assert any("git push" in command for command in commands)

@@ -1,7 +1,7 @@
 """Tries each operation that is forbidden to a node's broker user, over plain AMQP, and checks the error code.
 
 A node's user cannot read another node's queue or publish as that node. Operations that are still allowed are tested too. The
-tables in ``docs/broker.md`` list the same operations.
+tables in ``docs/run/broker.md`` list the same operations.
 """
 
 import asyncio
@@ -99,7 +99,7 @@ ALLOWED: dict[str, Act] = {
     "reject what it sent to itself": lambda c: reject_own(c),
     "let its own inbox dead-letter in another's name": lambda c: dead_letter_as(c, routing_key(THREE, TWO, KIND)),
 }
-"""Operations that are allowed, perhaps surprisingly. ``docs/broker.md`` explains the consequences."""
+"""Operations that are allowed, perhaps surprisingly. ``docs/run/broker.md`` explains the consequences."""
 GUEST = "log in as guest"
 MANAGEMENT = "ask the management UI"
 

@@ -1,6 +1,6 @@
 """Tests quorum queues on one live broker: it accepts every queue argument, and the transport keeps its guarantees.
 
-Quorum queues exist to survive the loss of a broker. Testing that needs a RabbitMQ cluster; see ``docs/broker.md``.
+Quorum queues exist to survive the loss of a broker. Testing that needs a RabbitMQ cluster; see ``docs/run/broker.md``.
 """
 
 import asyncio

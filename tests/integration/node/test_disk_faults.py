@@ -1,4 +1,4 @@
-"""What a node does when its disk fails or is full. See docs/design.md."""
+"""What a node does when its disk fails or is full. See docs/internals/design.md."""
 
 import asyncio
 import errno

@@ -1,7 +1,7 @@
 """Simulates operator mistakes and hardware failures. Each method returns whether it caused its accident.
 
 Total data loss is never simulated: at least one member always keeps its disk. A disk is rolled back, or a founder is rebuilt,
-only if a reachable peer has seen the node's newer state. Nothing else could detect the rollback (docs/limits.md).
+only if a reachable peer has seen the node's newer state. Nothing else could detect the rollback (docs/reference/limits.md).
 """
 
 import re
@@ -14,7 +14,7 @@ from node.command.local.home import write_private_text
 from node.storage.node_list import DiskFolder, load_nodes
 
 SAVED_FILES = ("node.toml", "key.pem", "hook.key", "ssh.key")
-"""The files to back up, according to docs/backup.md."""
+"""The files to back up, according to docs/run/backup.md."""
 FULL = "free_bytes_min = 1_000_000_000_000_000\n"
 NODES_MAX = 6
 NOTICED_S = 2.5

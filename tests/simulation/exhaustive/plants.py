@@ -1,7 +1,8 @@
 """Bugs that are planted in the protocol core to prove that the explorer can find them.
 
-Each removes one rule of ``docs/rules.md`` for the duration of a ``with`` block. ``tests/simulation/planted`` has the whole
-catalogue. This file has only the bugs for which ``docs/rules.md`` gives a schedule. The explorer finds them within seconds.
+Each removes one rule of ``node/protocol/RULES.md`` for the duration of a ``with`` block. ``tests/simulation/planted`` has the
+whole catalogue. This file has only the bugs for which ``node/protocol/RULES.md`` gives a schedule. The explorer finds them
+within seconds.
 """
 
 from collections.abc import Callable, Iterator

@@ -1,4 +1,4 @@
-"""Lists all planted bugs. Each one removes a rule of docs/rules.md from the real core, or adds another plausible mistake.
+"""Lists all planted bugs. Each one removes a rule of node/protocol/RULES.md from the real core, or adds another plausible mistake.
 
 Each entry is a small change to the source of one method (``planting.py``). ``search.py`` measures how many schedules it takes
 to break an invariant. If a mutation names a scenario, that scenario is run first. Some mutations patch the test cluster instead

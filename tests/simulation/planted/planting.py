@@ -41,7 +41,7 @@ class Mutation:
 
     name: str
     rule: str
-    """Where the rule is defined: a label in docs/rules.md, such as ``C3``, or a file name."""
+    """Where the rule is defined: a label in node/protocol/RULES.md, such as ``C3``, or a file name."""
     removes: str
     """The behavior removed by the mutation."""
     patches: tuple[Patch, ...]

@@ -1,10 +1,10 @@
 """The disk of a simulated node, which distinguishes durable data from writes that are not fsynced yet.
 
-A journal is SQLite in WAL mode with ``synchronous=FULL`` (docs/design.md): a write goes to the log first, and is durable when
-fsync returns. So a disk has a durable part (the attributes) and a ``tail`` of writes that are not fsynced. If the process dies,
-the whole tail survives in the kernel's cache. If the power fails, any prefix of the tail may be on the disk, and the next
-record may be torn. SQLite detects a torn record by its checksum, and drops it and everything after it, so a torn record counts
-as lost. Other nodes see only the durable part, because readers of a WAL see a commit only after its fsync.
+A journal is SQLite in WAL mode with ``synchronous=FULL`` (docs/internals/design.md): a write goes to the log first, and is
+durable when fsync returns. So a disk has a durable part (the attributes) and a ``tail`` of writes that are not fsynced. If the
+process dies, the whole tail survives in the kernel's cache. If the power fails, any prefix of the tail may be on the disk, and
+the next record may be torn. SQLite detects a torn record by its checksum, and drops it and everything after it, so a torn
+record counts as lost. Other nodes see only the durable part, because readers of a WAL see a commit only after its fsync.
 
 The refs on the disk are derived from the journal (V6). They are written after the journal and without an fsync, so a restart
 replays them from the last version at which they were fsynced.

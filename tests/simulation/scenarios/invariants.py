@@ -136,7 +136,7 @@ class Invariants:
             raise Broken(f"{node} voted yes at {told}, and wakes with {record.accepted_ballot}: its vote is forgotten")
 
     def named(self, change: Change) -> None:
-        """Checks that a transaction's id is never used for another change (docs/rules.md, Terms)."""
+        """Checks that a transaction's id is never used for another change (node/protocol/RULES.md, Terms)."""
         digest = change.position.digest
         for txn in change.txns:
             if self._change_of.setdefault(txn, digest) != digest:

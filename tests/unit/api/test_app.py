@@ -97,7 +97,7 @@ async def test_every_problem_type_can_be_looked_up(app: Any) -> None:
 
 @pytest.mark.parametrize("slug", sorted(ALL_KINDS))
 def test_every_problem_type_is_explained_in_the_docs(slug: str) -> None:
-    assert f"`{ALL_KINDS[slug].type}`" in (ROOT / "docs" / "api.md").read_text()
+    assert f"`{ALL_KINDS[slug].type}`" in (ROOT / "docs/reference/rest.md").read_text()
 
 
 def test_a_problem_document_truncates_long_input() -> None:

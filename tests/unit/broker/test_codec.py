@@ -1,4 +1,4 @@
-"""Envelopes round-trip intact, and any change to the signed bytes is refused (docs/rules.md, "Signatures")."""
+"""Envelopes round-trip intact, and any change to the signed bytes is refused (node/protocol/RULES.md, "Signatures")."""
 
 import json
 from base64 import b64encode

@@ -1,4 +1,4 @@
-"""The coordinator, rule by rule (docs/rules.md, C1–C8, R1). The harness's journal follows ``acceptor.py``."""
+"""The coordinator, rule by rule (node/protocol/RULES.md, C1–C8, R1). The harness's journal follows ``acceptor.py``."""
 
 from dataclasses import replace
 

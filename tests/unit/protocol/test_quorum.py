@@ -1,4 +1,4 @@
-"""Majority, blocking set and quorum (docs/rules.md, Terms). The three-valued tally is compared with a naive version."""
+"""Majority, blocking set and quorum (RULES.md, Terms). The three-valued tally is compared with a naive version."""
 
 from itertools import combinations
 

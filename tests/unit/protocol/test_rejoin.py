@@ -1,4 +1,4 @@
-"""Tests the rejoin state machine rule by rule (docs/rules.md, R4). The machine uses no clocks or randomness."""
+"""Tests the rejoin state machine rule by rule (node/protocol/RULES.md, R4). The machine uses no clocks or randomness."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""The voter, rule by rule (docs/rules.md, V1–V6, C7, R1, O4). The harness's journal follows ``acceptor.py``."""
+"""The voter, rule by rule (node/protocol/RULES.md, V1–V6, C7, R1, O4). The harness's journal follows ``acceptor.py``."""
 
 from dataclasses import replace
 

@@ -5,8 +5,8 @@ separate git directory (``.git-home``), so that only the repository's objects ca
 
 ``--strict`` does three things (git 2.39, ``builtin/index-pack.c``). It runs fsck on every object, with the severities below. It
 checks that every object referenced from the pack is in the pack or in the repository, and has the right type
-(``did not receive expected object``). It also detects SHA-1 collisions. docs/design.md explains why this amounts to a full
-connectivity check here.
+(``did not receive expected object``). It also detects SHA-1 collisions. docs/internals/design.md explains why this amounts to a
+full connectivity check here.
 
 The client receives git's own ``error:`` and ``fatal:`` lines, with local paths removed.
 """
@@ -42,7 +42,7 @@ IGNORED = (
     "zeroPaddedFilemode",
 )
 """The ignored fsck checks, which cover authors, dates and the format of file modes. All other checks keep git's severity; see
-docs/git.md for the full table. git fails on an unknown check name, but git 2.31 supports all of these."""
+docs/use/git.md for the full table. git fails on an unknown check name, but git 2.31 supports all of these."""
 
 _STRICT = "--strict=" + ",".join(f"{name}=ignore" for name in IGNORED)
 

@@ -116,7 +116,7 @@ async def test_the_documented_steps_move_large_files_even_if_an_lfsconfig_is_com
         register = await web.service.reads.read(RepositoryName.parse("ada/old"), Consistency.LINEARIZABLE)
         await web.service.files.upload(register, file_of(b"a"), stream(b"a"), by=OPERATOR)
         await web.create(WEB)
-        manual = (ROOT / "docs" / "migrate.md").read_text()
+        manual = (ROOT / "docs/use/migrate.md").read_text()
         recipe = re.search(r"```\n(git clone --mirror OLD .*?)\ngitquorum lfs missing", manual, re.DOTALL)[1]
         folder = tmp_path
         for step in re.split(r" && |\n", recipe.replace("OLD", old).replace("NEW", new)):

@@ -1,4 +1,4 @@
-"""Checks the table of accepted and refused objects in docs/git.md. Pushes one object for each ``git fsck`` message
+"""Checks the table of accepted and refused objects in docs/use/git.md. Pushes one object for each ``git fsck`` message
 that a push can trigger, skipping messages unknown to the installed git."""
 
 import re
@@ -121,8 +121,8 @@ OBJECTS: dict[str, list[Thing]] = {
 
 
 def documented() -> Iterator[tuple[str, str]]:
-    """Yields (message, outcome) for each message in the table in docs/git.md."""
-    page = (ROOT / "docs" / "git.md").read_text()
+    """Yields (message, outcome) for each message in the table in docs/use/git.md."""
+    page = (ROOT / "docs/use/git.md").read_text()
     _, _, section = page.partition("## Object checks")
     for line in section.partition("\n## ")[0].splitlines():
         if line.startswith("| `"):

@@ -168,7 +168,8 @@ async def test_hostile_gitmodules_is_refused(objects: DiskObjects) -> None:
 
 
 async def test_links_to_missing_objects_are_refused(objects: DiskObjects) -> None:
-    """Every incoming object passes this check, so checking direct links is enough to prove connectivity (docs/design.md)."""
+    """Every incoming object passes this check, so checking direct links is enough to prove connectivity
+    (docs/internals/design.md)."""
     file, root, tip = history()
     child = commit(root, tip)
     for held, missing in (((root, tip), file), ((file, tip), root), ((file, root, child), tip)):

@@ -170,7 +170,7 @@ async def closed_copy(data: Path, old: Path) -> SqliteJournal:
 
 
 async def backed_up(data: Path, old: Path) -> SqliteJournal:
-    """Copies the open journal with SQLite's backup API, as described in ``docs/backup.md``. Returns the journal."""
+    """Copies the open journal with SQLite's backup API, as described in ``docs/run/backup.md``. Returns the journal."""
     journal = await asyncio.to_thread(open_, data)
     await promised(journal, 1)
     with closing(sqlite3.connect(old)) as copy, closing(sqlite3.connect(data / DATABASE)) as db:

@@ -52,7 +52,7 @@ def test_each_machine_gets_a_valid_node_configuration(tmp_path: Path) -> None:
 def test_the_systemd_unit_uses_the_paths_from_the_deployment_guide() -> None:
     assert init(*URLS) == Exit.OK
     unit = Path("git1.example.org/gitquorum.service").read_text()
-    page = (Path(command.__file__).parents[1] / "docs" / "deployment.md").read_text()
+    page = (Path(command.__file__).parents[1] / "docs/run/deploy.md").read_text()
     assert "\nExecStart=/opt/gitquorum/bin/gitquorum serve --config /srv/gitquorum/node.toml\n" in unit
     assert "venv /opt/gitquorum\n" in page
     assert "root@git1.example.org:/srv/gitquorum/\n" in page
@@ -61,7 +61,7 @@ def test_the_systemd_unit_uses_the_paths_from_the_deployment_guide() -> None:
 def test_the_systemd_unit_signals_only_the_main_process() -> None:
     assert init(*URLS) == Exit.OK
     assert "\nKillMode=mixed\n" in Path("git1.example.org/gitquorum.service").read_text()
-    page = (Path(command.__file__).parents[1] / "docs" / "deployment.md").read_text()
+    page = (Path(command.__file__).parents[1] / "docs/run/deploy.md").read_text()
     assert page.count("\n".join(machines.start_commands(Path(machines.NODE_FOLDER)))) == 2
     assert "systemctl enable --now /" not in page
     assert page.index(f"install -d -o gitquorum -g gitquorum -m 700 {machines.NODE_FOLDER}\n") < page.index("node join")
