@@ -13,9 +13,10 @@ from node.access.records import Group, User
 from node.access.rules import CLUSTER, Right
 from node.ports.errors import RepositoryAbsent
 from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.features import Feature
 from node.protocol.model.ids import OwnerId
 from node.protocol.model.names import RepositoryName
-from node.protocol.model.object_format import FORMAT_LEVEL, ObjectFormat
+from node.protocol.model.object_format import ObjectFormat
 from node.service.read.reads import Consistency
 
 _KEY = re.compile(r"[0-9a-f]{32}")
@@ -59,7 +60,7 @@ def _form(req: PageRequest, typed: SubmittedForm) -> Page:
         owners=[*own, *others][: forms.ROWS_MAX],
         owner=req.query("owner") or next(iter(own), ""),
         anywhere=anywhere,
-        formats=[each.value for each in ObjectFormat] if req.service.status.state().levels.active >= FORMAT_LEVEL else [],
+        formats=[each.value for each in ObjectFormat] if req.service.status.state().levels.allows(Feature.SHA256) else [],
         key=key if _KEY.fullmatch(key) else secrets.token_hex(16),
     )
 

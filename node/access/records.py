@@ -12,10 +12,10 @@ from zlib import crc32
 import msgspec
 
 from node.access.hooks import PREFIX, Hook, HookName, hook_name
-from node.access.ref_patterns import WILDCARDS_LEVEL, check_pattern, is_plain
+from node.access.ref_patterns import check_pattern, is_plain
 from node.access.ssh_keys import Key
 from node.access.tokens import Token
-from node.protocol.levels import too_low
+from node.protocol.features import Feature
 from node.protocol.model.ids import OwnerId, RefName, RepoId
 from node.protocol.model.names import (
     NameRefused,
@@ -56,8 +56,6 @@ RULES_MAX = 100
 """The maximum number of protected patterns per repository. Every node loads all of them when it reads the record."""
 
 LOST_FILES_MAX = 500
-LFS_SETTINGS_LEVEL = 3
-"""The lowest cluster level at which a repository's record may contain ``archive_lfs`` and ``lost_files``."""
 
 SUBJECT_MAX = 1024
 """The maximum length of a subject, in characters. GitHub's subjects contain the repository, branch and environment names."""
@@ -217,12 +215,9 @@ def check_name(text: str) -> Name:
 
 def check_level(record: Record | None, level: int) -> None:
     """Raises ``NameRefused`` or ``RecordRefused`` if nodes at this cluster level could not read the record."""
-    for needed, feature, used in _features_of(record):
-        if used and level < needed:
-            raise RecordRefused(too_low(feature, needed, level))
-    for pattern in _ref_patterns_of(record) if level < WILDCARDS_LEVEL else ():
-        if not is_plain(pattern):
-            raise RecordRefused(too_low(f"the pattern {pattern!r}", WILDCARDS_LEVEL, level))
+    for feature, what, used in _features_of(record):
+        if used and (refusal := feature.refusal(what, level)):
+            raise RecordRefused(refusal)
     match record:
         case RepositoryRecord(protect=protect):
             for pattern in protect.keys() - {"HEAD"}:
@@ -241,23 +236,25 @@ def _ref_patterns_of(record: Record | None) -> Iterator[str]:
         yield from key.refs
 
 
-def _features_of(record: Record | None) -> Iterator[tuple[int, str, object]]:
-    """Yields (required cluster level, feature name, whether the record uses the feature) for each level-dependent feature."""
+def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]:
+    """Yields each feature that a record may use, its name in a refusal, and whether this record uses it."""
     tokens, keys = tokens_of(record).values(), keys_of(record).values()
-    yield 2, "a quota", quota_of(record) is not None
-    yield 2, "a lifetime in minutes", any(token.expires_at for token in tokens)
-    yield 2, "a limit to refs", any(token.refs for token in tokens) or any(key.refs for key in keys)
-    yield 3, "a key title that is not a valid, unused key name", any(key.title for key in keys)
-    yield 3, "a team", isinstance(record, Group) and record.team
+    yield Feature.QUOTAS, "a quota", quota_of(record) is not None
+    yield Feature.JOB_TOKENS, "a lifetime in minutes", any(token.expires_at for token in tokens)
+    yield Feature.JOB_TOKENS, "a limit to refs", any(token.refs for token in tokens) or any(key.refs for key in keys)
+    yield Feature.GITHUB_SETTINGS, "a key title that is not a valid, unused key name", any(key.title for key in keys)
+    yield Feature.GITHUB_SETTINGS, "a team", isinstance(record, Group) and record.team
     if isinstance(record, RepositoryRecord):
-        yield 3, "a topic", record.topics
-        yield LFS_SETTINGS_LEVEL, "putting large files into archives", record.archive_lfs
-        yield LFS_SETTINGS_LEVEL, "accepting the loss of large files", record.lost_files
+        yield Feature.GITHUB_SETTINGS, "a topic", record.topics
+        yield Feature.LFS_SETTINGS, "putting large files into archives", record.archive_lfs
+        yield Feature.LFS_SETTINGS, "accepting the loss of large files", record.lost_files
     if isinstance(record, Hook):
-        yield 2, "a webhook format", record.format is not None
-        yield 3, "choosing a webhook's secret", record.secret
-        yield 3, "a form-encoded webhook", record.content_type != "json"
-        yield 3, "an inactive webhook", not record.active
+        yield Feature.HOOK_FORMATS, "a webhook format", record.format is not None
+        yield Feature.GITHUB_SETTINGS, "choosing a webhook's secret", record.secret
+        yield Feature.GITHUB_SETTINGS, "a form-encoded webhook", record.content_type != "json"
+        yield Feature.GITHUB_SETTINGS, "an inactive webhook", not record.active
+    for pattern in _ref_patterns_of(record):
+        yield Feature.WILDCARDS, f"the pattern {pattern!r}", not is_plain(pattern)
 
 
 _REPOSITORY = msgspec.json.Decoder(RepositoryRecord)

@@ -16,8 +16,6 @@ from node.protocol.model.names import NameRefused, check_writable_ref
 
 LIMIT_PATTERNS_MAX = 20
 
-WILDCARDS_LEVEL = 3
-"""Below this cluster level, only plain patterns are allowed. A plain pattern is a ref name, or a prefix followed by ``*``."""
 WILDCARDS_LENGTH_MAX = 200
 """The maximum length of a pattern that is not plain. It bounds the matching work per character of a ref name."""
 
@@ -40,6 +38,7 @@ def lookup(values: Mapping[str, str]) -> Callable[[str], str]:
 
 
 def is_plain(pattern: str) -> bool:
+    """Whether the pattern is a ref name, or a prefix followed by ``*``."""
     return "*" not in pattern[:-1]
 
 

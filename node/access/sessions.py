@@ -17,8 +17,6 @@ ACCOUNT_S = 30 * 86_400
 OPERATOR_S = 3600
 LOGIN_S = 12 * 3600
 """The lifetime of a login session. It is short, as removals and group changes at the issuer are seen only at sign-in."""
-LOGIN_LEVEL = 3
-"""The lowest cluster level at which every node accepts the session of a company login."""
 
 ATTEMPT, ATTEMPT_S = Form("sign-in", 7), 600
 """The cookie for a sign-in in progress at an issuer (``api/web/sign_in.py``), and the cookie's lifetime."""

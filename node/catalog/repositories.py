@@ -16,6 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.access.records import KEYS_TAG, REGISTER, RepositoryRecord
+from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, RefName, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import Policy
@@ -25,8 +26,8 @@ from node.protocol.model.table import Table
 
 ENTRY_PREFIX, CLUSTER_PREFIX = LIST_PREFIXES = "refs/tags/list/", "refs/tags/cluster/"
 
-ON_DISK_LEVEL, IN_MEMORY_MAX = 3, 5000
-"""From this cluster level on, the list is kept on disk if ``gitquorum/access`` has more than ``IN_MEMORY_MAX`` refs (N7)."""
+IN_MEMORY_MAX = 5000
+"""The list is kept on disk if ``gitquorum/access`` has more than ``IN_MEMORY_MAX`` refs (N7)."""
 
 ENABLED = "lists/enabled"
 """A cluster record with the founding members' ids. Once it exists, each repository is listed before it is created (N1)."""
@@ -279,7 +280,7 @@ decode_entry = msgspec.json.Decoder(Entry).decode
 
 def belongs_on_disk(level: int, refs: int) -> bool:
     """Whether the list should be kept on disk, given the active level and the number of refs in ``gitquorum/access``."""
-    return level >= ON_DISK_LEVEL and refs > IN_MEMORY_MAX
+    return Feature.LIST_ON_DISK.allowed_at(level) and refs > IN_MEMORY_MAX
 
 
 def requested_name(name: RepositoryName) -> RepositoryName:

@@ -30,7 +30,7 @@ from node.membership.upgrade import Upgrade
 from node.membership.vouchers import Vouchers
 from node.ports.errors import RejoinRefused, StorageError, TransportError
 from node.ports.identity import ShowVoucher
-from node.protocol.levels import LOWEST
+from node.protocol.features import Feature
 from node.protocol.messages import Ping, Pong, Seen
 from node.protocol.model.ids import NodeId
 from node.protocol.recovery.epochs import MemberRecord, MemberState
@@ -198,7 +198,7 @@ class Membership:
         ping, pongs = self._cluster.peers.heartbeats.ping, await self._hello_all()
         unreached = tuple(peer for peer in self._others if not pongs.get(peer))
         if unreached and self._epochs.member_record.state is MemberState.MEMBER:
-            relays = (peer for peer, pong in pongs.items() if pong and pong.levels.active > LOWEST)
+            relays = (peer for peer, pong in pongs.items() if pong and pong.levels.allows(Feature.RELAYED_EPOCHS))
             await asyncio.gather(*(self._hello(peer, replace(ping(peer), unreached=unreached)) for peer in relays))
         self._grace_ends_at = self._env.clock.now() + self._grace_s
         if self._grace_s and not self._others:
@@ -241,7 +241,7 @@ class Membership:
 
     def seen_of_others(self, ping: Ping) -> Seen | Unset:
         """Returns the value of ``Pong.others``: the epochs of other nodes, as last seen by this node."""
-        if self._storage.journal.levels.current.active == LOWEST:
+        if not self._storage.journal.levels.current.allows(Feature.RELAYED_EPOCHS):
             return UNSET
         return self._seen.among((ping.about,) if ping.about else sorted(self._cluster.peers.heartbeats.unanswering)) or UNSET
 

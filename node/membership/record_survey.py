@@ -20,8 +20,8 @@ from node.protocol.recovery.rejoin import ANSWER_S, Restore
 from node.protocol.recovery.rejoin_repository import Wait, decide
 from node.replica.parts import ClusterView
 
-NAMED_LEVEL, NAMED_MAX = 3, 1024
-"""From this cluster level on, one query may name this many repositories. Older releases are limited to ``RECORDS_PAGE``."""
+NAMED_MAX = 1024
+"""With ``Feature.LONG_SURVEYS``, one query may name this many repositories. Older releases are limited to ``RECORDS_PAGE``."""
 
 log = structlog.get_logger()
 

@@ -13,9 +13,10 @@ import structlog
 from node.catalog.references import reference_in
 from node.common.tasks import Tasks
 from node.membership.pack_check import report_missing_packs
-from node.membership.record_survey import NAMED_LEVEL, NAMED_MAX, survey
+from node.membership.record_survey import NAMED_MAX, survey
 from node.membership.restore import Restoring
 from node.ports.errors import JournalDamaged, NodeError, StorageError
+from node.protocol.features import Feature
 from node.protocol.messages import Moved
 from node.protocol.model.ids import NO_BALLOT, ORIGIN, NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
@@ -100,7 +101,7 @@ class Restorer:
             log.debug("restored repositories are left to the scrub", error=str(error))
 
     def _page(self, after: str) -> Sequence[RepoId]:
-        limit = NAMED_MAX if self._storage.journal.levels.current.active >= NAMED_LEVEL else RECORDS_PAGE
+        limit = NAMED_MAX if self._storage.journal.levels.current.allows(Feature.LONG_SURVEYS) else RECORDS_PAGE
         try:
             return self._epochs.unrestored_page(after, limit)
         except StorageError:

@@ -15,6 +15,7 @@ from typing import NamedTuple
 from node.peers.nodes import Nodes
 from node.ports.errors import ReadUnavailable
 from node.ports.system import Clock
+from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import majority
 from node.protocol.model.times import AGREE_MS, Now, now_of
@@ -22,8 +23,6 @@ from node.protocol.reads.staleness import Instant
 from node.protocol.unset import UNSET, Unset
 
 TIMEOUT_S = 2.0
-SHARING_LEVEL = 4
-"""The cluster level from which heartbeats carry a node's bounds."""
 
 
 class _Reading(NamedTuple):
@@ -126,7 +125,7 @@ class ClusterClock:
 
     def shared(self, level: int) -> tuple[int, int] | Unset:
         """Returns the value for ``Pong.time``. With up to three members, the two ends of a heartbeat are a majority."""
-        if level < SHARING_LEVEL or self._needed <= 2 or not (now := self.bounds()).agreed:
+        if not Feature.SHARED_TIME.allowed_at(level) or self._needed <= 2 or not (now := self.bounds()).agreed:
             return UNSET
         return now.earliest_ms, now.latest_ms
 

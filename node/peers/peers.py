@@ -31,6 +31,7 @@ from node.peers.router import Router
 from node.ports.errors import PeerUnreachable, StorageError, TransportError
 from node.ports.journal import Journal
 from node.ports.transport import Answers, Direct, Transport
+from node.protocol.features import Feature
 from node.protocol.messages import (
     AcceptorPage,
     AcceptorRecords,
@@ -77,8 +78,6 @@ from node.protocol.unset import Unset
 GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, StageFile, Transaction, PushQuery, Download)
 QUICK = (Ping, Query, Transaction)
 """Request types that are answered immediately by a healthy peer. Only these requests are used to detect slow peers."""
-IDENTITY_LEVEL = 3
-"""The cluster level from which gitquorum releases check cluster IDs."""
 
 log = structlog.get_logger()
 
@@ -323,7 +322,8 @@ class Peers:
                 return f"the cluster ID cannot be stored: {error}"
             same = True  # this node already knows its cluster, so the failed write is harmless
         # Nodes of earlier releases rejoin before they know their cluster, so they are admitted without founders.
-        self.epochs.set_admitted(peer, heartbeat.life, same and (bool(founders) or heartbeat.levels.supported < IDENTITY_LEVEL))
+        checks_ids = Feature.CLUSTER_IDS.allowed_at(heartbeat.levels.supported)
+        self.epochs.set_admitted(peer, heartbeat.life, same and (bool(founders) or not checks_ids))
         if not same:
             return f"it belongs to cluster {cluster_id(founders)}, and this node to {self.identity.id}"
         await self.nodes.observe(peer, heartbeat)

@@ -18,6 +18,8 @@ new level, and from then on it sends no envelope of a lower level.
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 
+from node.protocol.features import Feature
+
 LOWEST = 1
 HIGHEST = 4
 """The highest cluster level. Each level needs its own journal format (``storage/journal/levels.py``) and envelope version."""
@@ -36,6 +38,9 @@ class Levels:
     def __post_init__(self) -> None:
         if not LOWEST <= self.active <= self.sending <= self.prepared <= self.supported:
             raise ValueError("invalid levels: must satisfy active <= sending <= prepared <= supported")
+
+    def allows(self, feature: Feature) -> bool:
+        return feature.allowed_at(self.active)
 
     def accepts(self, level: int) -> bool:
         """Whether this node accepts messages of this envelope level. Heartbeats are exempt, because they announce upgrades."""
@@ -73,8 +78,3 @@ def advance(own: Levels, peers: Collection[Levels]) -> Levels:
 def common(members: Collection[Levels]) -> int:
     """The highest level that all these members support."""
     return min(each.supported for each in members)
-
-
-def too_low(what: str, needed: int, active: int) -> str:
-    """Return the error message for a feature that needs a higher cluster level."""
-    return f"{what} needs cluster level {needed}, and this cluster is at level {active}: run 'gitquorum upgrade finalize'"

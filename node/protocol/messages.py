@@ -14,6 +14,7 @@ from typing import Literal
 
 from node.protocol.consensus.acceptor import Accepted
 from node.protocol.consensus.outcome import Outcome
+from node.protocol.features import Feature
 from node.protocol.levels import UNAWARE, Levels
 from node.protocol.location_queries import Latest, LatestPage, Locate, Locations
 from node.protocol.model.certificate import Certificate, Statement, StatementKind
@@ -31,13 +32,13 @@ from node.protocol.recovery.hash_tree import PREFIXES_MAX, Subtree, check_prefix
 from node.protocol.recovery.incarnations import Incarnations
 from node.protocol.unset import UNSET, Unset
 
-INLINE_PACK_BYTES_MAX, INLINE_LEVEL = 512 * 1024, 3
-"""The size limit for a small pack with its index, and the first cluster level that uses it. A small pack is sent in the prepare
-and stored in the journal (O1). Voters download larger packs. Only the node that receives a push applies the limit."""
+INLINE_PACK_BYTES_MAX = 512 * 1024
+"""The size limit for a small pack with its index. A small pack is sent in the prepare and stored in the journal (O1).
+Voters download larger packs. Only the node that receives a push applies the limit."""
 
 TINY_PACK_BYTES_MAX = 64 * 1024
-"""The size limit for small packs before cluster level 3. At every level, packs this tiny are handled in bulk: they are included
-in history pages, verified in batches, and merged by every repack."""
+"""The size limit for small packs without ``Feature.LARGER_INLINE_PACKS``. Packs this tiny are always handled in bulk: they are
+included in history pages, verified in batches, and merged by every repack."""
 
 INLINE_TOTAL_BYTES_MAX = 1024 * 1024
 """The maximum total size of the packs in one message. A batch that would exceed it is split."""
@@ -57,7 +58,7 @@ class InlinePack:
 
 def inline_bytes_max(level: int) -> int:
     """Returns the size limit for small packs while ``level`` is active."""
-    return INLINE_PACK_BYTES_MAX if level >= INLINE_LEVEL else TINY_PACK_BYTES_MAX
+    return INLINE_PACK_BYTES_MAX if Feature.LARGER_INLINE_PACKS.allowed_at(level) else TINY_PACK_BYTES_MAX
 
 
 def for_one_message(packs: Iterable[InlinePack]) -> tuple[InlinePack, ...]:

@@ -18,6 +18,7 @@ from node.ports.objects import ObjectStore
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.effects import HandOff
 from node.protocol.events import Submitted
+from node.protocol.features import Feature
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX, Delegate, Delegated, Query
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import NodeId, RepoId
@@ -30,7 +31,6 @@ from node.replica.parts import ClusterView, Storage
 PROBE_S = 1.0
 STAGE_S = 60.0
 """How long the voter may take to fetch the objects. Large packs have already been copied to a quorum."""
-HAND_OFF_LEVEL = 3
 HAND_OFF_UPDATES_MAX = 100
 
 
@@ -40,7 +40,7 @@ def may_hand_off(storage: Storage, repository: RepoId, submitted: Submitted) -> 
     return (
         submitted.kind is ChangeKind.UPDATE
         and repository != REGISTER.key
-        and storage.journal.levels.current.active >= HAND_OFF_LEVEL
+        and storage.journal.levels.current.allows(Feature.DELEGATED_PUSHES)
         and request.head is None
         and not request.lfs
         and request.update_count <= HAND_OFF_UPDATES_MAX

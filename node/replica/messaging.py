@@ -15,7 +15,7 @@ from node.common.tasks import Tasks
 from node.peers.peers import Peers
 from node.ports.errors import NodeError
 from node.protocol.effects import Decide
-from node.protocol.levels import LOWEST
+from node.protocol.features import Feature
 from node.protocol.messages import (
     Abort,
     Claim,
@@ -130,7 +130,7 @@ class Messaging:
 
     def with_epochs(self, promise: Promise, peers: tuple[NodeId, ...]) -> Promise:
         """Add the voters' epochs to a promise, in case no other node knows that a voter was rolled back (R4)."""
-        if self._storage.journal.levels.current.active == LOWEST:
+        if not self._storage.journal.levels.current.allows(Feature.RELAYED_EPOCHS):
             return promise
         return replace(
             promise, seen=((self._env.config.me, self._storage.journal.epochs.epoch), *self._peers.epochs.among(peers))

@@ -31,8 +31,8 @@ from node.command.drill.push import ZERO, Fate, commit
 from node.command.local import processes
 from node.command.local.home import Home
 from node.common import timeline
+from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST, LOWEST
-from node.protocol.model.metadata_refs import METADATA_LEVEL
 from node.storage.journal.levels import FORMATS
 from tests.compatibility import checkout
 from tests.compatibility.fixtures import LATEST, NODES, Installation
@@ -339,7 +339,7 @@ def upgrade_from(release, folder, plan):
             cluster.create(name)
         api = Installation(folder, base_port=port)
         api.token = api.cli("token", "create", "publisher", "--user", "ada").out.strip()
-        publishers = [Publisher(api, name) for name in REPOSITORIES if level_of(cluster) >= METADATA_LEVEL]
+        publishers = [Publisher(api, name) for name in REPOSITORIES if Feature.METADATA.allowed_at(level_of(cluster))]
         with Load(cluster, plan, publishers).running() as load:
             yield from RollingUpgrade(cluster, load, old, plan).run()
         gitquorum(NEW, home, "verify")

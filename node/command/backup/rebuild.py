@@ -39,10 +39,9 @@ from node.command.output import CommandError, Exit, Output
 from node.command.repo.importing.pieces import Sender
 from node.command.repo.repositories import counted, format_field
 from node.command.writes import settled
-from node.protocol.levels import too_low
 from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import LargeFile
-from node.protocol.model.metadata_refs import is_metadata, level_for
+from node.protocol.model.metadata_refs import feature_of, is_metadata
 from node.protocol.model.names import RESTORE_KEY_PREFIX
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX
 from node.protocol.model.register import Register
@@ -246,8 +245,9 @@ class Rebuild:
         if stranger := self._rights.stranger(name):
             advice = self._suggest(replace(self._order, only=(self._backup.key_of(key),)), "run this")
             raise CommandError(f"this cluster's existing {stranger} would gain access to the repository; {advice}")
-        if (needed := level_for(wanted.refs)) and (level := self._source.level()) < needed:
-            raise CommandError(too_low("restoring its statuses and releases", needed, level))
+        metadata = list(filter(is_metadata, wanted.refs))
+        if metadata and (refusal := feature_of(metadata).refusal("restoring its statuses and releases", self._source.level())):
+            raise CommandError(refusal)
         self._send(key, name, wanted, rest, created=found is None)
         return True
 

@@ -25,6 +25,7 @@ from node.maintenance.housekeeping.pack_replacement import Interrupted, NotRepla
 from node.peers.peers import Peers
 from node.ports.objects import ObjectStore
 from node.protocol import repack
+from node.protocol.features import Feature
 from node.protocol.messages import Stage
 from node.protocol.model.change import ChangeKind, PackRef
 from node.protocol.model.ids import Oid
@@ -35,8 +36,6 @@ from node.replica.parts import Environment, Storage
 
 FREED_BYTES_MIN = 1024**2
 """The least space that an automatic sweep must free."""
-PIECES_LEVEL = 3
-"""Below this cluster level, a peer may be unable to verify a piece."""
 REUSED_SHARE_MIN = 1 / 8
 """A pack smaller than this fraction of ``PIECE_BYTES`` is always rewritten, because small packs compress better together."""
 
@@ -82,7 +81,7 @@ class GarbageCollector:
         repacker, began_at, packs = self._replacing.repacker, self._env.clock.now(), _marked(register)
         roots, size_before = await self._roots(register), sum(map(size_of, packs))
         count = len(packs)
-        if in_pieces := size_before > repack.PIECE_BYTES and self._storage.journal.levels.current.active >= PIECES_LEVEL:
+        if in_pieces := size_before > repack.PIECE_BYTES and self._storage.journal.levels.current.allows(Feature.GC_IN_PIECES):
             register = await self._reuse_packs(register, roots)
             *groups, packs = in_groups(_marked(register))
             for group in groups:

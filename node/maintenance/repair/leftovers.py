@@ -11,7 +11,7 @@ import structlog
 from node.config import Config
 from node.peers.catalog import Catalog
 from node.ports.errors import JournalDamaged, PermissionDenied, RepositoryAbsent, WrongKind
-from node.protocol.model.names import RepositoryName, level_of_name
+from node.protocol.model.names import RepositoryName, name_allowed_at
 from node.replica.parts import Storage
 from node.replica.registry import Registry
 from node.replica.replay import keep_aside, orphaned
@@ -29,7 +29,7 @@ async def scan_folders(config: Config, storage: Storage, catalog: Catalog, regis
 
 async def _scan_folder(config: Config, storage: Storage, catalog: Catalog, registry: Registry, name: str) -> None:
     registry.check()
-    if level_of_name(name) > storage.journal.levels.current.active or storage.fence.restoring:
+    if not name_allowed_at(name, storage.journal.levels.current.active) or storage.fence.restoring:
         return
     key = RepositoryName.parse(name).key
     if not orphaned(name, (await storage.journal.load(key, config.voters)).register):

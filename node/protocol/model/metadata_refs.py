@@ -10,15 +10,15 @@ cluster level 3, because a node at level 2 would lose them in a restore or a rec
 
 from collections.abc import Collection, Iterable
 
+from node.protocol.features import Feature
 from node.protocol.model.change import RefUpdate, Request
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import HIDDEN_PREFIX
 from node.protocol.model.refs import RefTable
 
-METADATA_LEVEL, TREE_LEVEL = 3, 4
 METADATA_PREFIX = f"{HIDDEN_PREFIX}metadata/"
 STATUSES_PREFIX, RELEASES_REF = f"{METADATA_PREFIX}statuses/", RefName(f"{METADATA_PREFIX}releases")
-TREE_LEVEL_REF = RefName(f"{METADATA_PREFIX}level-{TREE_LEVEL}")
+TREE_LEVEL_REF = RefName(f"{METADATA_PREFIX}level-4")
 RESTORE_OPTION = b"restore-metadata"
 """The push option that lets ``gitquorum restore`` create metadata refs. Only a cluster admin may use the option."""
 
@@ -27,9 +27,9 @@ def is_metadata(ref: str) -> bool:
     return ref.startswith(METADATA_PREFIX)
 
 
-def level_for(refs: Collection[str]) -> int:
-    """Returns the lowest cluster level at which all nodes can read the metadata in these refs, or 0 if there is none."""
-    return TREE_LEVEL if TREE_LEVEL_REF in refs else METADATA_LEVEL if any(map(is_metadata, refs)) else 0
+def feature_of(refs: Collection[str]) -> Feature:
+    """Returns the feature that a cluster needs to read these metadata refs."""
+    return Feature.RELEASE_TREES if TREE_LEVEL_REF in refs else Feature.METADATA
 
 
 def count_without_metadata(refs: RefTable) -> int:

@@ -12,7 +12,7 @@ import re
 from dataclasses import dataclass, field
 from functools import lru_cache
 
-from node.protocol.levels import LOWEST, too_low
+from node.protocol.features import Feature
 from node.protocol.model.ids import Digest, NodeId, Oid, OwnerId, RefName, RepoId, TxnId
 from node.protocol.model.object_format import OID_PATTERN
 
@@ -208,26 +208,21 @@ def check_deletable_ref(text: str) -> RefName:
     return check_ref_format(text) if text.startswith(CONFLICTS_PREFIX) else check_writable_ref(text)
 
 
-def level_of_ref(ref: str) -> int:
-    """The cluster level that a writable ref needs."""
-    return LOWEST if ref.startswith(STANDARD_NAMESPACES) else 2
-
-
-def level_of_name(name: str) -> int:
-    """The cluster level that a valid ``owner/name`` needs."""
-    return 2 if "/." in name or "/_" in name else LOWEST
+def name_allowed_at(name: str, level: int) -> bool:
+    """Whether a cluster at ``level`` can store this valid ``owner/name``."""
+    return Feature.MORE_NAMES.allowed_at(level) or not ("/." in name or "/_" in name)
 
 
 def check_ref_level(ref: str, level: int) -> None:
     """Raises ``BadRefName`` if a cluster at ``level`` cannot store this ref."""
-    if (needed := level_of_ref(ref)) > level:
-        raise BadRefName(too_low("a ref other than a branch, tag or note", needed, level))
+    if not Feature.MORE_REFS.allowed_at(level) and not ref.startswith(STANDARD_NAMESPACES):
+        raise BadRefName(Feature.MORE_REFS.refusal("a ref other than a branch, tag or note", level))
 
 
 def check_name_level(name: str, level: int) -> None:
     """Raises ``BadRepositoryName`` if a cluster at ``level`` cannot store this name."""
-    if (needed := level_of_name(name)) > level:
-        raise BadRepositoryName(too_low("a name that begins with '.' or '_'", needed, level))
+    if not name_allowed_at(name, level):
+        raise BadRepositoryName(Feature.MORE_NAMES.refusal("a name that begins with '.' or '_'", level))
 
 
 def check_node_id(text: str) -> NodeId:

@@ -16,9 +16,6 @@ from node.protocol.model.ids import ZERO_OID, Oid
 OID_PATTERN = "[0-9a-f]{40}(?:[0-9a-f]{24})?"
 """A regular expression for an object ID of any format. It has no capturing group."""
 
-FORMAT_LEVEL = 3
-"""The lowest cluster level that allows an object format other than SHA-1."""
-
 _EMPTY_PACK_HEADER = b"PACK\0\0\0\2\0\0\0\0"
 
 

@@ -27,7 +27,7 @@ from node.membership.upgrade import UpgradeRefused
 from node.peers.catalog import Edit
 from node.ports.errors import Busy, NodeError, ReadUnavailable, RepositoryAbsent
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.levels import too_low
+from node.protocol.features import Feature
 from node.protocol.model.change import ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, RepoId
 from node.protocol.model.names import RepositoryName
@@ -40,7 +40,6 @@ from node.service.write.push import Pushes, PushRequest, as_stream
 from node.service.write.pusher import InternalPusher
 from node.service.write.writes import Admit, Writes, always
 
-LEVEL = 2
 TRIES = 20
 PAGE = 1000
 """How many journal rows are added to the list in one write."""
@@ -151,14 +150,15 @@ class ListWriter:
     @property
     def wants_trash(self) -> bool:
         """Whether deletions should use the trash. If so, they must wait until the list of repositories is enabled."""
-        return bool(self._env.config.trash_days) and self._storage.journal.levels.current.active >= LEVEL
+        return bool(self._env.config.trash_days) and self._storage.journal.levels.current.allows(Feature.REPOSITORY_LIST)
 
     async def prepare(self) -> None:
         """Refresh ``catalog.enabled`` before a creation or deletion. If a new cluster is configured to use the repository list,
         wait until the list is enabled. Placement and the trash then work for the first repositories too."""
         if not self._catalog.loaded:
             await self._access.load()
-        if self._wanted and self._storage.journal.levels.current.active >= LEVEL and not self._cluster.peers.silent:
+        allowed = self._storage.journal.levels.current.allows(Feature.REPOSITORY_LIST)
+        if self._wanted and allowed and not self._cluster.peers.silent:
             await self.enable(SYSTEM)
 
     @contextmanager
@@ -194,8 +194,8 @@ class ListWriter:
             raise ReadUnavailable(f"the list of repositories is still being built (waiting for {late}); try again") from None
 
     async def _begin(self, actor: str) -> None:
-        if (active := self._storage.journal.levels.current.active) < LEVEL:
-            raise UpgradeRefused(too_low("this", LEVEL, active))
+        if refusal := Feature.REPOSITORY_LIST.refusal("this", self._storage.journal.levels.current.active):
+            raise UpgradeRefused(refusal)
 
         def begin(lists: Lists) -> Mapping[str, bytes]:
             if lists.enabled:

@@ -12,7 +12,7 @@ from urllib.parse import unquote, urlsplit
 
 import structlog
 
-from node.access import logins, sessions
+from node.access import logins
 from node.access.edit import edited
 from node.access.records import RESERVED, Group
 from node.access.rules import CLUSTER, RIGHTS, SELF, Credential, Login, Right, Ruling
@@ -21,7 +21,7 @@ from node.config import Config, Issuer
 from node.ports.errors import AccessRefused
 from node.ports.levels import LevelStore
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.levels import too_low
+from node.protocol.features import Feature
 from node.protocol.model.names import NameRefused, check_owner
 from node.service.access import code_flow
 from node.service.access.authorizer import Access
@@ -70,8 +70,8 @@ class SignIns:
         return Credential(Credential.of(secret).sha256, login=by.login)
 
     def _check_level(self) -> None:
-        if (active := self._levels.current.active) < sessions.LOGIN_LEVEL:
-            raise SignInRefused(too_low("company login in the browser", sessions.LOGIN_LEVEL, active))
+        if refusal := Feature.BROWSER_LOGIN.refusal("company login in the browser", self._levels.current.active):
+            raise SignInRefused(refusal)
 
     async def _admit(self, by: Credential) -> Credential:
         decision = await self._access.decide(by, Right.FETCH, SELF)

@@ -21,7 +21,7 @@ from node.membership.addresses import Probe, is_foreign
 from node.membership.node_list import NodeListKeeper
 from node.membership.welcome import welcome
 from node.ports.errors import NodeError, ReadUnavailable, TransportError
-from node.protocol.levels import too_low
+from node.protocol.features import Feature
 from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.recovery.epochs import MemberState
@@ -31,7 +31,6 @@ from node.service.admin.lists import ListWriter
 from node.service.cluster.status import NodeStatus
 from node.service.disk import Disk
 
-LEVEL = 2
 INVITATION_S = 30 * 60
 SKEW_S_MAX = 60
 PAGE = 1000
@@ -374,8 +373,8 @@ class NodeService:
     # ------------------------------------------------------------ writing
 
     async def _begin(self) -> None:
-        if (active := self._storage.journal.levels.current.active) < LEVEL:
-            raise NodeChangeRefused(too_low("changing nodes", LEVEL, active))
+        if refusal := Feature.NODE_CHANGES.refusal("changing nodes", self._storage.journal.levels.current.active):
+            raise NodeChangeRefused(refusal)
         if self._config.quorum.isdecimal():
             raise NodeChangeRefused(
                 'the number of voters cannot change with a numeric quorum: set quorum to "majority" or "all"'

@@ -13,11 +13,11 @@ from hashlib import sha256
 
 import structlog
 
-from node.access.records import LFS_SETTINGS_LEVEL, LOST_FILES_MAX
+from node.access.records import LOST_FILES_MAX
 from node.common.tasks import Tasks
 from node.ports.errors import NodeError
 from node.ports.packing import Repacker
-from node.protocol.levels import too_low
+from node.protocol.features import Feature
 from node.protocol.model.ids import Digest, RepoId
 from node.protocol.model.register import Register
 from node.replica.parts import Storage
@@ -83,8 +83,7 @@ class MissingFiles:
         """Why this cluster cannot record files as lost, or an empty string if it can."""
         if self._access.open:
             return 'a cluster with access = "open" keeps no repository settings, so it cannot record an accepted loss'
-        level = self._storage.journal.levels.current.active
-        return too_low("accepting the loss", LFS_SETTINGS_LEVEL, level) if level < LFS_SETTINGS_LEVEL else ""
+        return Feature.LFS_SETTINGS.refusal("accepting the loss", self._storage.journal.levels.current.active)
 
     async def of(self, register: Register, wait_s: float) -> Missing:
         """Waits up to ``wait_s`` for the search. An unfinished search continues in the background. The caller checks rights."""

@@ -16,8 +16,8 @@ from operator import attrgetter
 import msgspec
 from msgspec import structs
 
+from node.protocol.features import Feature
 from node.protocol.model.lfs import LargeFile
-from node.protocol.model.metadata_refs import TREE_LEVEL
 from node.service.metadata import chains, trees
 from node.service.metadata.commits import Commit, PackBuilder
 from node.service.metadata.edits import Attempt
@@ -57,14 +57,14 @@ def written(tip: Commit | None, old: Release | None, new: Release, attempt: Atte
         merged = {each.id: each for each in _DECODER.decode_lines(lines)}.values()
         stored = {asset for each in releases_in(parents[0] if parents else None) if each.id == new.id for asset in each.assets}
         return builder.commit(encoded(merged), parents, _files(set(_assets(merged)) - stored))
-    if attempt.level < TREE_LEVEL:
+    if not Feature.RELEASE_TREES.allowed_at(attempt.level):
         return builder.commit(encoded(current), (), _files(_assets(current)))
     return trees.changed(builder, None, {path: it for each in current for path, it in _entries(builder, None, each).items()})
 
 
 def _is_worth_rewriting(tip: Commit | None, current: Sequence[Release], attempt: Attempt, *, shrinks: bool) -> bool:
     """Whether to replace the whole log, and not to append to it."""
-    if tip is None or (attempt.level >= TREE_LEVEL and not attempt.tight):
+    if tip is None or (Feature.RELEASE_TREES.allowed_at(attempt.level) and not attempt.tight):
         return True
     if not shrinks:
         return chains.has_doubled(tip) and not attempt.tight

@@ -19,11 +19,11 @@ from node.access.rules import Credential, Right
 from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import Busy, EditRefused, QuotaExceeded, ReadUnavailable
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.levels import too_low
+from node.protocol.features import Feature
 from node.protocol.messages import InlinePack, inline_bytes_max
 from node.protocol.model.change import ChangeKind, PackRef, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, RefName, RepoId, TxnId
-from node.protocol.model.metadata_refs import METADATA_LEVEL, RELEASES_REF, STATUSES_PREFIX, TREE_LEVEL_REF
+from node.protocol.model.metadata_refs import RELEASES_REF, STATUSES_PREFIX, TREE_LEVEL_REF
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
@@ -96,8 +96,8 @@ class MetadataStore:
         self.loader = Loader(storage, contents)
 
     def check_level(self) -> None:
-        if (active := self._storage.journal.levels.current.active) < METADATA_LEVEL:
-            raise UpgradeRefused(too_low("storing statuses and releases", METADATA_LEVEL, active))
+        if refusal := Feature.METADATA.refusal("storing statuses and releases", self._storage.journal.levels.current.active):
+            raise UpgradeRefused(refusal)
 
     async def check(self, register: Register, edit: Edit[Any], more_bytes: int) -> None:
         """Raises if the edit would be refused now, or if it exceeds a quota together with ``more_bytes``. Writes nothing."""

@@ -7,7 +7,7 @@ from node.access.records import REGISTER, SYSTEM
 from node.ports.errors import ReadUnavailable, StorageError, TransportError
 from node.ports.journal import Held
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.levels import LOWEST
+from node.protocol.features import Feature
 from node.protocol.messages import SUMMARY_PAGE, History, HistoryEntry, Summaries, Summary, SummaryPage
 from node.protocol.model.change import ChangeKind, PackRef, Request
 from node.protocol.model.ids import ORIGIN, NodeId, RepoId
@@ -79,7 +79,7 @@ class NodeSnapshots:
 
     async def _refresh(self) -> None:
         """Refreshes the catalog, since this node may have missed a new repository or the enabling of the repository list."""
-        if self._storage.journal.levels.current.sending > LOWEST:
+        if Feature.REPOSITORY_LIST.allowed_at(self._storage.journal.levels.current.sending):
             await self._cluster.catalog.refresh()
 
     async def stored(self, repository: RepoId) -> Register:

@@ -30,13 +30,13 @@ from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, Node
 from node.ports.objects import EMPTY_PACK, Quarantine
 from node.ports.system import Clock
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.levels import too_low
+from node.protocol.features import Feature
 from node.protocol.messages import inline_bytes_max
 from node.protocol.model.change import ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Digest, Oid, RefName, TxnId
-from node.protocol.model.metadata_refs import METADATA_LEVEL, METADATA_PREFIX, RESTORE_OPTION, is_metadata, level_for
+from node.protocol.model.metadata_refs import METADATA_PREFIX, RESTORE_OPTION, feature_of, is_metadata
 from node.protocol.model.names import RepositoryName
-from node.protocol.model.object_format import FORMAT_LEVEL, ObjectFormat
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import MARKED_MEANWHILE, Register, other_format
 from node.protocol.repack import size_of
 from node.protocol.unset import UNSET, Unset
@@ -62,8 +62,6 @@ MARKS_MAX = 3
 BUFFERED_BYTES_MAX = 64 * 1024
 """A pack of up to this size is buffered in full before git reads it, and the upload occupies no push slot. A larger pack is
 streamed to git. This limit does not decide whether a pack is sent to peers inline: the size of git's output does (O1)."""
-ACCESS_VERSION_LEVEL = 3
-"""The lowest cluster level at which ``Request.access_version`` is set when a client pushes to an outpost."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,7 +183,7 @@ class Pushes:
         pusher = ClientPusher(self._access, self.protector, name, by, say)
         await pusher.admit()
         version: int | Unset = UNSET
-        if isinstance(name, Resolved) and name.outpost and self._storage.journal.levels.current.active >= ACCESS_VERSION_LEVEL:
+        if isinstance(name, Resolved) and name.outpost and self._storage.journal.levels.current.allows(Feature.ACCESS_VERSIONS):
             version = self._catalog.version  # there must be no await between the access check and this line
         request = PushRequest(name, commands, pack, atomic, shallow, options, progress, key, stores, version)
         if RESTORE_OPTION in options:
@@ -195,10 +193,9 @@ class Pushes:
     async def _restore_metadata(self, request: PushRequest, by: Credential, txn: TxnId | None) -> Outcome:
         """Lets ``gitquorum restore`` create the refs that store statuses and releases. Moving or deleting a ref is refused."""
         admit, active = partial(self._access.require, by, Right.ADMIN), self._storage.journal.levels.current.active
-        actor, reason = (await admit()).name, ""
-        if active < (needed := max(METADATA_LEVEL, level_for([command.ref for command in request.commands]))):
-            reason = too_low("restoring statuses and releases", needed, active)
-        elif not all(is_metadata(command.ref) and command.old == ZERO_OID for command in request.commands):
+        actor = (await admit()).name
+        reason = feature_of([command.ref for command in request.commands]).refusal("restoring statuses and releases", active)
+        if not reason and not all(is_metadata(command.ref) and command.old == ZERO_OID for command in request.commands):
             reason = f"a push with the option {RESTORE_OPTION.decode()} may only create refs below {METADATA_PREFIX}"
         if reason:
             return _rejected(txn or self._env.entropy.txn_id(), {RefName(each.ref): reason for each in request.commands})
@@ -254,7 +251,7 @@ class Pushes:
         has_outpost = isinstance(name, Resolved) and (name.has_outposts or name.outpost is not None)
         if (register.exists and not register.takes_any_format) or (has_outpost and push.request.by is not None):
             return other_format(register.object_format, push.object_format)
-        return too_low("a SHA-256 repository", FORMAT_LEVEL, level) if level < FORMAT_LEVEL else ""
+        return Feature.SHA256.refusal("a SHA-256 repository", level)
 
     async def _receive(self, push: _Push) -> Quarantine:
         """Receives the pack. Only a buffered pack can be validated twice, so the node catches up before it streams a pack."""
@@ -386,7 +383,7 @@ class Pushes:
         key = push.request.key
         # This key makes the object a garbage collection root. It needs a pack, because voters check the sweep mark only for
         # requests with packs or updates. It needs cluster level 2, because older nodes would not find the root.
-        if push.request.stores and quarantine.packs and self._storage.journal.levels.current.active >= 2:
+        if push.request.stores and quarantine.packs and self._storage.journal.levels.current.allows(Feature.STORED_OBJECTS):
             key = STORED_PREFIX + push.request.stores
         request = Request(
             push.txn,

@@ -21,6 +21,7 @@ from node.catalog.repositories import Listing, Resolved, requested_name
 from node.ports.errors import Busy, NodeError, ReadUnavailable, StorageError, TransportError
 from node.ports.journal import Journal
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST
 from node.protocol.messages import HistoryEntry, PushQuery, PushReport
 from node.protocol.model.change import ChangeKind, Request
@@ -39,8 +40,6 @@ from node.service.write.command import Command
 KEY_PREFIX = "push "
 """The prefix of a push's idempotency key. Clients' keys never contain a space."""
 DIGEST_DIGITS = 24
-QUERY_LEVEL = 4
-"""The lowest cluster level at which voters are sent a ``PushQuery``."""
 QUERY_TIMEOUT_S = 1.0
 PAUSE_S = 0.1
 """The pause between two searches while an earlier copy may still commit."""
@@ -292,7 +291,7 @@ class Repeats:
 
     @property
     def _may_query(self) -> bool:
-        return self._journal.levels.current.active >= QUERY_LEVEL
+        return self._journal.levels.current.allows(Feature.PUSH_QUERIES)
 
     async def _reports(self, arrival: Arrival) -> list[PushReport | None]:
         """Returns this node's report and one for each other voter, which is ``None`` if that voter has given none."""

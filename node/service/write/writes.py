@@ -19,12 +19,12 @@ from node.protocol.consensus.batch import Pending, form
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.consensus.proposal import refusal
 from node.protocol.events import Submitted
-from node.protocol.levels import too_low
+from node.protocol.features import Feature
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import RefName, TxnId
 from node.protocol.model.names import RepositoryName, check_name_level
-from node.protocol.model.object_format import FORMAT_LEVEL, ObjectFormat
+from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import LABELED_MEANWHILE
 from node.protocol.unset import UNSET
 from node.replica.delegation import may_hand_off
@@ -139,10 +139,10 @@ class Writes:
 
     def recordable(self, object_format: ObjectFormat | None) -> ObjectFormat | None:
         """Returns the object format to record at creation. Raises ``RecordRefused`` if the cluster level is too low for it."""
-        if (level := self._storage.journal.levels.current.active) >= FORMAT_LEVEL:
+        if not (refusal := Feature.SHA256.refusal("a SHA-256 repository", self._storage.journal.levels.current.active)):
             return object_format
         if object_format not in (None, ObjectFormat.SHA1):
-            raise RecordRefused(too_low("a SHA-256 repository", FORMAT_LEVEL, level))
+            raise RecordRefused(refusal)
         return None
 
     async def deleted_at(self, name: RepositoryName) -> int:

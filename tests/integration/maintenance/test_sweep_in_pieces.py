@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from node.maintenance.housekeeping import garbage_collection
 from node.maintenance.housekeeping.repack import RepackJob
 from node.ports.errors import PackRefused
 from node.protocol import repack
 from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
@@ -110,7 +110,7 @@ async def test_a_piece_with_extra_or_missing_objects_is_rejected(tmp_path: Path,
             await store.repacker.check_piece(str(NAME), clean, packs[2:], roots)
         assert not await store.repacker.is_reusable(str(NAME), clean, [clean], roots)
 
-        monkeypatch.setattr(garbage_collection, "PIECES_LEVEL", HIGHEST + 1)
+        monkeypatch.setattr(Feature.GC_IN_PIECES, "level", HIGHEST + 1)
         await mark(cluster)
         assert await swept(cluster) == names(*main)
         assert len((await cluster.read(A)).packs) == 1

@@ -10,12 +10,12 @@ from node.access.rules import Credential, Login
 from node.access.ssh_keys import fingerprint_of_line
 from node.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.features import Feature
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import conflict_of
 from node.service.admin import access_edits
 from node.service.admin.access_edits import TokenRequest
-from node.service.write import push
 from node.service.write.command import Command
 from tests.integration.outposts.test_reconciler import resolved
 from tests.support.in_process.outposts import WEB, world
@@ -78,7 +78,7 @@ async def test_the_cleanup_of_an_expired_token_is_not_a_revocation(tmp_path, sta
             "protected": await token(w, "protected", minutes=1),
         }
         with w.paused():
-            with patch.object(push, "ACCESS_VERSION_LEVEL", 3 if stamped else 99):
+            with patch.object(Feature.ACCESS_VERSIONS, "level", 3 if stamped else 99):
                 assert bool((await push_branches(w, good | bad)).access_version) == stamped
             for name in ("rotated", "rotated", "leaked"):
                 await token(w, name, "bob", rotate=True)

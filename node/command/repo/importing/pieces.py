@@ -17,15 +17,14 @@ from node.command.repo.importing.push import MEGABYTE
 from node.command.repo.importing.ref_batches import may_be_split, portions, written
 from node.command.repo.importing.splitter import Splitter
 from node.command.repo.repositories import counted, path_of, repository_name
-from node.protocol.levels import LOWEST, too_low
+from node.protocol.features import Feature
+from node.protocol.levels import LOWEST
 from node.protocol.model.incomplete import INCOMPLETE_PREFIXES, PIECES_PREFIXES, TEMPORARY_PREFIXES
 from node.protocol.model.object_format import ObjectFormat, is_zero
 
 REFS_PAGE = 1000
 PACK_BYTES_MAX = 2 * 1024**3
 """The default pack size limit, used if an older node does not report its own limit."""
-MARK_LEVEL = 3
-"""At this cluster level or higher, every node refuses to serve a repository that is marked as incomplete."""
 
 
 class Sender:
@@ -48,7 +47,8 @@ class Sender:
         self._url, self._name, self._output = url, name, output
         self._local = LocalRepository(git_dir)
         usual, lowest = PIECES_PREFIXES if live else INCOMPLETE_PREFIXES
-        self._prefix = f"{usual if self.limits.get('level', LOWEST) > LOWEST else lowest}{purpose}/"
+        self._level = self.limits.get("level", LOWEST)
+        self._prefix = f"{usual if Feature.MORE_REFS.allowed_at(self._level) else lowest}{purpose}/"
         self._own_prefixes = tuple(f"{prefix}{purpose}/" for prefix in TEMPORARY_PREFIXES)
         self._needs_mark = not live
 
@@ -92,10 +92,10 @@ class Sender:
 
     def _send_pieces(self, splitter: Splitter, tips: set[str]) -> Path:
         """Sends every piece except the last, and returns the last piece's pack. Packing overlaps with sending."""
-        if self._prefix.startswith(INCOMPLETE_PREFIXES) and (level := self.limits.get("level", LOWEST)) < MARK_LEVEL:
-            raise CommandError(
-                too_low(f"{self._name} is larger than pack_bytes_max, and sending it in pieces", MARK_LEVEL, level)
-            )
+        what = f"{self._name} is larger than pack_bytes_max, and sending it in pieces"
+        refusal = Feature.INCOMPLETE_REPOSITORIES.refusal(what, self._level)
+        if refusal and self._prefix.startswith(INCOMPLETE_PREFIXES):
+            raise CommandError(refusal)
         self._output.progress(f"{self._name} is larger than one push may be, so it is sent in pieces")
         pieces, number, sent_bytes = splitter.pieces(tips), 0, 0
         piece = next(pieces)

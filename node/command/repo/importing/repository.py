@@ -39,6 +39,7 @@ from node.command.repo.importing.workspace import Workspace, workspace
 from node.command.repo.repositories import clone_url, counted, format_field, format_in, path_of, repository_name
 from node.command.writes import settled, write
 from node.common.text.import_source import creation_key
+from node.protocol.features import Feature
 from node.protocol.levels import LOWEST
 from node.protocol.model.incomplete import TEMPORARY_PREFIXES
 from node.protocol.model.names import CONFLICTS_PREFIX
@@ -354,7 +355,7 @@ class _Import:
         try:
             found = get(self._url, self._path)
             untouched = found.ok and found.body.get("version") == self._created_version + written
-            has_trash = untouched and found.body.get("limits", {}).get("level", LOWEST) > LOWEST
+            has_trash = untouched and Feature.REPOSITORY_LIST.allowed_at(found.body.get("limits", {}).get("level", LOWEST))
             return untouched and request(self._url, "DELETE", self._path + "?permanent=true" * has_trash).ok
         except (NodeSilent, CommandError):
             return False

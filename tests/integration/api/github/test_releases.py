@@ -15,7 +15,8 @@ from node.command.backup.source import Source
 from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
 from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import ArchiveRefused, EditRefused, QuotaExceeded, RepositoryIncomplete
-from node.protocol.model.metadata_refs import RELEASES_REF, is_metadata, level_for
+from node.protocol.features import Feature
+from node.protocol.model.metadata_refs import RELEASES_REF, feature_of, is_metadata
 from node.protocol.model.names import RepositoryName
 from node.replica import applier
 from node.service.metadata import releases
@@ -249,14 +250,14 @@ async def test_releases_of_level_3_are_converted_unchanged_and_assets_keep_their
             assert (served.body, served.headers["content-disposition"].isascii()) == (given.encode(), True)
         await api("POST", f"releases/{ids[0]}/assets?name={quote('語' * 86)}", b"x", 422)
         before = await api.get("releases")
-        assert level_for((await register_of(here)).refs) == 3
+        assert feature_of((await register_of(here)).refs) is Feature.METADATA
 
         levels.current = replace(levels.current, active=4)
         await api("DELETE", f"releases/{ids[1]}", status=204)
         here.service.metadata.loader._cache.clear()
         assert await api.get("releases") == before[1:]
         register = await register_of(here)
-        assert level_for(register.refs) == 4
+        assert feature_of(register.refs) is Feature.RELEASE_TREES
         git("fsck", "--strict", cwd=(await here.service.contents.folder(register)).path)
 
 

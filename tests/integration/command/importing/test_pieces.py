@@ -5,8 +5,9 @@ import random
 import pytest
 
 from node.command.output import CommandError
-from node.command.repo.importing import pieces, ref_batches
+from node.command.repo.importing import ref_batches
 from node.command.repo.importing.pieces import Sender, refs_of
+from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST
 from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
 from tests.support.fakes.command_cluster import Recorder
@@ -76,7 +77,7 @@ def test_an_interrupted_transfer_resumes_without_resending_data(node, monkeypatc
 
 
 def test_an_import_in_pieces_is_refused_if_the_cluster_level_is_too_low(node, monkeypatch):
-    monkeypatch.setattr(pieces, "MARK_LEVEL", HIGHEST + 1)
+    monkeypatch.setattr(Feature.INCOMPLETE_REPOSITORIES, "level", HIGHEST + 1)
     node.create("team/old")
     with pytest.raises(CommandError, match=rf"in pieces needs cluster level {HIGHEST + 1}.*upgrade finalize"):
         send(node, history(node, "old", [9000] * 3), "team/old")

@@ -1,0 +1,50 @@
+"""The cluster level that each feature needs. The table in ``docs/run/upgrading.md`` is generated from this one.
+
+A feature is listed if a node of an earlier release would misread it or lose it. ``levels.py`` describes how a level is reached.
+"""
+
+from enum import Enum
+
+
+class Feature(Enum):
+    """Each member has the lowest level that allows it, and its description for the manual."""
+
+    MORE_REFS = 2, "refs other than branches, tags and notes"
+    MORE_NAMES = 2, "repository names that begin with `.` or `_`"
+    REPOSITORY_LIST = 2, "renaming, the trash, placement, regions and outposts"
+    NODE_CHANGES = 2, "adding and removing nodes"
+    QUOTAS = 2, "quotas"
+    JOB_TOKENS = 2, "lifetimes in minutes, and credentials that are limited to refs"
+    HOOK_FORMATS = 2, "webhook formats"
+    STORED_OBJECTS = 2, "protecting objects written through the API from garbage collection"
+    RELAYED_EPOCHS = 2, "better detection of rolled-back disks"
+
+    SHA256 = 3, "SHA-256 repositories"
+    METADATA = 3, "statuses and releases"
+    BROWSER_LOGIN = 3, "company login in the browser"
+    GITHUB_SETTINGS = 3, "topics, teams, key titles and webhook options"
+    WILDCARDS = 3, "ref patterns such as `*-stable`"
+    LFS_SETTINGS = 3, "large files in archives, and accepting the loss of large files"
+    INCOMPLETE_REPOSITORIES = 3, "imports and restores above `pack_bytes_max`"
+    GC_IN_PIECES = 3, "garbage collection in pieces"
+    LIST_ON_DISK = 3, "a long list of repositories on disk"
+    LARGER_INLINE_PACKS = 3, "larger packs in the prepare message"
+    DELEGATED_PUSHES = 3, "delegating pushes to a busy coordinator"
+    ACCESS_VERSIONS = 3, "reusing the name of a token that pushed to an outpost"
+    LONG_SURVEYS = 3, "faster rejoining"
+    CLUSTER_IDS = 3, "checking cluster IDs"
+
+    RELEASE_TREES = 4, "releases that cost only what changes"
+    PUSH_QUERIES = 4, "recognizing more repeated pushes"
+    SHARED_TIME = 4, "taking the time from a peer"
+
+    def __init__(self, level: int, description: str) -> None:
+        self.level, self.description = level, description
+
+    def allowed_at(self, level: int) -> bool:
+        return level >= self.level
+
+    def refusal(self, what: str, level: int) -> str:
+        """Returns the message that refuses ``what`` at this level, or an empty string if the level allows the feature."""
+        problem = f"{what} needs cluster level {self.level}, and this cluster is at level {level}"
+        return "" if self.allowed_at(level) else f"{problem}: run 'gitquorum upgrade finalize'"
