@@ -60,11 +60,11 @@ from api.sub_path import SubPath
 from api.web.app import Web
 from node.common.platform.machine import Sampler
 from node.config import Config
+from node.facade import Service
 from node.maintenance.repair.scrub import Scrub
 from node.membership.membership import Membership
 from node.peers.partition import Isolation
 from node.ports.transport import DirectEndpoint
-from node.services import Service
 from node.workers.pool import Workers
 
 VERSION = "1.0.0"

@@ -16,8 +16,8 @@ from api.rest.schemas.common import example
 from api.rest.tagged import TaggedRoute
 from api.web.contents import QUERY_LENGTH_MAX
 from api.web.revisions import rev_of
+from node.facade import Service
 from node.ports.errors import FetchFailed
-from node.services import Service
 from node.workers.links import PATH_LENGTH_MAX
 from node.workers.objects.calls import Search
 from node.workers.pool import Workers

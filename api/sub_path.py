@@ -16,7 +16,7 @@ from starlette.types import Message, Scope, Send
 from api.addresses import REST_ROOTS
 from node.access.records import SYSTEM
 from node.config import Config
-from node.services import Service
+from node.facade import Service
 
 _ROUTES = REST_ROOTS | {"-"}
 

@@ -1,7 +1,7 @@
 """The composition root: builds a node's components, starts them in order (``start``), and ends every task (``stop``).
 
 ``serve.py`` supplies the adapters. ``replica/host.py`` performs one repository's effects, ``service/cluster/peer_requests.py``
-answers other nodes, and ``services.py`` lists what the API calls.
+answers other nodes, and ``facade.py`` lists what the API calls.
 """
 
 import asyncio
@@ -15,6 +15,7 @@ from node.common.tasks import Supervisor, Tasks
 from node.config import Config
 from node.crypto.host_keys import HostKeys
 from node.crypto.tls import ServerCertificate
+from node.facade import Service
 from node.hooks.sender import Sender
 from node.maintenance.housekeeping.history_compaction import HistoryCompaction
 from node.maintenance.housekeeping.pack_replacement import PackReplacement
@@ -106,7 +107,6 @@ from node.service.write.outcomes import Outcomes
 from node.service.write.push import Pushes
 from node.service.write.quotas import QuotaService
 from node.service.write.writes import Writes
-from node.services import Service
 from node.telemetry.readings import Readings
 from node.telemetry.traces import Traces
 

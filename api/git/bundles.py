@@ -19,12 +19,12 @@ from api.outpost_routing import region_of
 from api.ranges import UNTRUSTED, Part, part_of
 from node.access.rules import Credential, Right, Ruling
 from node.config import Config
+from node.facade import Service
 from node.ports.errors import NodeError
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.service.read.bundles import SpooledBundle
 from node.service.routing import require_first
-from node.services import Service
 
 PATH = re.compile(r"bundles/([0-9a-f]{8})-([0-9a-f]{64})\.bundle")
 

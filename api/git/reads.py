@@ -6,12 +6,12 @@ from contextlib import suppress
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, Freshness, freshness_of
 from api.git.exchange import GitExchange
 from api.incomplete import require_complete
+from node.facade import Service
 from node.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReached
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.service.read.reads import Consistency
 from node.service.routing import current
-from node.services import Service
 
 READ_TO_PUSH_S = 0.3
 """How long a push waits to read the newest refs. It is short because the write itself also waits for unresponsive peers."""

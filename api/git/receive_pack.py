@@ -25,6 +25,7 @@ from api.problems import Problem
 from api.request_log import RequestLogEntry, RequestResult
 from node.access.rules import Credential, Ruling
 from node.config import Config
+from node.facade import Service
 from node.ports.errors import (
     PACK_TOO_LARGE,
     AccessRefused,
@@ -42,7 +43,6 @@ from node.protocol.model.outpost_refs import RECOVERED_PREFIX
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from node.service.write.repeats import Arrival, digest_of_client, key_of
-from node.services import Service
 
 SKIP_BYTES_MAX = 256 * 1024
 SKIP_S = 2.0

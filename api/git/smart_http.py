@@ -34,13 +34,13 @@ from api.problems import problem
 from api.rate_limiter import RateLimiter
 from node.access.rules import Credential, Right, Ruling, warning
 from node.config import Config
+from node.facade import Service
 from node.ports.errors import AccessRefused, ReadRefused
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.service.read.reads import Consistency
 from node.service.routing import Elsewhere, require_local, require_node
-from node.services import Service
 
 QUERY_FIELDS_MAX = 16
 

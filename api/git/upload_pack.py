@@ -16,12 +16,12 @@ from api.git.fetch_request import BadFetchRequest, BundleUri, FetchRequest, LsRe
 from api.git.pkt import FLUSH_PKT
 from api.request_log import RequestLogEntry, RequestResult
 from node.config import Config
+from node.facade import Service
 from node.ports.errors import FetchFailed, FetchRefused, NodeError, RepositoryAbsent, TooSlow
 from node.ports.objects import Stored
 from node.protocol.model.register import Register
 from node.service.read.shared_answer import Waiting
 from node.service.read.upload_pack import UploadPackRequest
-from node.services import Service
 
 BundleList = Callable[[Register], Awaitable[bytes]]
 """Builds the response to ``bundle-uri``."""

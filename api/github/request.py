@@ -32,11 +32,11 @@ from node.common.bounded_dict import BoundedDict
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.offload import offloaded
 from node.config import Config
+from node.facade import Service
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import HIDDEN_PREFIX, RepositoryName
 from node.protocol.model.register import Register
 from node.service.read.reads import Consistency
-from node.services import Service
 from node.workers.objects.calls import Body, Call, CallResult, Refused, decoded
 from node.workers.pool import Workers
 

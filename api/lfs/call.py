@@ -16,11 +16,11 @@ from api.rate_limiter import RateLimiter
 from node.access.rules import Credential, Right, Who
 from node.common.text.files import InvalidFile, decode
 from node.config import Config
+from node.facade import Service
 from node.ports.errors import RepositoryAbsent
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.services import Service
 
 MEDIA_TYPE = b"application/vnd.git-lfs+json"
 JSON_BYTES_MAX = 256 * 1024

@@ -37,11 +37,11 @@ from node.access.rules import CLUSTER, Right, Who, right_of, right_to_record, ro
 from node.access.snapshot import Snapshot
 from node.access.tokens import MINUTES_MAX
 from node.config import Config
+from node.facade import Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import RepositoryName, check_owner
 from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
-from node.services import Service
 
 Account = Annotated[str | None, Query(max_length=64, description="Show only changes made by or to this account.")]
 

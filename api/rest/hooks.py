@@ -18,8 +18,8 @@ from api.rest.schemas.outcomes import Unsettled
 from api.rest.tagged import TaggedRoute
 from node.access.hooks import PATTERNS_MAX, URL_LENGTH_MAX
 from node.config import Config
+from node.facade import Service
 from node.service.admin.hooks import HookState
-from node.services import Service
 
 NAME_PATTERN = "^[a-z0-9][a-z0-9._-]{0,63}$"
 

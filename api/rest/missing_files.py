@@ -11,8 +11,8 @@ from api.rest.openapi import FRESHNESS_PROBLEMS, documented
 from api.rest.parameters import Cursor, Fresh, Limit, Name, only, read_cursor, write_cursor
 from api.rest.schemas.common import DIGEST, example
 from api.rest.tagged import TaggedRoute
+from node.facade import Service
 from node.service.read.reads import Consistency
-from node.services import Service
 
 SEARCH_WAIT_S = 1.5
 """How long a request waits for the search. The search continues after the timeout, so a later request can use the result."""

@@ -16,10 +16,10 @@ from api.rest.schemas.names import Named, Trashed, TrashPage, TrashSettings
 from api.rest.schemas.outcomes import Unsettled
 from api.rest.tagged import TaggedRoute
 from node.config import Config
+from node.facade import Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.service.repositories.names import TRASH_DAYS_MAX
-from node.services import Service
 
 TRASH = "/-/trash"
 

@@ -19,12 +19,12 @@ from api.rest.tagged import TaggedRoute
 from node.catalog.node_edits import REGION_PATTERN
 from node.catalog.repositories import Writes, requested_name
 from node.config import Config
+from node.facade import Service
 from node.outposts.service import OutpostState
 from node.ports.errors import RepositoryAbsent
 from node.protocol.model.names import CONFLICTS_PREFIX, RepositoryName
 from node.protocol.model.outpost_refs import Policy, conflict_of
 from node.protocol.outpost_reports import OutpostReport
-from node.services import Service
 
 _ONE = "/repos/{owner}/{repo}"
 

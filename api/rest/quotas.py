@@ -12,9 +12,9 @@ from api.rest.parameters import Name, only
 from api.rest.schemas.common import example
 from api.rest.tagged import TaggedRoute
 from node.access.rules import Right
+from node.facade import Service
 from node.protocol.model.names import check_owner
 from node.service.read.reads import Consistency
-from node.services import Service
 
 Owner = Annotated[str, Path(description="An account or a group.", examples=["alice"])]
 

@@ -57,6 +57,7 @@ from node.access.records import REGISTER, RecordRefused
 from node.access.rules import Right, Who, right_of
 from node.catalog.repositories import requested_name
 from node.config import Config
+from node.facade import Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import RefName, RepoId
@@ -67,7 +68,6 @@ from node.protocol.repack import size_of
 from node.service.read.incomplete import unfinished_command
 from node.service.read.reads import Consistency
 from node.service.repositories.fork import Forked
-from node.services import Service
 
 LISTS_MAX = 4
 """How many lists are built concurrently. For a caller with few rights, the node has to scan all repositories."""

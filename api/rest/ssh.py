@@ -10,7 +10,7 @@ from api.rest.parameters import only
 from api.rest.schemas.nodes import Ssh
 from node.access.ssh_keys import fingerprint_of_line
 from node.config import Config
-from node.services import Service
+from node.facade import Service
 
 PATH = "/-/ssh"
 

@@ -16,6 +16,7 @@ from api.rest.schemas.history import Rejection, TransactionState
 from api.rest.schemas.outcomes import TimedVote
 from api.rest.tagged import TaggedRoute
 from node.access.rules import Credential, Right, Ruling
+from node.facade import Service
 from node.ports.errors import AccessRefused
 from node.ports.journal import TransactionRecord
 from node.protocol.consensus.outcome import Base, OutcomeKind, VoterReport
@@ -23,7 +24,6 @@ from node.protocol.model.ids import TxnId
 from node.protocol.model.names import RepositoryName, check_txn_id
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency
-from node.services import Service
 
 TxnPath = Annotated[str, Path(examples=["tx-01jd6w0v9k"], json_schema_extra={"pattern": TXN_PATTERN, "maxLength": 128})]
 RepoQuery = Annotated[

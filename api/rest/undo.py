@@ -18,13 +18,13 @@ from api.rest.schemas.outcomes import Unsettled
 from api.rest.schemas.undo import RESTORE_BODY, RefChange, Reflog, RefRestored, RestoreRef
 from api.rest.tagged import TaggedRoute
 from node.config import Config
+from node.facade import Service
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, RefName
 from node.protocol.model.object_format import from_spelling
 from node.service.read.reads import Consistency
 from node.service.write.undo import NotRestored, ReflogEntry, reflog, restore_ref
-from node.services import Service
 
 RefFilter = Annotated[str, Query(max_length=1024, description="Only this ref. A short name matches a branch and a tag.")]
 Until = Annotated[int, Query(ge=0, le=VERSION_MAX, description="The newest version to show.")]

@@ -8,7 +8,7 @@ from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Name, only
 from api.rest.schemas.common import example
 from api.rest.tagged import TaggedRoute
-from node.services import Service
+from node.facade import Service
 
 
 class Voters(BaseModel):

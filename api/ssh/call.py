@@ -20,12 +20,12 @@ from api.request_log import RequestLog, RequestLogEntry
 from api.ssh.channel import Channel
 from node.access.rules import Credential, Right, warning
 from node.config import Config
+from node.facade import Service
 from node.ports.errors import FetchRefused
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.service.routing import Elsewhere
-from node.services import Service
 
 
 class Failed(Exception):

@@ -21,8 +21,8 @@ from api.web.frame import framed
 from api.web.page_request import NotFound, Page, PageRequest, templates
 from api.web.statuses import with_statuses
 from node.config import Config
+from node.facade import Service
 from node.service.routing import Elsewhere
-from node.services import Service
 from node.workers.pool import Workers
 
 _WITHOUT_DOT_GIT = re.compile(r"(/\w[\w.-]*/[\w.-]+?)(?:\.git/?|/info/refs)", re.ASCII)

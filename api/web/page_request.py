@@ -18,9 +18,9 @@ from node.access import sessions
 from node.access.records import Name
 from node.access.rules import ANONYMOUS, CLUSTER, Credential, Right, Who, right_of
 from node.config import Config
+from node.facade import Service
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.services import Service
 from node.workers.html.formatting import environment
 from node.workers.links import Links
 from node.workers.pool import Spent, Workers

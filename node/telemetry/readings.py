@@ -11,6 +11,7 @@ from typing import TypeVar
 from node.common import logs
 from node.common.counts import Histogram, Load
 from node.crypto.tls import ServerCertificate
+from node.facade import Service
 from node.hooks.sender import Sender
 from node.maintenance.housekeeping.usage import Usage
 from node.maintenance.repair.backfill import Backfill
@@ -22,7 +23,6 @@ from node.replica.registry import Registry
 from node.service.access.authorizer import Access
 from node.service.cluster.status import NodeStatus
 from node.service.disk import Disk
-from node.services import Service
 from node.telemetry.text import Reading
 from node.telemetry.traces import Traces
 

@@ -7,8 +7,8 @@ from fastapi import APIRouter, Depends, Request, Response
 
 from api.problems import problem
 from api.rest.parameters import only
+from node.facade import Service
 from node.ports.errors import BucketFailed, FileRefused
-from node.services import Service
 
 
 class BucketRoutes:

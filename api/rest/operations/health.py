@@ -20,8 +20,8 @@ from api.rest.schemas.nodes import Alive, Broker, Health, Peer, Ready, TimeBound
 from api.rest.schemas.problems import ProblemKind
 from node.common.platform.machine import Sampler
 from node.common.platform.system import VERSION
+from node.facade import Service
 from node.service.cluster.status import NodeState
-from node.services import Service
 
 Role = Annotated[Literal["read", "write"], Query(description="read checks that this node serves; write also needs a quorum.")]
 

@@ -22,9 +22,9 @@ from node.catalog.nodes import NodeRecord
 from node.config import Config
 from node.crypto.invitations import JoinRequest
 from node.crypto.keys import KeyRefused
+from node.facade import Service
 from node.protocol.model.names import check_node_id
 from node.service.cluster.nodes import AddressNotRecorded, NodeReport, NodeUpdate, PlacementUpdate
-from node.services import Service
 
 PATH = "/-/nodes"
 BODY_BYTES_MAX = 2048

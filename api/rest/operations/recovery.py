@@ -19,10 +19,10 @@ from api.rest.parameters import Name, only
 from api.rest.schemas.common import example
 from node.catalog.repositories import State
 from node.config import Config
+from node.facade import Service
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import RepositoryName
 from node.recovery.reports import RecoveryRefused
-from node.services import Service
 
 BODY_BYTES_MAX = 1024
 

@@ -17,13 +17,13 @@ from api.freshness import CONSISTENCY_HEADER
 from api.problems import problem
 from api.rest.parameters import HistoryLimit, Name, Since, only
 from api.streams import ByteStream
+from node.facade import Service
 from node.ports.large_files import truncated_on_error
 from node.protocol.model.ids import Digest, NodeId
 from node.protocol.model.refs import RefTable
 from node.protocol.recovery.snapshot import REFS_PER_PAGE, Snapshot
 from node.service.read.reads import Consistency
 from node.service.routing import require_local
-from node.services import Service
 
 NO_STORE = {"Cache-Control": "no-store"}
 LINES = "application/x-ndjson"

@@ -12,9 +12,9 @@ from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, body_of, documented
 from api.rest.parameters import only
 from api.rest.schemas.upgrade import UpgradeMember, UpgradeStatus
 from node.config import Config
+from node.facade import Service
 from node.membership.upgrade import MemberLevels, UpgradeRefused, UpgradeState
 from node.protocol.levels import HIGHEST, LOWEST
-from node.services import Service
 
 PATH = "/-/upgrade"
 LEVEL_MAX = 1000
