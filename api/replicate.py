@@ -18,8 +18,8 @@ from node.ports.transport import VOUCHER, VOUCHER_BYTES_MAX, DirectEndpoint
 
 PATH = "/replicate/"
 
-ENVELOPE_BYTES_MAX = 16 * 1024**2
-"""The size limit of an envelope, equal to RabbitMQ 4's message limit. A prepare message carries at most 1 MiB of packs."""
+POSTED_BYTES_MAX = 16 * 1024**2
+"""The size limit of a posted envelope, equal to RabbitMQ 4's message limit. A prepare carries at most 1 MiB of packs."""
 
 READING_BYTES_MAX = 128 * 1024**2
 """The limit on the total size of all envelopes that are being read. Only bytes that have arrived count."""
@@ -49,7 +49,7 @@ class Replicate:
 
     async def _replicate(self, kind: str, request: Request) -> Response:
         answered = await self._direct.serve(
-            kind, await self._envelope(request, VOUCHER_BYTES_MAX if kind == VOUCHER else ENVELOPE_BYTES_MAX)
+            kind, await self._envelope(request, VOUCHER_BYTES_MAX if kind == VOUCHER else POSTED_BYTES_MAX)
         )
         if answered.content_type == "application/problem+json" and isinstance(answered.body, bytes):
             about = {"instance": request.url.path, "request_id": request.state.request_id}

@@ -31,7 +31,7 @@ from typing import Any
 import msgspec
 import structlog
 
-from broker.kinds import BY_MESSAGE, BY_NAME, ENVELOPE_BYTES_MAX, TRANSPORT_REPLIES, TRANSPORT_REQUESTS, Kind
+from broker.kinds import BY_MESSAGE, BY_NAME, DECODED_BYTES_MAX, TRANSPORT_REPLIES, TRANSPORT_REQUESTS, Kind
 from node.ports.epochs import Origin, Origins
 from node.ports.errors import NodeError
 from node.ports.levels import LevelState
@@ -247,7 +247,7 @@ class Codec:
         return Opened(sender, tuple(messages))
 
     def _verified(self, data: bytes) -> Envelope:
-        if len(data) > ENVELOPE_BYTES_MAX:
+        if len(data) > DECODED_BYTES_MAX:
             raise EnvelopeRefused("oversize", f"{len(data)} bytes")
         envelope: Envelope = _decode(_envelope_decoder(), data, "malformed")
         if envelope.v not in _LEVELS:

@@ -18,8 +18,8 @@ PAGE_BYTES_MAX = 48 * _MIB
 """The size limit for a page of history, which never goes through the broker."""
 HEADER_BYTES_MAX = 64 * _KIB
 """The maximum size of an envelope, excluding its messages."""
-ENVELOPE_BYTES_MAX = max(OBJECTS_BYTES_MAX, PAGE_BYTES_MAX) + HEADER_BYTES_MAX
-"""Larger envelopes are refused unread."""
+DECODED_BYTES_MAX = max(OBJECTS_BYTES_MAX, PAGE_BYTES_MAX) + HEADER_BYTES_MAX
+"""The largest envelope of any kind, including replies. The codec refuses a larger one unread."""
 REQUEST_BYTES_MAX = OBJECTS_BYTES_MAX + HEADER_BYTES_MAX
 """The largest body of a ``POST /replicate/{kind}``."""
 

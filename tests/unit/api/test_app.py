@@ -9,7 +9,7 @@ import pytest
 from api.app import create_app
 from api.git.problems import GIT_KINDS
 from api.problems import KINDS, Problem, problem
-from api.replicate import ENVELOPE_BYTES_MAX
+from api.replicate import POSTED_BYTES_MAX
 from api.request_log import RequestLog
 from api.rest.idempotency import Content, KeyMemory
 from api.server.middleware import RequestMiddleware
@@ -281,7 +281,7 @@ async def test_the_direct_endpoint_receives_envelopes_and_returns_replies(servic
 
 async def test_an_oversized_envelope_is_413(service: FakeService, tmp_path: Path) -> None:
     app = create_app(service, make_config(tmp_path), direct=FakeDirect())
-    answer = await ask(app, "POST", "/replicate/mail", body=[b"x" * (ENVELOPE_BYTES_MAX // 2 + 1)] * 2)
+    answer = await ask(app, "POST", "/replicate/mail", body=[b"x" * (POSTED_BYTES_MAX // 2 + 1)] * 2)
     assert answer.status == 413
 
 

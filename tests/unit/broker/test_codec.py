@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from broker.codec import MESSAGES_BYTES_MAX, MESSAGES_MAX, Codec, EnvelopeRefused, Sealed
-from broker.kinds import BY_MESSAGE, ENVELOPE_BYTES_MAX, KINDS, TRANSPORT_REPLIES, TRANSPORT_REQUESTS
+from broker.kinds import BY_MESSAGE, DECODED_BYTES_MAX, KINDS, TRANSPORT_REPLIES, TRANSPORT_REQUESTS
 from node.ports.transport import TaggedMessage
 from node.protocol.messages import InlinePack, Message, Ping, Prepare, Query, TransportReply, TransportRequest
 from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
@@ -301,7 +301,7 @@ def test_both_sender_and_receiver_enforce_the_size_limit_of_each_message_kind() 
     envelope = json.loads(sealed(Ping()))
     envelope["letters"][0]["body"] = {"pad": "x" * 100_000}
     assert reason_of(codec(TWO), signed(envelope)) == "oversize"
-    assert reason_of(codec(TWO), b" " * (ENVELOPE_BYTES_MAX + 1)) == "oversize"
+    assert reason_of(codec(TWO), b" " * (DECODED_BYTES_MAX + 1)) == "oversize"
     with pytest.raises(EnvelopeRefused, match="oversize"):
         codec(ONE).seal(TWO, TaggedMessage("1", prepare(pack_bytes=12 * 1024 * 1024)))
 
