@@ -12,8 +12,8 @@ from collections.abc import Iterator, Sequence
 import psutil
 
 from bench.growth.curve import Curve, Point, say
+from node.command.cluster.waiting import why_not_ready
 from node.command.local import processes
-from node.command.local.up import why_not_ready
 from node.config import Config
 from tests.support.cluster.idle_repositories import Idlers, list_idlers, name_of, seed
 from tests.support.cluster.lab import Lab

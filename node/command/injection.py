@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterator
 from inspect import Parameter, Signature, signature
 from typing import Annotated, Any, get_args, get_origin
 
-from node.command.lazy import resume_collection
 from node.command.local.home import Home
 from node.command.options import Apply, At, From, Json, Yes, home_of
 from node.command.output import Output
@@ -18,11 +17,11 @@ _LAST = (Apply, Yes, At, Json)
 """The shared options, in the order in which they appear at the end of a command's help."""
 
 
-def callback_for(function: Function) -> Callable[..., None]:
-    """Returns a wrapper around ``function`` whose signature contains only the parameters that typer parses."""
+def callback_for(function: Function, before: Callable[[], None]) -> Callable[..., None]:
+    """Returns a wrapper that calls ``before`` and ``function``. Its signature has only the parameters that typer parses."""
 
     def callback(**given: Any) -> None:
-        resume_collection()
+        before()
         _call(function, given, {})
 
     unique = {each.name: each for each in _parsed(function)}.values()

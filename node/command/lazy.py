@@ -58,7 +58,7 @@ def _load(name: str, entry: str) -> Any:
 
     module, _, function = entry.partition(":")
     app = typer.Typer(add_completion=False, rich_markup_mode="rich")
-    app.command(name)(callback_for(getattr(import_module(f"{__package__}.{module}"), function)))
+    app.command(name)(callback_for(getattr(import_module(f"{__package__}.{module}"), function), resume_collection))
     return get_command(app)
 
 

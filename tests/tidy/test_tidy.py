@@ -4,8 +4,10 @@ import re
 import subprocess
 import sys
 import tomllib
+from graphlib import TopologicalSorter
 from pathlib import Path
 
+import grimp
 import pytest
 
 ROOT = Path(__file__).parents[2]
@@ -48,6 +50,12 @@ def test_every_referenced_test_exists() -> None:
 
 def test_the_documented_architecture_matches_the_import_contract() -> None:
     run(sys.executable, "docs/generate_architecture.py", "--check")
+
+
+def test_no_modules_import_each_other_in_a_circle() -> None:
+    """Imports inside functions and for type checking count too. ``prepare`` raises an error that lists the circle."""
+    graph = grimp.build_graph("node", "api", "broker", cache_dir=None)
+    TopologicalSorter({each: graph.find_modules_directly_imported_by(each) for each in graph.modules}).prepare()
 
 
 def test_every_folder_documents_its_purpose() -> None:

@@ -11,14 +11,11 @@ import typer
 from rich.console import Group
 from rich.filesize import decimal
 
-from node.catalog.nodes import CONTINUE_ADVICE
 from node.command.client import NodeSilent, first_alive, refuse, request
 from node.command.cluster.stored import HEALTHY_PAGES_MAX, in_order, stranded_pages
-from node.command.local.home import Home
 from node.command.options import At, Confirm, From, NodeName, NodeUrl, home_of, url_of
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import counted
-from node.command.rotation.exposure import after_removal
 
 PATH = "/-/nodes"
 TIMEOUT_S = 600.0
@@ -71,7 +68,7 @@ def add_node(
     """Print an invitation for a new machine. To grow a local cluster, use: gitquorum up --nodes N."""
     body = {"node_id": name, "url": url, "region": region, "new_region": new_region, "zone": zone, "weight": weight}
     if key is None:
-        made = _call(at, "POST", "/-/invitations", f"cannot add {name}", body)
+        made = call(at, "POST", "/-/invitations", f"cannot add {name}", body)
         output.progress(f"Run this on the new machine before {made['expires_at']}. It grants full access, so keep it secret:")
         output.result(made, f"gitquorum node join {made['invitation']}")
     else:
@@ -96,33 +93,6 @@ def drain(
         output.progress(f"next: gitquorum node remove {name}" if watching else "follow it with: gitquorum node list --watch")
 
 
-def remove(url: OtherNodeUrl, name: NodeName, home: Home, output: Output, confirm: Confirm) -> None:
-    """Permanently remove a node that is drained or gone, or revoke an invitation."""
-    from node.command.local.grow import forget  # avoids a circular import
-
-    name = resolve(url, name)
-    confirm(f"A removed node cannot return under its name or key. Remove {name}?")
-    only_invited = name in survey(url)["invited"]
-    listed = _removed(url, name, output)
-    output.progress(f"{name} is removed")
-    if home.exists and home.has_node(url):
-        forget(home, name, output)
-    show(listed, output)
-    if not only_invited:
-        output.warning(after_removal(name, tls=url.startswith("https:")))
-
-
-def _removed(url: str, name: str, output: Output) -> Listed:
-    """Repeats the request until the node has checked every repository."""
-    while True:
-        try:
-            return _call(url, "DELETE", f"{PATH}/{quote(name, safe='')}", f"cannot remove {name}")
-        except CommandError as error:
-            if CONTINUE_ADVICE not in str(error):
-                raise
-        output.progress(f"still checking that {name} votes on no repository …")
-
-
 def update_node(
     context: typer.Context,
     name: NodeName,
@@ -144,7 +114,7 @@ def update_node(
 
 
 def survey(url: str) -> Listed:
-    return _call(url, "GET", PATH, "cannot list the nodes")
+    return call(url, "GET", PATH, "cannot list the nodes")
 
 
 def resolve(url: str, name: str) -> str:
@@ -156,7 +126,7 @@ def add(url: str, body: Mapping[str, Any]) -> None:
     """The request is idempotent, so it is retried if a busy cluster misses a deadline."""
     for left in reversed(range(ADD_TRIES)):
         try:
-            _call(url, "POST", PATH, f"cannot add {body['node_id']}", body)
+            call(url, "POST", PATH, f"cannot add {body['node_id']}", body)
         except CommandError as error:
             if not left or error.code is not Exit.UNAVAILABLE:
                 raise
@@ -166,7 +136,7 @@ def add(url: str, body: Mapping[str, Any]) -> None:
 
 
 def update(url: str, name: str, body: Mapping[str, Any]) -> Listed:
-    return _call(url, "PATCH", f"{PATH}/{quote(name, safe='')}", f"cannot change {name}", body)
+    return call(url, "PATCH", f"{PATH}/{quote(name, safe='')}", f"cannot change {name}", body)
 
 
 def set_replicas(
@@ -223,7 +193,7 @@ def warn_of_small_region(listed: Listed, drained: str, output: Output) -> None:
 
 
 def set_placement(url: str, body: Mapping[str, Any]) -> Listed:
-    return _call(url, "PATCH", PATH, "cannot change the placement", body)
+    return call(url, "PATCH", PATH, "cannot change the placement", body)
 
 
 def wait_active(url: str, names: Collection[str], output: Output) -> Listed:
@@ -330,7 +300,7 @@ def _copies(listed: Listed) -> int:
     return active if listed["replicas"] == "all" else min(active, int(listed["replicas"]))
 
 
-def _call(url: str, method: str, path: str, what: str, body: Mapping[str, Any] | None = None) -> dict[str, Any]:
+def call(url: str, method: str, path: str, what: str, body: Mapping[str, Any] | None = None) -> dict[str, Any]:
     try:
         answer = request(url, method, path, body=body, timeout_s=SURVEY_TIMEOUT_S if method == "GET" else TIMEOUT_S)
     except NodeSilent as error:

@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Any
 
 from node.command.client import NodeSilent, authorization, get, refuse, request
+from node.command.cluster.waiting import why_not_ready
 from node.command.local.git_credentials import environment
 from node.command.local.home import ClusterNode, Home
-from node.command.local.up import why_not_ready
 from node.command.options import WholeCluster
 from node.command.output import CommandError, Exit, Output
 from node.command.remote import trust

@@ -16,6 +16,7 @@ PROGRESS_S = 15.0
 """The interval between progress messages during a long wait."""
 EXAMINE_S = 3.0
 """How often the rest of the cluster is examined."""
+WRITE_PROBE = "/readyz?role=write"
 DOCTOR = "for a fix, run: gitquorum doctor"
 
 
@@ -48,3 +49,12 @@ def wait_serving(node: ClusterNode, output: Output, obstacle: Callable[[], str] 
             output.progress(f"{node.id} does not serve yet{reason}")
             reported_at = now
         time.sleep(POLL_S)
+
+
+def why_not_ready(node: ClusterNode, probe: str = WRITE_PROBE) -> str | None:
+    """Returns why the node fails the probe, or ``None`` if it passes."""
+    try:
+        answer = get(node.url, probe, timeout_s=3.0)
+    except NodeSilent as error:
+        return str(error)
+    return None if answer.ok else answer.reason

@@ -19,6 +19,8 @@ import typer
 
 from broker.topology import OPERATOR
 from node.command.client import NodeSilent, at_once, get
+from node.command.cluster.selfcheck import selfcheck as run_selfcheck
+from node.command.cluster.waiting import WRITE_PROBE, why_not_ready
 from node.command.local import account, brokers, docker, grow, link, processes, regions, shared_keys, sockets
 from node.command.local.home import FOLDER, SSH_ABOVE, Cluster, ClusterNode, Home
 from node.command.local.init import NODES_MAX, PORT, check_numbers, init, port_offset
@@ -38,7 +40,6 @@ NODES_AT_ONCE = 6
 FOUNDERS, FOUNDERS_MAX = 5, 15
 """If a cluster has more than ``FOUNDERS_MAX`` nodes, it starts with ``FOUNDERS`` nodes and then grows. All founders vote on the
 first changes, so too many founders would overload a small machine."""
-WRITE_PROBE = "/readyz?role=write"
 OTHER_PORTS = "gitquorum up --base-port 3101"
 
 
@@ -88,8 +89,6 @@ def command(
     """Start the cluster, or the parts of it that are down. Returns when every node can accept writes."""
     result = up(home, options, output)
     if selfcheck:
-        from node.command.cluster.selfcheck import selfcheck as run_selfcheck  # avoids a circular import
-
         result["selfcheck"] = run_selfcheck(home, output)
     output.result(result, next_steps(result, _program(home)))
 
@@ -329,15 +328,6 @@ def wait_ready(nodes: tuple[ClusterNode, ...], timeout_s: float, probe: str = WR
             raise CommandError(f"not ready after {timeout_s:.0f} s: {told}; see: gitquorum status", Exit.UNAVAILABLE)
         if waiting:
             time.sleep(POLL_S * _slowdown(nodes))
-
-
-def why_not_ready(node: ClusterNode, probe: str = WRITE_PROBE) -> str | None:
-    """Returns why the node fails the probe, or ``None`` if it passes."""
-    try:
-        answer = get(node.url, probe, timeout_s=3.0)
-    except NodeSilent as error:
-        return str(error)
-    return None if answer.ok else answer.reason
 
 
 def _log_tail(node: ClusterNode) -> str:

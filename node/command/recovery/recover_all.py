@@ -1,6 +1,6 @@
 """``gitquorum repo recover --all``: recovers every repository that has lost its majority, whatever its state.
 
-If ``gitquorum/access`` has a majority, repositories are recovered in place (``recover.py``). Otherwise, names and permissions
+If ``gitquorum/access`` has a majority, repositories are recovered in place (``in_place.py``). Otherwise, names and permissions
 cannot be written, so the copies are saved as a backup for a new cluster. Nodes that return later cannot join that cluster.
 """
 
@@ -22,7 +22,7 @@ from node.command.cluster import nodes
 from node.command.cluster.stored import stranded
 from node.command.output import CommandError, Exit, Output, table
 from node.command.recovery.copies import copies
-from node.command.recovery.recover import consequences, recovered
+from node.command.recovery.in_place import consequences, recovered
 from node.protocol.model.ids import RepoId
 from node.protocol.model.quorum import majority
 from node.recovery.reports import Stored

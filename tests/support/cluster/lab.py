@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from node.command.client import LOCAL, NodeSilent, acting_with, request
+from node.command.cluster.waiting import why_not_ready
 from node.command.credential_store import CredentialStore
 from node.command.drill.doubts import NodeHistory
 from node.command.drill.push import Client, Fate, Pushed
@@ -26,7 +27,7 @@ from node.command.local import brokers, docker, processes
 from node.command.local.down import down
 from node.command.local.home import Cluster, ClusterNode, Home
 from node.command.local.init import port_offset
-from node.command.local.up import READY_TIMEOUT_S, UpOptions, up, why_not_ready
+from node.command.local.up import READY_TIMEOUT_S, UpOptions, up
 from node.command.output import Output
 from tests.support.cluster.harness import free_port_range
 from tests.support.waiting import wait
