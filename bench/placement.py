@@ -21,11 +21,10 @@ from itertools import cycle, islice, repeat
 from statistics import mean
 from typing import Any
 
-from node.command.client import NodeSilent, get, request
+from node.command.client import Connection, NodeSilent, get, request
 from node.command.drill.push import ZERO, Fate, Pushed, commit
 from node.command.local import processes
 from node.command.local.home import ClusterNode
-from node.command.transfers import Connection
 from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, peak_mib
 from tests.support.waiting import wait
 

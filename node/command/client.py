@@ -1,29 +1,29 @@
-"""A small synchronous HTTP client for the nodes of a cluster. Each request has a timeout and one JSON response of limited size.
+"""The synchronous HTTP client for the nodes of a cluster. ``request`` exchanges JSON, and ``Connection`` streams any body.
 
-It uses only the standard library, because importing urllib3 would slow down every short command. Long transfers use urllib3
-through ``transfers``. Proxy settings in the environment are ignored.
+It ignores proxy settings in the environment, follows no redirect and repeats no request. It uses only the standard library,
+because importing an HTTP package would slow down every short command.
 
 All requests of a command have the same caller, whose wallet (``credential_store.py``) supplies the secret for each address.
 Without a wallet, as in tests of an open cluster, no credential is sent.
 """
 
 import json
+import select
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
-from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
+from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection, IncompleteRead
+from socket import socket
 from ssl import SSLCertVerificationError, SSLError
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 from urllib.parse import urlsplit
 
 from node.command.output import CommandError, Exit
 from node.command.remote import trust
 
-if TYPE_CHECKING:
-    from urllib3 import BaseHTTPResponse
-
 ANSWER_BYTES_MAX = 16 * 1024 * 1024
+BLOCK_BYTES = 256 * 1024
 TIMEOUT_S = 10.0
 """Must exceed the write deadline plus the time to abort a write, so that the node answers before the client times out."""
 
@@ -118,20 +118,71 @@ def request(
     Raises:
         NodeSilent: there was no answer.
     """
-    parts, connection = urlsplit(base_url), connection_to(base_url, timeout_s, verify=verify)
     who = {} if unknown or not verify else authorization(base_url)
-    sent = False
-    try:
-        connection.connect()
-        sent = True
-        payload = None if body is None else json.dumps(body).encode()
-        given = {"Accept": "application/json", **({"Content-Type": "application/json"} if body is not None else {})}
-        connection.request(method, parts.path.rstrip("/") + path, payload, {**given, **who, **(headers or {})})
-        return answer_of(connection.getresponse())
-    except (OSError, HTTPException) as error:
-        raise silence(base_url, error, sent=sent) from error
-    finally:
-        connection.close()
+    payload = None if body is None else json.dumps(body).encode()
+    given = {"Accept": "application/json", **({"Content-Type": "application/json"} if body is not None else {})}
+    with (
+        closing(Connection(base_url, timeout_s, verify=verify)) as connection,
+        connection.request(method, path, {**given, **who, **(headers or {})}, payload) as response,
+    ):
+        return response.answer()
+
+
+class Connection:
+    """A connection to one node that reopens when needed. The timeout applies to each step, not to a whole transfer."""
+
+    def __init__(self, url: str, timeout_s: float, *, verify: bool = True) -> None:
+        self._url, self._http = url, connection_to(url, timeout_s, verify=verify)
+
+    @contextmanager
+    def request(
+        self, method: str, path: str, headers: Mapping[str, str], body: bytes | Iterable[bytes] | None = None
+    ) -> Iterator["Response"]:
+        """Yields the unread response, or raises ``NodeSilent``. The connection stays open if the whole body is read."""
+        http, reusable = self._http, False
+        try:
+            with _network_errors(self._url, sent=False):
+                if http.sock is None or _closed_by_peer(http.sock):
+                    http.close()
+                    http.connect()
+            with _network_errors(self._url):
+                with suppress(BrokenPipeError, ConnectionResetError):  # the server may refuse before it has read the body
+                    http.request(method, urlsplit(self._url).path.rstrip("/") + path, body, headers)
+                response = http.getresponse()
+            with response:
+                yield Response(self._url, response)
+                reusable = response.isclosed() or response.length == 0
+        finally:
+            if not reusable:
+                http.close()
+
+    def close(self) -> None:
+        self._http.close()
+
+
+class Response:
+    """A response whose body is still to be read. Network errors raise ``NodeSilent``."""
+
+    def __init__(self, url: str, response: HTTPResponse) -> None:
+        self.status, self.headers = response.status, response.headers
+        self._url, self._response = url, response
+
+    def read(self, size: int | None = None, /) -> bytes:
+        """With ``size``, a body that ends before its ``Content-Length`` only causes a short read. See ``check_complete``."""
+        with _network_errors(self._url):
+            return self._response.read(size)
+
+    def check_complete(self) -> None:
+        if missing := self._response.length:
+            raise silence(self._url, IncompleteRead(b"", missing), sent=True)
+
+    def lines(self) -> Iterator[bytes]:
+        with _network_errors(self._url):
+            yield from iter(self._response.readline, b"")
+
+    def answer(self) -> NodeAnswer:
+        body = _decode(self.read(ANSWER_BYTES_MAX + 1))
+        return NodeAnswer(self.status, body, self.headers.get("Location"), self.headers.get("Link"))
 
 
 def connection_to(base_url: str, timeout_s: float, *, verify: bool = True) -> HTTPConnection:
@@ -143,17 +194,28 @@ def connection_to(base_url: str, timeout_s: float, *, verify: bool = True) -> HT
             from node.crypto.tls import unverified_context  # a top-level import would slow down every command
 
             tls = unverified_context()
-        return HTTPSConnection(parts.hostname or "", parts.port or 443, timeout=timeout_s, context=tls)
-    return HTTPConnection(parts.hostname or "", parts.port or 80, timeout=timeout_s)
+        return HTTPSConnection(parts.hostname or "", parts.port or 443, timeout=timeout_s, context=tls, blocksize=BLOCK_BYTES)
+    return HTTPConnection(parts.hostname or "", parts.port or 80, timeout=timeout_s, blocksize=BLOCK_BYTES)
+
+
+def _closed_by_peer(idle: socket) -> bool:
+    """An idle connection becomes readable only when the other side closes it."""
+    poll = select.poll()
+    poll.register(idle, select.POLLIN)
+    return bool(poll.poll(0))
+
+
+@contextmanager
+def _network_errors(base_url: str, *, sent: bool = True) -> Iterator[None]:
+    """Converts network errors to ``NodeSilent``. They would otherwise look like disk errors, as both are ``OSError``."""
+    try:
+        yield
+    except (OSError, HTTPException) as error:
+        raise silence(base_url, error, sent=sent) from error
 
 
 def silence(base_url: str, error: Exception, *, sent: bool) -> NodeSilent:
     return NodeSilent(f"{base_url} does not answer: {_plain(error)}", sent=sent)
-
-
-def answer_of(response: "HTTPResponse | BaseHTTPResponse") -> NodeAnswer:
-    raw = response.read(ANSWER_BYTES_MAX + 1)
-    return NodeAnswer(response.status, _decode(raw), response.headers.get("Location"), response.headers.get("Link"))
 
 
 def _decode(raw: bytes) -> Any:

@@ -9,11 +9,10 @@ from urllib.parse import quote
 
 import typer
 
-from node.command.client import NodeAnswer, NodeSilent, answer_of, authorization, get, refuse, request
+from node.command.client import Connection, NodeAnswer, NodeSilent, authorization, get, refuse, request
 from node.command.options import NodeUrl, RepoName
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import counted, repository_name
-from node.command.transfers import Connection
 
 SILENCE_S = 60.0
 PRUNE_S = 600.0
@@ -84,4 +83,4 @@ def _put(url: str, target: str, path: Path) -> tuple[NodeAnswer, int]:
     with path.open("rb") as file, closing(Connection(url, SILENCE_S)) as connection:
         headers = {**authorization(url), "Content-Length": str(path.stat().st_size)}
         with connection.request("PUT", target, headers, file) as response:
-            return answer_of(response), int(response.headers.get("X-Gitquorum-Version", "0"))
+            return response.answer(), int(response.headers.get("X-Gitquorum-Version", "0"))

@@ -3,19 +3,17 @@
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
-from functools import cached_property, partial
+from functools import cached_property
 from http import HTTPStatus
-from http.client import HTTPException, HTTPResponse, IncompleteRead
 from itertools import count
 from tempfile import SpooledTemporaryFile
 from typing import TypeVar
-from urllib.parse import urlsplit
 
 import msgspec
 
 from node.command.backup.folder import Creation, Folder
 from node.command.backup.proof import value_in
-from node.command.client import LOCAL, NodeSilent, answer_of, authorization, connection_to, get, refuse, silence
+from node.command.client import BLOCK_BYTES, LOCAL, Connection, NodeSilent, Response, authorization, get, refuse
 from node.command.disk_map import DiskMap, temporary_writes
 from node.command.output import CommandError, Exit
 from node.command.recovery.copies import all_copies, copies
@@ -31,8 +29,7 @@ from node.service.repositories.snapshot_reports import LISTED, Signers
 
 SILENCE_S = 30.0
 PAUSES_S = (0.0, 0.25, 1.0, 2.0)
-"""The delay before each retry. The first retry is immediate, in case the node has merely closed an idle connection."""
-PIECE_BYTES = 256 * 1024
+"""The delay before each retry. The first retry is immediate, in case the node was just closing an idle connection."""
 IN_MEMORY_BYTES_MAX = 4 * 1024**2
 """A larger snapshot is received into a temporary file."""
 CREATION_DIGITS = 16
@@ -50,7 +47,7 @@ class Source:
         self._received = SpooledTemporaryFile(IN_MEMORY_BYTES_MAX)  # noqa: SIM115
         self.url = url
         self._headers = LOCAL if local else {}
-        self._connection = connection_to(url, SILENCE_S)
+        self._connection = Connection(url, SILENCE_S)
         try:
             self.signers = self._signers()
         except CommandError:
@@ -59,7 +56,7 @@ class Source:
         self._listed = False
 
     def _signers(self) -> Signers:
-        return msgspec.json.decode(self._get("", "backups cannot be made or restored", self._all), type=Signers)
+        return msgspec.json.decode(self._get("", "backups cannot be made or restored", Response.read), type=Signers)
 
     def close(self) -> None:
         self._connection.close()
@@ -68,7 +65,7 @@ class Source:
 
     def level(self) -> int:
         """Asks the node for its cluster level. Nothing that the node has served so far needs a higher level."""
-        return int(msgspec.json.decode(self._get("", "cannot read the cluster level", self._all)).get("level", LOWEST))
+        return int(msgspec.json.decode(self._get("", "cannot read the cluster level", Response.read)).get("level", LOWEST))
 
     @cached_property
     def cluster_id(self) -> str:
@@ -94,7 +91,7 @@ class Source:
         """Yields a member's repositories. Paging skips none, because a repository that changes moves to the last page."""
         since, more = 0, True
         while more:
-            page = msgspec.json.decode(self._get(f"/{member}?since={since}", member, self._all), type=SummaryPage)
+            page = msgspec.json.decode(self._get(f"/{member}?since={since}", member, Response.read), type=SummaryPage)
             if since and self._listed != (page.journal == LISTED):  # repository lists were enabled during paging: restart
                 since = 0
                 continue
@@ -135,14 +132,13 @@ class Source:
         except HistoryRefused as error:
             raise CommandError(f"{repository}: {error}; check the node with: gitquorum verify --id {repository}") from error
 
-    def _receive(self, answer: HTTPResponse) -> int:
+    def _receive(self, answer: Response) -> int:
         """Replaces the received snapshot with the body of ``answer``, and returns its size."""
         with temporary_writes():
             self._received.seek(0)
-            while piece := self._network_call(partial(answer.read, PIECE_BYTES)):
+            while piece := answer.read(BLOCK_BYTES):
                 self._received.write(piece)
-            if answer.length:  # read(size) does not raise if the body is truncated
-                raise silence(self.url, IncompleteRead(b"", answer.length), sent=True)
+            answer.check_complete()
             self._received.truncate()
         return self._received.tell()
 
@@ -156,7 +152,7 @@ class Source:
     def changes(self, repository: RepoId, since: int, until: int) -> Iterator[Change]:
         """Yields the changes after version ``since``, up to version ``until``. The node must have reported that version."""
         while since < until:
-            lines = self._get(f"/{repository}/changes?since={since}&limit={min(16, until - since)}", repository, self._all)
+            lines = self._get(f"/{repository}/changes?since={since}&limit={min(16, until - since)}", repository, Response.read)
             if not lines:
                 raise CommandError(f"{repository}: this node lacks version {since + 1}; try another node", Exit.UNAVAILABLE)
             for line in lines.splitlines():
@@ -167,7 +163,7 @@ class Source:
         """Whether the repository's history has this position, even if the repository was deleted later. The node must have
         served a snapshot of the repository first, because only that makes it catch up."""
         try:
-            line = self._get(f"/{repository}/changes?since={position.version - 1}&limit=1", repository, self._all)
+            line = self._get(f"/{repository}/changes?since={position.version - 1}&limit=1", repository, Response.read)
         except CommandError as error:
             if error.code is Exit.NOT_FOUND:
                 return False
@@ -186,24 +182,22 @@ class Source:
     def copy(self, repository: RepoId, pack: PackRef, folder: Folder) -> bool:
         """Copies a pack and its index. Returns False if the node has replaced the pack, or if the node's copy is damaged."""
 
-        def store(answer: HTTPResponse) -> bool:
+        def store(answer: Response) -> bool:
             parts = (pack.size_bytes, "pack", pack.sha256), (pack.index_size_bytes, "idx", pack.index_sha256)
-            whole = all(folder.put(self._pieces(answer, size), kind, digest) == digest for size, kind, digest in parts)
-            return whole and not self._all(answer)
+            whole = all(folder.put(_pieces(answer, size), kind, digest) == digest for size, kind, digest in parts)
+            return whole and not answer.read()
 
         return self._copy(f"/{repository}/packs/{pack.name}", repository, store)
 
     def copy_file(self, repository: RepoId, file: LargeFile, folder: Folder) -> bool:
         """Copies a large file. Returns whether it arrived intact."""
 
-        def store(answer: HTTPResponse) -> bool:
-            return folder.put(self._pieces(answer, file.size_bytes), "lfs", file.sha256) == file.sha256 and not self._all(
-                answer
-            )
+        def store(answer: Response) -> bool:
+            return folder.put(_pieces(answer, file.size_bytes), "lfs", file.sha256) == file.sha256 and not answer.read()
 
         return self._copy(f"/{repository}/files/{file.sha256}", repository, store)
 
-    def _copy(self, path: str, repository: RepoId, store: Callable[[HTTPResponse], bool]) -> bool:
+    def _copy(self, path: str, repository: RepoId, store: Callable[[Response], bool]) -> bool:
         try:
             return self._get(path, repository, store)
         except CommandError as error:
@@ -211,7 +205,7 @@ class Source:
                 return False
             raise
 
-    def _get(self, path: str, what: str, read: Callable[[HTTPResponse], Got]) -> Got:
+    def _get(self, path: str, what: str, read: Callable[[Response], Got]) -> Got:
         for tries in count():
             try:
                 return self._once(path, what, read)
@@ -221,30 +215,14 @@ class Source:
             time.sleep(PAUSES_S[tries])
         raise AssertionError("count() never ends")
 
-    def _once(self, path: str, what: str, read: Callable[[HTTPResponse], Got]) -> Got:
-        connection, answer = self._connection, None
-        target = f"{urlsplit(self.url).path.rstrip('/')}/snapshots{path}"
-        try:
-            self._network_call(partial(connection.request, "GET", target, headers=authorization(self.url) | self._headers))
-            answer = self._network_call(connection.getresponse)
+    def _once(self, path: str, what: str, read: Callable[[Response], Got]) -> Got:
+        with self._connection.request("GET", f"/snapshots{path}", authorization(self.url) | self._headers) as answer:
             if answer.status not in (HTTPStatus.OK, HTTPStatus.NO_CONTENT):
-                raise refuse(self._network_call(partial(answer_of, answer)), what)
+                raise refuse(answer.answer(), what)
             return read(answer)
-        finally:
-            if answer is None or not answer.isclosed():
-                connection.close()
 
-    def _all(self, answer: HTTPResponse) -> bytes:
-        return self._network_call(answer.read)
 
-    def _pieces(self, answer: HTTPResponse, size: int) -> Iterator[bytes]:
-        while size and (piece := self._network_call(partial(answer.read, min(size, PIECE_BYTES)))):
-            yield piece
-            size -= len(piece)
-
-    def _network_call(self, call: Callable[[], Got]) -> Got:
-        """Converts network errors to ``NodeSilent``. They would otherwise look like disk errors, as both are ``OSError``."""
-        try:
-            return call()
-        except (OSError, HTTPException) as error:
-            raise silence(self.url, error, sent=True) from error
+def _pieces(answer: Response, size: int) -> Iterator[bytes]:
+    while size and (piece := answer.read(min(size, BLOCK_BYTES))):
+        yield piece
+        size -= len(piece)

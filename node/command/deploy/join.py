@@ -10,7 +10,6 @@ import secrets
 import sys
 import time
 from base64 import b64decode
-from http.client import HTTPException
 from pathlib import Path
 from typing import Annotated, Any
 from urllib.parse import urlsplit
@@ -19,7 +18,7 @@ import msgspec
 import typer
 
 from broker.topology import definitions_of_new
-from node.command.client import answer_of, connection_to, refuse, silence
+from node.command import client
 from node.command.deploy.machines import PROGRAM, UNIT, UNIT_FILE, listen_host, make_node_folder, start_commands
 from node.command.local import authority, processes
 from node.command.local.home import ClusterNode, write_private_text
@@ -112,18 +111,12 @@ def _configure(place: ClusterNode, url: str, shared: dict[str, Any], output: Out
 
 def _post(url: str, request: JoinRequest) -> bytes:
     """Sends the request without verifying the certificate. The request has no secret, and the answer is signed and sealed."""
-    parts, connection = urlsplit(url), connection_to(url, TIMEOUT_S, verify=False)
     try:
-        connection.request("POST", f"{parts.path}/-/join", msgspec.json.encode(request), {"Content-Type": "application/json"})
-        answer = answer_of(connection.getresponse())
+        answer = client.request(url, "POST", "/-/join", body=msgspec.to_builtins(request), timeout_s=TIMEOUT_S, verify=False)
         if not answer.ok:
-            raise refuse(answer, "cannot join")
+            raise client.refuse(answer, "cannot join")
         return b64decode(answer.body["sealed"])
-    except (OSError, HTTPException) as error:
-        raise CommandError(
-            f"{silence(url, error, sent=True)}; it is safe to run this command again", Exit.UNAVAILABLE
-        ) from error
+    except client.NodeSilent as error:
+        raise CommandError(f"{error}; it is safe to run this command again", Exit.UNAVAILABLE) from error
     except (KeyError, TypeError, ValueError) as error:
         raise CommandError(f"no gitquorum node answers at {url}", Exit.UNAVAILABLE) from error
-    finally:
-        connection.close()

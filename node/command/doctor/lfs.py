@@ -5,13 +5,12 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import Any
 
-from node.command.client import NodeSilent, at_once, get
+from node.command.client import Connection, NodeSilent, at_once, get
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.local.home import Cluster, Home
 from node.command.output import CommandError
 from node.command.remote.cluster import RemoteHome
 from node.command.repo.repositories import LIST_MAX, UPLOAD_ADVICE, counted, list_repos, path_of, repository_name
-from node.command.transfers import Connection
 from node.config import Config
 
 SEARCH_S, REQUEST_S = 3.0, 3.0

@@ -16,8 +16,7 @@ from dulwich.objects import Blob, Commit, Tree
 from dulwich.pack import write_pack_objects
 
 from api.git.pkt import FLUSH_PKT, pkt
-from node.command.client import NodeSilent, authorization
-from node.command.transfers import Connection
+from node.command.client import Connection, NodeSilent, authorization
 
 ZERO = "0" * 40
 CAPABILITIES = "report-status side-band-64k object-format=sha1 agent=gitquorum-drill"

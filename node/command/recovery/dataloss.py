@@ -26,7 +26,7 @@ from rich.console import Group
 
 from node.access.records import REGISTER
 from node.catalog.references import reference
-from node.command.client import NodeSilent, answer_of, at_once, authorization, get_even_if_incomplete
+from node.command.client import Connection, NodeSilent, at_once, authorization, get_even_if_incomplete
 from node.command.disk_map import DiskMap, disk_set
 from node.command.local.home import ClusterNode
 from node.command.options import WholeCluster
@@ -34,7 +34,6 @@ from node.command.output import CommandError, Output, table
 from node.command.recovery.copies import TIMEOUT_S, all_copies
 from node.command.recovery.journals import copied
 from node.command.repo.repositories import list_repos
-from node.command.transfers import Connection
 from node.ports.errors import StorageError
 from node.ports.journal import Loaded
 from node.protocol.model.change import LFS, MAINTENANCE, Change, ChangeKind
@@ -217,8 +216,8 @@ def _received_refs(connection: Connection, node: ClusterNode, repository: str) -
     """Streams the refs from one JSON object. No key-value pair of that object spans two lines."""
     with connection.request("GET", f"/-/copies/{repository}", authorization(node.url)) as response:
         if response.status != 200:
-            raise CommandError(f"{repository} on {node.id}: {answer_of(response).reason}")
-        for line in response:
+            raise CommandError(f"{repository} on {node.id}: {response.answer().reason}")
+        for line in response.lines():
             if not line.endswith((b"\n", b"}")):
                 break
             yield from json.loads(b"{%b}" % line.strip(b"{},\n")).items()

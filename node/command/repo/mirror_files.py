@@ -9,12 +9,11 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from node.command.client import answer_of, refuse
+from node.command.client import BLOCK_BYTES, Connection, refuse
 from node.command.lfs import PAUSES_S, PROGRESS_S, SILENCE_S
 from node.command.output import CommandError, Output
 from node.command.repo.importing.pointers import Pointer
 from node.command.repo.repositories import counted
-from node.command.transfers import BLOCK_BYTES, Connection
 
 DOWNLOADS_MAX = 4
 NEVER_UPLOADED = "the cluster does not have it"
@@ -58,7 +57,7 @@ def _download(url: str, name: str, headers: Mapping[str, str], pointer: Pointer,
         with closing(Connection(url, SILENCE_S)) as connection, connection.request("GET", path, headers) as response:
             if response.status == 200:
                 return _save(iter(lambda: response.read(BLOCK_BYTES), b""), pointer.file_in(storage))
-            answer = answer_of(response)
+            answer = response.answer()
         if answer.status != 429:
             break
         time.sleep(pause_s)

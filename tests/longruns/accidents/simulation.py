@@ -17,7 +17,6 @@ from urllib.parse import urlsplit
 
 import h11
 import structlog
-import urllib3.util.connection
 
 from api.app import create_app
 from api.forwarding.upstream import Upstream
@@ -61,7 +60,6 @@ class Simulation:
             time: {"sleep": self._sleep, "monotonic": self.loop.time, "time": lambda: 1_700_000_000 + self.loop.time()},
             client: {"ThreadPoolExecutor": _SerialExecutor},
             socket: {"create_connection": partial(_Socket, self)},
-            urllib3.util.connection: {"create_connection": partial(_Socket, self)},
             processes: {"running": self._running, "start": self._start, "kill": self._kill, "stop": self._stop},
             link: {"_apply": self._apply_link},
             _Upstream: {"simulation": self},
@@ -193,7 +191,7 @@ class _KeyedNetwork(Network):
 
 
 class _Socket:
-    """The part of a socket that ``http.client`` and urllib3 use. It carries one request to a simulated node."""
+    """The part of a socket that ``http.client`` uses. It carries one request to a simulated node."""
 
     def __init__(self, simulation, address, timeout=None, *_, **__):
         self._simulation, self._url, self._timeout_s = simulation, "http://{}:{}".format(*address), timeout
@@ -202,9 +200,6 @@ class _Socket:
 
     def sendall(self, data):
         self._sent += data
-
-    def settimeout(self, timeout_s):
-        self._timeout_s = timeout_s
 
     def makefile(self, _mode):
         (parser := h11.Connection(h11.SERVER, len(self._sent))).receive_data(self._sent)

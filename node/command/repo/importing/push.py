@@ -10,13 +10,10 @@ from io import BytesIO
 from pathlib import Path
 from typing import Protocol
 
-from urllib3 import BaseHTTPResponse
-
 from api.git.pkt import FLUSH_PKT, pkt
 from api.git.report_status import ATOMIC_FAILED
-from node.command.client import NodeSilent, authorization
+from node.command.client import Connection, NodeSilent, Response, authorization
 from node.command.output import CommandError, Exit, Output
-from node.command.transfers import Connection
 from node.command.writes import GATEWAY_ERRORS
 from node.protocol.model.metadata_refs import RESTORE_OPTION, is_metadata
 from node.protocol.model.object_format import ObjectFormat, is_zero
@@ -111,7 +108,7 @@ def _commands(refs: Mapping[str, str], old: Mapping[str, str], object_format: Ob
     return b"".join(map(pkt, lines)) + FLUSH_PKT + (options and options + FLUSH_PKT)
 
 
-def _finish(answer: BaseHTTPResponse, output: Output) -> None:
+def _finish(answer: Response, output: Output) -> None:
     """Reads the node's report to its end, and shows its progress messages. Raises ``CommandError`` if the push was refused."""
     report = b""
     for packet in _packets(answer):
