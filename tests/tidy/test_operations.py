@@ -1,4 +1,4 @@
-"""Every field of /health is documented in docs/run/monitoring.md, and every log event in docs/reference/settings.md."""
+"""Every field of /health is documented in docs/run/monitoring.md, and every log event in docs/reference/log.md."""
 
 import ast
 import re
@@ -8,7 +8,7 @@ from pathlib import Path
 from api.rest.schemas.nodes import Health
 
 ROOT = Path(__file__).parents[2]
-PAGES = "".join((ROOT / "docs" / page).read_text() for page in ("run/deploy.md", "run/monitoring.md", "reference/settings.md"))
+PAGES = "".join((ROOT / "docs" / page).read_text() for page in ("run/deploy.md", "run/monitoring.md", "reference/log.md"))
 
 WRITTEN = {
     "log": ("info", "warning", "error", "exception"),

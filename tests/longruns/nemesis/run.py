@@ -236,7 +236,7 @@ async def run(options: RunOptions, say: Say) -> Summary:
 
 
 def _is_ours(line: str) -> bool:
-    """Whether a log line indicates a bug that no injected fault can excuse (docs/reference/settings.md, Log). An alarm about a
+    """Whether a log line indicates a bug that no injected fault can excuse (docs/reference/log.md). An alarm about a
     damaged replica is not a bug, because the faults flip bits."""
     if '"alarm"' in line and '"damaged' in line:
         return False
