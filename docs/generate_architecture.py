@@ -36,8 +36,6 @@ def rows() -> Iterator[str]:
         for module in layer:
             path = ROOT / module.replace(".", "/")
             yield f"| {height} | {_place(path)} | {_said(path)} |"
-            for inner in sorted(path.glob("*/__init__.py")):
-                yield f"| | {_place(inner.parent)} | {_said(inner.parent)} |"
 
 
 def _place(path: Path) -> str:

@@ -1,5 +1,4 @@
-"""Fills the generated parts of ``docs/internals/protocol.md``: state diagrams from the machines' tables, numbers from
-``quorum.py``.
+"""Fills the generated parts of ``node/protocol/STATES.md``: diagrams from the machines' tables, numbers from ``quorum.py``.
 
 ``python docs/generate_protocol.py`` rewrites them, and ``tests/tidy/test_protocol_docs.py`` checks them. The text between each
 pair of markers is generated.
@@ -20,7 +19,7 @@ from node.protocol.recovery import rejoin_states
 S = TypeVar("S", bound=Enum)
 T = TypeVar("T", bound=Enum)
 
-DOCUMENT = Path(__file__).parent / "internals/protocol.md"
+DOCUMENT = Path(__file__).parents[1] / "node/protocol/STATES.md"
 
 
 def diagram(table: Mapping[S, Mapping[T, S]], first: S, last: S) -> str:

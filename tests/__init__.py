@@ -1,4 +1,4 @@
-"""All tests. ``docs/internals/contributing.md`` explains what each folder is for."""
+"""All tests. ``README.md`` explains what each folder is for."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""The state machine tables in docs/internals/protocol.md match the code."""
+"""The state machine tables in node/protocol/STATES.md match the code."""
 
 import importlib.util
 from pathlib import Path
@@ -17,7 +17,7 @@ def generator() -> ModuleType:
 
 
 def test_diagrams_and_tables_match_the_code() -> None:
-    text = (DOCS / "internals/protocol.md").read_text()
+    text = generator().DOCUMENT.read_text()
     assert generator().filled(text) == text, "run: python docs/generate_protocol.py"
 
 

@@ -1,6 +1,6 @@
 """The states of a coordinator, and the table of its transitions (C1–C8).
 
-``docs/internals/protocol.md`` shows this table as a diagram; ``coordinator.py`` fires the triggers.
+``node/protocol/STATES.md`` shows this table as a diagram; ``coordinator.py`` fires the triggers.
 """
 
 from collections.abc import Mapping

@@ -1,6 +1,6 @@
 """One request in progress at a voter, and the table of its transitions.
 
-A session begins when a claim, prepare, abort or commit arrives, and ends with its one answer. ``docs/internals/protocol.md``
+A session begins when a claim, prepare, abort or commit arrives, and ends with its one answer. ``node/protocol/STATES.md``
 shows this table as a diagram; ``voter.py`` fires the triggers.
 """
 

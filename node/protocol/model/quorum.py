@@ -2,7 +2,7 @@
 
 A tally is WON once a quorum has voted yes, LOST once a quorum can no longer be reached, and PENDING until then. Counting
 ``ceil(N/2) - 1`` peers would be wrong: with 4 or 6 nodes that is not a majority, and two halves could both commit.
-``docs/internals/protocol.md`` has the table for N = 1…7, generated from this file.
+``node/protocol/STATES.md`` has the table for N = 1…7, generated from this file.
 """
 
 from collections.abc import Collection, Iterable

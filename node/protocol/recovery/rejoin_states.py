@@ -1,6 +1,6 @@
 """The steps of a rejoining node, and the table of their transitions (R4).
 
-``docs/internals/protocol.md`` shows this table as a diagram; ``rejoin.py`` fires the triggers.
+``node/protocol/STATES.md`` shows this table as a diagram; ``rejoin.py`` fires the triggers.
 """
 
 from collections.abc import Mapping
