@@ -1,8 +1,10 @@
 """Runs the listening socket and the uvicorn server. The caller of ``serve`` starts, drains and stops them.
 
-uvicorn runs inside the caller's event loop (stock asyncio, which starts git processes in half of uvloop's time). uvicorn would
-re-raise a captured signal on exit, killing the process before the composition root has closed the journal. So the loop handles
-signals instead, and ``serve`` simply returns.
+uvicorn runs inside the caller's event loop, which is stock asyncio. uvloop 0.24 takes twice as long to start git, closes pipe
+descriptors twice (which could hit the journal's), and can abort when a connection attempt is cancelled.
+
+uvicorn would re-raise a captured signal on exit, killing the process before the composition root has closed the journal. So the
+loop handles signals instead, and ``serve`` simply returns.
 
 Clients and peers share one port, and a push cannot finish unless peers can connect to fetch its pack. So draining has two
 steps. First the port stays open until no request needs it. A client that connects meanwhile is served, because a load balancer

@@ -1,6 +1,7 @@
 """Serves one client's connection in its own process: key exchange, authentication, and a relay for each command.
 
 The node decides which keys are known, and executes the commands. There is no shell, terminal, SFTP or forwarding.
+Flow control and S1 rely on the internals of asyncssh, so run ``tests/integration/api/ssh`` before upgrading it.
 """
 
 import asyncio

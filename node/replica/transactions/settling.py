@@ -7,6 +7,7 @@ If the base is still the last version, history proves nothing yet, because the c
 coordinator then proposes "no change" on that base. Such a proposal keeps the version, so an earlier "no change" proves nothing:
 the transaction may have been proposed after it. A "no change" counts only if this node proposed it after the query arrived. By
 then a majority had promised the transaction's round, so a blocking set can accept the "no change" only at a higher ballot.
+Committing an empty change would be simpler, but would let a ``GET`` write history.
 
 A handed-off request may commit at any later version while the owner's round lasts. Its base is marked with ``HANDED``.
 This node ends all rounds, and then looks for the ID in the index of its history (C12).

@@ -140,7 +140,7 @@ def scan(pack: bytes, object_format: ObjectFormat, inflated_bytes_max: int) -> P
     git has accepted the pack. Returns ``None`` if the pack cannot be read to its end; git will report the reason.
 
     Raises:
-        PackRefused: the pack is well-formed so far, but too large when inflated.
+        PackRefused: the pack is well-formed so far, but too large when inflated, or has trailing bytes (which git ignores).
     """
     try:
         end, parents = _scan(pack, object_format, inflated_bytes_max)

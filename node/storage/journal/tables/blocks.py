@@ -1,6 +1,7 @@
 """The format of old history (K7): consecutive rows of one repository, compressed into one row of ``history_blocks``.
 
 A block stores the exact text of its rows. The block's checksum replaces the rows' checksums, and also covers the block's keys.
+A custom encoding would save only about a tenth more than zlib does.
 """
 
 import zlib
