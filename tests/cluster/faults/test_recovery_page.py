@@ -1,4 +1,4 @@
-"""Simulates each failure described in docs/run/recovery.md, and then runs the documented commands verbatim."""
+"""Simulates each failure that has an ``sh`` block in docs/run, and then runs the documented commands verbatim."""
 
 import json
 import os
@@ -21,7 +21,7 @@ from tests.support.waiting import wait
 
 SECTIONS = {
     section.partition("\n")[0]: [line for block in blocks for line in block.splitlines()]
-    for section in (ROOT / "docs/run/recovery.md").read_text().split("\n## ")
+    for section in re.split(r"\n#{2,3} ", "".join(page.read_text() for page in ROOT.glob("docs/run/*.md")))
     if (blocks := re.findall(r"^```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL))
 }
 
@@ -115,7 +115,7 @@ def test_recovery_from_empty_volumes_and_from_backups(operator):
     operator.run("gitquorum backup backup && gitquorum repo delete acme/web --permanent --yes")
     operator.run("git -C work commit -q --amend --allow-empty -m unrelated")
     operator.create("acme/web")
-    operator.follow("A repository was erased")
+    operator.follow("Restore one repository")
     operator.is_healthy("acme/web-restored")
 
     operator.run("gitquorum down && for n in 1 2 3; do mv .gitquorum/node-$n/data volume-$n; done")
@@ -167,7 +167,7 @@ def test_recovery_from_one_lost_machine(operator):
     operator.set_up("--nodes 4")
     operator.create("acme/web")
     operator.run("gitquorum kill node-4")
-    operator.follow("A machine is gone for good")
+    operator.follow("Without its keys")
     operator.is_healthy()
 
 

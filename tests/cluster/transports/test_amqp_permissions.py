@@ -1,7 +1,7 @@
 """Tries each operation that is forbidden to a node's broker user, over plain AMQP, and checks the error code.
 
-A node's user cannot read another node's queue or publish as that node. Operations that are still allowed are tested too. The
-tables in ``docs/run/broker.md`` list the same operations.
+A node's user cannot read another node's queue or publish as that node. Operations that are still allowed are tested too.
+``docs/run/broker.md`` summarizes both.
 """
 
 import asyncio

@@ -61,8 +61,8 @@ def test_the_systemd_unit_uses_the_paths_from_the_deployment_guide() -> None:
 def test_the_systemd_unit_signals_only_the_main_process() -> None:
     assert init(*URLS) == Exit.OK
     assert "\nKillMode=mixed\n" in Path("git1.example.org/gitquorum.service").read_text()
-    page = (Path(command.__file__).parents[1] / "docs/run/deploy.md").read_text()
-    assert page.count("\n".join(machines.start_commands(Path(machines.NODE_FOLDER)))) == 2
+    page = "".join(path.read_text() for path in sorted(Path(command.__file__).parents[1].glob("docs/run/*.md")))
+    assert page.count("\n".join(machines.start_commands(Path(machines.NODE_FOLDER)))) == page.count("enable --now") == 4
     assert "systemctl enable --now /" not in page
     assert page.index(f"install -d -o gitquorum -g gitquorum -m 700 {machines.NODE_FOLDER}\n") < page.index("node join")
 
