@@ -116,7 +116,7 @@ class KeyFiles:
         except OSError as error:
             raise KeyRefused(
                 f"cannot write to {path.parent}: {error.strerror}; run the command where that folder is writable "
-                "(docs/run/maintenance.md, Read-only key folders)"
+                "(docs/run/keys.md, Read-only key folders)"
             ) from error
 
     def _write(self, change: KeyChange) -> None:

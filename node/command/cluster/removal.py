@@ -42,6 +42,6 @@ def _remaining_secrets(node: str, *, tls: bool) -> str:
         "  gitquorum ssh rotate     # with the host keys, it can pose as the cluster to SSH clients",
         "  gitquorum hook rotate    # with the webhook key, it can forge events",
         "If a rotation is in progress, it has the new key too: finish that rotation, and start another.",
-        "It also has any broker and bucket credentials: see docs/run/maintenance.md, Rotate the shared keys.",
+        "It also has any broker and bucket credentials: see docs/run/keys.md, After a machine is lost or stolen.",
     ]
     return "\n".join(lines)

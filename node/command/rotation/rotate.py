@@ -26,9 +26,9 @@ Keys = tuple[SharedKey, ...]
 
 _NO_CA = (
     "no node serves a certificate from the cluster's own CA, so there is nothing to rotate. If the certificates come from "
-    "your own CA, revoke that of the removed machine there (docs/run/maintenance.md, Your own CA)"
+    "your own CA, revoke that of the removed machine there (docs/run/keys.md, Your own CA)"
 )
-_HELM = "the pods are unchanged: apply the Secret again, and restart them (docs/run/maintenance.md, Read-only key folders)"
+_HELM = "the pods are unchanged: apply the Secret again, and restart them (docs/run/keys.md, Read-only key folders)"
 
 Finish = Annotated[bool, typer.Option("--finish", help="Drop the old key, once all clients have the new one.")]
 Now = Annotated[
