@@ -24,6 +24,8 @@ import pika
 from pika.adapters.asyncio_connection import AsyncioConnection, _AsyncioIOServicesAdapter
 from pika.exceptions import AMQPError, ConnectionOpenAborted, ConnectionWrongStateError
 
+from node.common.backoff import Backoff
+
 CONNECT_TIMEOUT_S = 4.0
 HANDSHAKE_TIMEOUT_S = 3.5
 """pika's own deadline for TCP and AMQP; it expires before ``CONNECT_TIMEOUT_S``."""
@@ -36,9 +38,8 @@ PROBE_S = 5.0
 example on a frozen member of a RabbitMQ cluster. A probe times out after ``CALL_TIMEOUT_S``."""
 DELIVERY_BYTES_MAX = 512 * 1024**2
 """RabbitMQ's maximum message size. If pika's limit were lower, a large message would cause a disconnect on every delivery."""
-BACKOFF_FIRST_S = 0.1
-BACKOFF_LAST_S = 2.0
-"""The longest pause between attempts. It is chosen so that writes resume within 5 s after a broker is back."""
+RETRY = Backoff(0.1, 2.0)
+"""The pauses between attempts. The longest is chosen so that writes resume within 5 s after a broker is back."""
 
 _log = logging.getLogger(__name__)
 # Silence pika, which logs up to ten tracebacks for one lost connection. The callbacks receive the same information.
@@ -252,7 +253,7 @@ class Link:
         self._set_state(problem="stopped")
 
     async def _run(self) -> None:
-        delay_s = BACKOFF_FIRST_S
+        delay_s = RETRY.first_s
         refused = 0
         while True:
             try:
@@ -263,13 +264,13 @@ class Link:
                 lived_s = 0.0
             self.reconnects += 1
             # A connection that is lost right after it was made counts as a failed attempt.
-            refused = 0 if lived_s > BACKOFF_LAST_S else refused + 1
+            refused = 0 if lived_s > RETRY.longest_s else refused + 1
             others_left = refused % len(self._brokers)
             if not refused:
-                delay_s = BACKOFF_FIRST_S
+                delay_s = RETRY.first_s
             elif not others_left:
-                delay_s = min(delay_s * 2, BACKOFF_LAST_S)
-            await asyncio.sleep((BACKOFF_FIRST_S if others_left else delay_s) * random.uniform(0.5, 1.0))
+                delay_s = RETRY.after(delay_s)
+            await asyncio.sleep((RETRY.first_s if others_left else delay_s) * random.uniform(0.5, 1.0))
             self._turn = (self._turn + 1) % len(self._brokers)
 
     async def _live_once(self) -> float:

@@ -11,6 +11,7 @@ from collections.abc import Collection, Sequence
 import structlog
 
 from node.catalog.references import reference_in
+from node.common.backoff import Backoff
 from node.common.tasks import Tasks
 from node.membership.pack_check import report_missing_packs
 from node.membership.record_survey import NAMED_MAX, survey
@@ -26,7 +27,7 @@ from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 
 URGENT_MAX = 8
 """The maximum number of concurrent on-demand restores, in addition to ``RESTORES_MAX``."""
-PAUSE_S, PAUSE_S_MAX = 0.5, 10.0
+RETRY = Backoff(0.5, 10.0)
 """The pause between passes. It doubles while nothing can be restored."""
 
 log = structlog.get_logger()
@@ -76,23 +77,23 @@ class Restorer:
     async def _restore_now(self, repository: RepoId) -> None:
         await self._restore_batch([repository])
         if repository in self.left:
-            await asyncio.sleep(PAUSE_S)  # otherwise each request would query all nodes again
+            await asyncio.sleep(RETRY.first_s)  # otherwise each request would query all nodes again
 
     async def _run(self) -> None:
-        pause_s, count = PAUSE_S, len(self.left)
+        pause_s, count = RETRY.first_s, len(self.left)
         while True:
             after = ""
             while page := self._page(after):
                 await self._restore_batch(page)
                 after = page[-1]
             if len(self.left) < count and not self._storage.fence.refusal:
-                pause_s, count = PAUSE_S, len(self.left)
+                pause_s, count = RETRY.first_s, len(self.left)
                 self._storage.fence.lift()  # lets maintenance resolve in-doubt changes and fetch history and large files
             if not self.left:
                 break
             log.info("still rejoining", reason=self.waits_for, repository=self._obstacle and self._obstacle[0])
             await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, PAUSE_S_MAX)
+            pause_s = RETRY.after(pause_s)
         log.info("all repositories restored")
         try:
             await self._storage.journal.integrity.erase_deleted()  # the restore may have brought back deleted small packs (K3)

@@ -13,6 +13,7 @@ import structlog
 
 from node.catalog.index import Kind
 from node.catalog.repositories import Outpost, key_of
+from node.common.backoff import Backoff
 from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
 from node.outposts.reconciler import CutOff, Reconciler, ReconcilerServices
@@ -23,8 +24,8 @@ from node.protocol.outpost_reports import HOME_UNREACHABLE, PROBLEM_LENGTH_MAX, 
 from node.replica.parts import ClusterView, Environment, Storage
 
 TICK_S = 0.1
-RETRY_S, RETRY_S_MAX = 1.0, 8.0
-"""The maximum pause after a failure doubles from ``RETRY_S`` to ``RETRY_S_MAX``. It is reset when a peer goes up or down."""
+RETRY = Backoff(1.0, 8.0)
+"""The maximum pause after a failure. It is reset when a peer goes up or down."""
 AT_ONCE = 4
 KEPT_MAX = 256
 """The maximum number of reconcilers kept in memory. Each reconciler stores the refs of an outpost and its home repository."""
@@ -81,7 +82,7 @@ class Scheduler:
                 self._cluster.outposts.check_cut_off()
                 if silent != (silent := (self._cluster.peers.silent, self._cluster.peers.heartbeats.unanswering)):
                     self._due |= dict.fromkeys(self._here)
-                    self._pauses = dict.fromkeys(self._pauses, (0.0, RETRY_S))
+                    self._pauses = dict.fromkeys(self._pauses, (0.0, RETRY.first_s))
                 await self._follow_journal()
                 for _ in range(min(AT_ONCE - len(tasks), len(self._due))):
                     tasks.spawn(self._work())
@@ -177,7 +178,7 @@ class Scheduler:
         if outpost not in self._pauses:
             log.warning("outpost not reconciled", outpost=outpost, reason=problem, exc_info=not isinstance(error, NodeError))
         again = not isinstance(error, CutOff)
-        pause_s = min(2 * self._pauses[outpost][1], RETRY_S_MAX) if again and outpost in self._pauses else RETRY_S
+        pause_s = RETRY.after(self._pauses[outpost][1]) if again and outpost in self._pauses else RETRY.first_s
         self._pauses[outpost] = self._env.clock.now() + self._env.entropy.uniform(pause_s), pause_s
         self._report(outpost, error)
         if again:

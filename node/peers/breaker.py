@@ -24,6 +24,7 @@ from enum import Enum
 
 import structlog
 
+from node.common.backoff import Backoff
 from node.protocol.model.ids import NodeId
 
 log = structlog.get_logger()
@@ -38,8 +39,7 @@ SLOW_MAX = 2
 """The circuit opens after this many slow answers in a row, provided that some other peer answered during the wait.
 A pending request counts as one slow answer for every ``SLOW_S`` seconds that it remains unanswered."""
 
-PAUSE_S = 0.5
-PAUSE_S_MAX = 8.0
+RETRY = Backoff(0.5, 8.0)
 """Bounds on how long the circuit stays open before a trial. The time doubles with each failed trial."""
 
 TRIALS_MAX = 3
@@ -68,7 +68,7 @@ class _PeerCircuit:
     slow: int = 0
     good: int = 0
     trials: int = 0
-    pause_s: float = PAUSE_S
+    pause_s: float = RETRY.first_s
     open_until: float = 0.0
     answered_at: float = float("-inf")
     spoke_at: float = float("-inf")
@@ -216,7 +216,7 @@ class Breakers:
     # ------------------------------------------------------------ the states
 
     def _open(self, node: NodeId, peer: _PeerCircuit, reason: str, now: float) -> None:
-        peer.pause_s = min(peer.pause_s * 2, PAUSE_S_MAX) if peer.circuit is Circuit.HALF_OPEN else PAUSE_S
+        peer.pause_s = RETRY.after(peer.pause_s) if peer.circuit is Circuit.HALF_OPEN else RETRY.first_s
         peer.circuit, peer.reason, peer.open_until = Circuit.OPEN, reason, now + peer.pause_s
         peer.slow = 0
         peer.opened += 1

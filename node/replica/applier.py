@@ -22,6 +22,7 @@ from typing import Protocol
 
 import structlog
 
+from node.common.backoff import Backoff
 from node.common.tasks import Tasks
 from node.ports.errors import DiskFailed, DiskFull, NodeError, OutOfResources, PermissionDenied, StorageError
 from node.ports.journal import Loaded
@@ -41,11 +42,12 @@ log = structlog.get_logger()
 RUN_MAX = 128
 """The maximum number of changes that are written out together."""
 
-SYNC_DELAY_S, SYNC_PAUSE_S_MAX = 1.0, 60.0
-"""The delay before changes are written out and synced. The delay doubles after each failed sync."""
+SYNC_DELAY_S = 1.0
+"""The delay before changes are written out and synced."""
+SYNC_RETRY = Backoff(SYNC_DELAY_S, 60.0)
 
 APPLY_TRIES = 5
-APPLY_PAUSE_S, APPLY_PAUSE_S_MAX = 0.2, 5.0
+APPLY_RETRY = Backoff(0.2, 5.0)
 """The pause before a failed write is retried. It doubles each time. After ``APPLY_TRIES`` disk errors, the replica is set
 aside. Retries are unlimited if the disk is full, or if a lost pack is unavailable from every reachable node."""
 
@@ -332,7 +334,7 @@ class Applier:
             self._set_aside = True
             self._replica.set_aside(SetAside(Cause.NOT_APPLIED, f"version {version} cannot be applied: {said}"))
             return True
-        await asyncio.sleep(min(APPLY_PAUSE_S * 2 ** min(tries - 1, 10), APPLY_PAUSE_S_MAX))
+        await asyncio.sleep(APPLY_RETRY.after_failures(tries))
         return False
 
     def _report_denied(self, error: PermissionDenied) -> None:
@@ -442,7 +444,7 @@ class Applier:
                 log.error("sync failed", repository=self._repository, error=repr(error) if ours else str(error), exc_info=ours)
                 if isinstance(error, PermissionDenied):
                     self._report_denied(error)
-                pause_s, self._rewrite_first = min(pause_s * 2, SYNC_PAUSE_S_MAX), True
+                pause_s, self._rewrite_first = SYNC_RETRY.after(pause_s), True
                 continue
             pause_s, self._rewrite_first, self._synced = SYNC_DELAY_S, False, version
             if self._denied and not self._refusals:

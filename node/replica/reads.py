@@ -18,6 +18,7 @@ import asyncio
 from collections.abc import Mapping
 
 from node.access.records import REGISTER
+from node.common.backoff import Backoff
 from node.peers.majority import VotersChanged
 from node.ports.errors import NotAVoter, ReadUnavailable, VersionNotReached
 from node.protocol.messages import Status
@@ -27,9 +28,8 @@ from node.protocol.reads.barrier import Barrier, barrier
 from node.replica.host import ReplicaHost
 from node.replica.parts import ClusterView, Environment
 
-PAUSE_S = 0.05
-PAUSE_S_MAX = 0.5
-"""While a read cannot be served, the pause between its queries doubles up to this limit. After a long wait, the pause is an
+RETRY = Backoff(0.05, 0.5)
+"""While a read cannot be served, the pause between its queries doubles up to a limit. After a long wait, the pause is an
 eighth of the time waited so far. One read thus sends about 13 queries in 5 seconds, and 35 in a minute."""
 
 BUDGET_PAUSE_S = 2.0
@@ -108,7 +108,7 @@ class _Read:
         self._replica = replica
         self._at_least = at_least
         self._began_at = reader._clock.now()
-        self._pause_s = PAUSE_S
+        self._pause_s = RETRY.first_s
         self._timeout_s = reader._timeout_s
 
     @property
@@ -124,7 +124,7 @@ class _Read:
         wait_s = self._left_s
         if ask_again:
             wait_s = min(wait_s, max(self._pause_s, self._waited_s / 8))
-            self._pause_s = min(self._pause_s * 2, PAUSE_S_MAX)
+            self._pause_s = RETRY.after(self._pause_s)
             if not self._reader._peers.may_repeat():
                 wait_s = min(self._left_s, max(wait_s, BUDGET_PAUSE_S))
         return await self._replica.wait_applied(version, wait_s)
@@ -132,7 +132,7 @@ class _Read:
     async def _follow(self, changed: VotersChanged) -> None:
         """Catch up to a handover that this node has missed, or pause so that a lagging voter can catch up (P1)."""
         if changed.later is None:
-            await asyncio.sleep(PAUSE_S)
+            await asyncio.sleep(RETRY.first_s)
         else:
             self._replica.follow(changed.later)
             await self._applied(changed.later.committed.version, ask_again=False)

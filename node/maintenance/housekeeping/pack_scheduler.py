@@ -13,6 +13,7 @@ from typing import Protocol
 
 import structlog
 
+from node.common.backoff import Backoff
 from node.common.bounded_dict import BoundedDict
 from node.common.counts import Load
 from node.common.tasks import Tasks
@@ -39,7 +40,7 @@ REPACK_BYTES_PER_S = 2e6
 """The assumed repack speed, used to estimate how long to wait for another node's repack."""
 REPACK_BYTES = 2 * 1024**3
 """Repacks up to this size ignore ``pack_bytes_max``. Otherwise a low limit could leave too many packs for a sweep or a fork."""
-RETRY_S, RETRY_S_MAX = 5.0, 3600.0
+RETRY = Backoff(5.0, 3600.0)
 ROUND_AGAIN_S = 60.0
 ROUNDS_MAX = 16
 """The maximum number of repositories that undergo obsolete pack removal at once. The removal mostly waits for git."""
@@ -56,7 +57,7 @@ class _Plan:
     at: float
     quiet: bool
     """Whether the job is due only because the repository is idle. If so, every change postpones the job."""
-    pause_s: float = RETRY_S
+    pause_s: float = RETRY.first_s
 
 
 class Pushes(Protocol):
@@ -248,7 +249,7 @@ class PackScheduler:
             done = True
         except Interrupted as why:
             log.info("packing called off", repository=repository, reason=str(why))
-            plan.pause_s = RETRY_S  # do not back off, so that this node gets a turn if a faster peer's packs are refused
+            plan.pause_s = RETRY.first_s  # no back-off, so that this node gets a turn if a faster peer's packs are refused
         except NodeError as error:
             if joins:
                 log.info("packs not joined", repository=repository, reason=str(error))
@@ -257,7 +258,7 @@ class PackScheduler:
         finally:
             self._working = False
             plan.at = max(plan.at, self._env.clock.now() + plan.pause_s)
-            plan.pause_s = min(plan.pause_s * 2, RETRY_S_MAX)
+            plan.pause_s = RETRY.after(plan.pause_s)
             if done and plans.get(repository) is plan:
                 del plans[repository]
 

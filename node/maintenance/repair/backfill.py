@@ -8,6 +8,7 @@ from contextlib import suppress
 
 import structlog
 
+from node.common.backoff import Backoff
 from node.maintenance.repair.sources import HISTORY_PAGE, Unrepaired, history_sources, history_up_to, voters_at
 from node.ports.errors import NodeError, TransportError
 from node.ports.system import Signer
@@ -24,7 +25,7 @@ CHECKED_AT_ONCE = 8
 """How many certificates are verified before yielding to the event loop."""
 LOGGED_MAX = 10
 """The maximum number of failures that one round logs."""
-PAUSE_S, PAUSE_S_MAX = 1.0, 30.0
+RETRY = Backoff(1.0, 30.0)
 """The pause after a failed download round. It doubles up to a low cap, because the missing history is under-replicated."""
 
 log = structlog.get_logger()
@@ -60,7 +61,7 @@ class Backfill:
                     await skipped.wait()
             skipped.clear()
             self._complete = False
-            pause_s = 0.0 if await self._round() else min(2 * pause_s or PAUSE_S, PAUSE_S_MAX)
+            pause_s = 0.0 if await self._round() else RETRY.after(pause_s)
             self._complete = self._registry.open and not await self._any_left()
 
     async def _any_left(self) -> bool:

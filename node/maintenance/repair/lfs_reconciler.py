@@ -16,6 +16,7 @@ from itertools import islice
 
 import structlog
 
+from node.common.backoff import Backoff
 from node.common.logs import Throttle
 from node.maintenance.repair.repairer import RepairReport
 from node.ports.errors import NodeError, StorageError
@@ -29,7 +30,7 @@ POLL_S = 60.0
 REST_SHARE = 20
 """After a check, the reconciler pauses for this multiple of the check's duration."""
 FETCHES_AT_ONCE, FETCHES_PAGE = 4, 1000
-RETRY_S, RETRY_S_MAX = 1.0, 30.0
+RETRY = Backoff(1.0, 30.0)
 NAMED_MAX = 20
 SCRUB_S = 30 * 86_400 / 256
 """The time for scrubbing one of the 256 groups of files, grouped by hash prefix. The wall clock selects the current group."""
@@ -97,7 +98,7 @@ class LfsReconciler:
             left_out, waiting = await self._scan_prefix(prefix, restoring)
             beyond, young = beyond + left_out, young + waiting
         if restoring:
-            return RETRY_S
+            return RETRY.first_s
         if prefixes and not owned:
             await store.own(journal)
         self._storage.fence.check()
@@ -136,17 +137,17 @@ class LfsReconciler:
     # ------------------------------------------------------------ fetching
 
     async def fetch(self) -> None:
-        copies, pause_s = self._copies, RETRY_S
+        copies, pause_s = self._copies, RETRY.first_s
         while True:
             await _set_or_later(copies.came, pause_s if copies.wanted else None)
             if not self._any.is_set():
                 copies.activity.set()
             while fresh := list(islice((file for file in copies.wanted if file not in copies.lost), FETCHES_PAGE)):
                 await self._fetch(fresh)
-                pause_s = RETRY_S / 2
+                pause_s = 0.0
             if again := list(islice(copies.wanted, FETCHES_PAGE)):
                 await self._fetch(again)
-            pause_s = min(2 * pause_s, RETRY_S_MAX)
+            pause_s = RETRY.after(pause_s)
             if self._beyond and len(copies.wanted) == len(copies.lost):
                 copies.activity.set()
 

@@ -23,6 +23,7 @@ from weakref import WeakValueDictionary
 
 import structlog
 
+from node.common.backoff import Backoff
 from node.common.bounded_dict import BoundedDict
 from node.common.tasks import cancel_all
 from node.maintenance.repair.replica_check import ReplicaChecker
@@ -52,9 +53,8 @@ FILES_PER_S = 2000.0
 than the push, and ``index-pack`` verifies what it reads anyway. ``upload-pack`` verifies nothing, so every fetch waits for a
 new comparison."""
 
-GROWTH = 2
-DISK_PAUSE_S, DISK_PAUSE_S_MAX = 10.0, 600.0
-CLIENT_PAUSE_S, CLIENT_PAUSE_S_MAX = 60.0, 6 * 3600.0
+DISK_PAUSES = Backoff(10.0, 600.0)
+CLIENT_PAUSES = Backoff(60.0, 6 * 3600.0)
 """Bounds on the pause after a full check that found no damage. These bounds apply if a client could have caused the symptom."""
 
 CHECKS_MAX = 64
@@ -80,10 +80,9 @@ log = structlog.get_logger(__name__)
 class Pauses:
     """Per-repository backoff between checks that find no damage."""
 
-    def __init__(self, clock: Clock, first_s: float, longest_s: float) -> None:
+    def __init__(self, clock: Clock, backoff: Backoff) -> None:
         self._clock = clock
-        self._first_s = first_s
-        self._longest_s = longest_s
+        self._backoff = backoff
         self.turn = asyncio.Semaphore(1)
         self._next = BoundedDict[RepoId, tuple[float, float]](REPOSITORIES_MAX)
         """For each repository, the earliest time for the next check, and the length of the current pause."""
@@ -97,7 +96,7 @@ class Pauses:
         if found:
             return
         now = self._clock.now()
-        pause_s = min(last_s * GROWTH, self._longest_s) if last_s and now < until + last_s else self._first_s
+        pause_s = self._backoff.after(last_s if now < until + last_s else 0.0)
         self._next[repository] = now + pause_s, pause_s
 
 
@@ -124,8 +123,8 @@ class ReadRepair:
         description of the damage, an empty string if there is no damage, or ``None`` if the check could not run."""
         self._comparisons: WeakValueDictionary[str, _Comparisons] = WeakValueDictionary()
         self._closed = False
-        self._disk = Pauses(clock, DISK_PAUSE_S, DISK_PAUSE_S_MAX)
-        self._client = Pauses(clock, CLIENT_PAUSE_S, CLIENT_PAUSE_S_MAX)
+        self._disk = Pauses(clock, DISK_PAUSES)
+        self._client = Pauses(clock, CLIENT_PAUSES)
         self._fresh_to = BoundedDict[RepoId, float](REPOSITORIES_MAX)
         """For each repository, the time until which pushes may reuse the last file comparison."""
 

@@ -19,6 +19,7 @@ from weakref import WeakValueDictionary
 
 import structlog
 
+from node.common.backoff import Backoff
 from node.maintenance.repair.leftovers import scan_folders
 from node.maintenance.repair.lfs_reconciler import LfsReconciler
 from node.maintenance.repair.repairer import Repair, RepairReport
@@ -35,9 +36,8 @@ from node.replica.registry import Registry
 POLL_S = 1.0
 """How often the scrub checks for reported damage."""
 
-RETRY_S = 10.0
-RETRY_S_MAX = 600.0
-"""The maximum pause before a failed check or repair is retried. The pause doubles after each failure."""
+RETRY = Backoff(10.0, 600.0)
+"""The pauses before a failed check or repair is retried."""
 
 THOROUGH_INTERVAL_S = 7 * 86_400.0
 
@@ -255,7 +255,7 @@ class Scrub:
         self._opened = False
         try:
             now = self._env.clock.now()
-            self._again |= dict.fromkeys(await self._storage.journal.integrity.aside(Cause.DAMAGED), (now, RETRY_S))
+            self._again |= dict.fromkeys(await self._storage.journal.integrity.aside(Cause.DAMAGED), (now, RETRY.first_s))
         except Exception as error:
             self._opened = True
             if not isinstance(error, StorageError):
@@ -369,7 +369,7 @@ class Scrub:
             log.warning("not scrubbed", repository=repository, reason=str(error))
             # Each try reads the whole repository again, and git will probably fail again.
             interval_s = self._env.config.scrub_interval_s
-            self._later(repository, interval_s if isinstance(error, GitLimitExceeded) else RETRY_S_MAX)
+            self._later(repository, Backoff(RETRY.first_s, interval_s) if isinstance(error, GitLimitExceeded) else RETRY)
         except (NodeError, OSError):
             raise
         except Exception:
@@ -425,11 +425,11 @@ class Scrub:
             return
         self._later(repository)
 
-    def _later(self, repository: RepoId, longest_s: float = RETRY_S_MAX) -> None:
+    def _later(self, repository: RepoId, backoff: Backoff = RETRY) -> None:
         """Schedules a retry. A retry that is already scheduled is not postponed, even if another attempt has failed since."""
         if not self._waits(repository):
-            _, wait_s = self._again.get(repository, (0.0, RETRY_S))
-            self._again[repository] = (self._env.clock.now() + wait_s, min(wait_s * 2, longest_s))
+            _, wait_s = self._again.get(repository, (0.0, backoff.first_s))
+            self._again[repository] = (self._env.clock.now() + wait_s, backoff.after(wait_s))
 
     async def _file(self) -> None:
         """Runs SQLite's integrity check, and rebuilds damaged indexes. Any other damage may have erased this node's promises,

@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection
 
 from node.access.records import REGISTER
+from node.common.backoff import Backoff
 from node.common.tasks import Tasks
 from node.ports.errors import NodeError
 from node.protocol.messages import CheckCopy, CopyState, Lost, MakeCopy
@@ -24,7 +25,7 @@ ANSWER_S = 2.0
 """The maximum time to delay the answer to a copy request. If the copy is unfinished, the sender repeats the request."""
 STALL_S = 120.0
 """A copy job that makes no progress for this long releases its slot."""
-POLL_S, POLL_S_MAX = 0.02, 2.0
+POLL = Backoff(0.02, 2.0)
 
 
 class IncomingCopies:
@@ -118,7 +119,7 @@ class IncomingCopies:
     async def _download(self, replica: ReplicaHost, message: MakeCopy, incoming: Incoming) -> str:
         version = message.committed.version
         replica.catch_up(version, message.holders, message.committed)
-        progress, progress_at, pause_s = None, 0.0, POLL_S
+        progress, progress_at, pause_s = None, 0.0, POLL.first_s
         while missing := await shortfall(self._storage, replica, version, message.lost):
             if replica.applied >= version:
                 for file in await lacking_files(self._storage.store, replica.register, message.lost):
@@ -129,7 +130,7 @@ class IncomingCopies:
             if replica.aside or self._env.clock.now() - progress_at > STALL_S:
                 return missing
             await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, POLL_S_MAX)
+            pause_s = POLL.after(pause_s)
         return "" if await self._copy_marks(message.holders) else "it lacks the webhook delivery marks"
 
 

@@ -18,6 +18,7 @@ import structlog
 
 from node.access.records import REGISTER
 from node.catalog.references import reference_in
+from node.common.backoff import Backoff
 from node.common.bounded_dict import BoundedDict
 from node.common.logs import Throttle
 from node.config import Config
@@ -45,7 +46,7 @@ BALANCE_REST_SHARE, BALANCE_REST_S_MAX = 10, 5.0
 """While clients write, an optional move is followed by a pause this many times as long, but at most this many seconds."""
 STEP_IN_S, OPTIONAL_STEP_IN_S = 60.0, 600.0
 """How long a voter waits before taking over a move from a higher-ranked voter, which may just be pausing between moves."""
-RETRY_S, RETRY_S_MAX = 1.0, 60.0
+RETRY = Backoff(1.0, 60.0)
 COPIES_MIN = 3
 """The minimum size of a voter set while a node is marked as gone. The ``replicas`` setting overrides this minimum."""
 
@@ -164,7 +165,7 @@ class Rebalancer:
                     try:
                         again_at = await self._pass()
                     except NodeError:  # /health and the scrub already report journal errors
-                        again_at = self._env.clock.now() + RETRY_S_MAX
+                        again_at = self._env.clock.now() + RETRY.longest_s
                 with suppress(TimeoutError):
                     async with asyncio.timeout(min(IDLE_PASS_S, again_at - self._env.clock.now())):
                         await changed.wait()
@@ -176,7 +177,7 @@ class Rebalancer:
         view, tally, busy_s = _View(self._env.config, self._cluster), _Tally(), 0.0
         restoring, comparing, compared = self._storage.fence.restoring, self._env.clock.now() >= self._compare_at, True
         if comparing:
-            self._compare_at = self._env.clock.now() + RETRY_S_MAX
+            self._compare_at = self._env.clock.now() + RETRY.longest_s
         async for page in self._pages(view):
             began_at = self._env.clock.now()
             for held in page:
@@ -282,7 +283,7 @@ class Rebalancer:
     def _plan(self, job: _Job, due_at: float, tally: _Tally) -> None:
         if failure := self._failures.get(job.repository):
             due_at = max(due_at, failure.retry_at)
-            if failure.pause_s > RETRY_S:  # a first failure is usually a lost race
+            if failure.pause_s > RETRY.first_s:  # a first failure is usually a lost race
                 tally.problem = f"{reference_in(self._cluster.catalog.lists, job.repository)}: {failure.reason}"
         if due_at <= self._env.clock.now():
             tally.jobs.append(job)
@@ -342,7 +343,7 @@ class Rebalancer:
 
     def _failed(self, repository: RepoId, error: Exception) -> None:
         earlier, ours = self._failures.get(repository), not isinstance(error, NodeError)
-        pause_s = min(2 * earlier.pause_s, RETRY_S_MAX) if earlier else RETRY_S
+        pause_s = RETRY.after(earlier.pause_s) if earlier else RETRY.first_s
         self._failures[repository] = _Failure(self._env.clock.now() + pause_s, pause_s, str(error)[:500])
         if (earlier or ours) and self._warnings.admits():
             log.warning("repository not moved", repository=repository, reason=str(error), exc_info=ours)

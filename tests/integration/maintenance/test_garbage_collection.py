@@ -19,6 +19,7 @@ from structlog.testing import capture_logs
 
 from node.access.records import REGISTER
 from node.access.rules import Credential
+from node.common.backoff import Backoff
 from node.maintenance.housekeeping import garbage_collection, obsolete_packs, pack_scheduler
 from node.ports.errors import PackRefused
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -59,7 +60,7 @@ DAY_MS = 86_400_000
 def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(applier, "SYNC_DELAY_S", 0.02)
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
-    monkeypatch.setattr(pack_scheduler, "RETRY_S", 0.05)
+    monkeypatch.setattr(pack_scheduler, "RETRY", Backoff(0.05, 3600.0))
     monkeypatch.setattr(obsolete_packs, "SYNC_POLL_S", 0.02)
     monkeypatch.setattr(repacker, "NICE", 0)  # at low priority, git would take seconds while other tests run
 

@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from node.access.rules import Credential
+from node.common.backoff import Backoff
 from node.hooks.receivers import HttpReceivers
 from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
 from node.peers.epochs import SeenEpochs
@@ -53,7 +54,7 @@ Tell = Callable[..., None]
 
 LINGER_S = 0.002
 LIMITS = GitLimits(free_bytes_min=0, warm_max=0)
-HURRY = {"SYNC_DELAY_S": 0.01, "APPLY_PAUSE_S_MAX": 0.1, "SYNC_PAUSE_S_MAX": 0.1}
+HURRY = {"SYNC_DELAY_S": 0.01, "APPLY_RETRY": Backoff(0.1, 0.1), "SYNC_RETRY": Backoff(0.01, 0.1)}
 """Shorter pauses for the applier, in seconds. They save time, because the tests start the node thousands of times."""
 
 PATIENCE_S, HINDERED_S = 30.0, 3.0

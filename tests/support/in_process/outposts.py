@@ -6,6 +6,7 @@ from unittest.mock import patch
 
 from structlog.testing import capture_logs
 
+from node.common.backoff import Backoff
 from node.outposts import scheduler
 from node.outposts.reconciler import Reconciler
 from node.ports.errors import ReadUnavailable
@@ -142,7 +143,7 @@ class OutpostRegions:
 @asynccontextmanager
 async def world(folder, regions=("us", "eu"), **settings):
     """Yields a cluster in which user ``ada`` is an admin, user ``bob`` may write, and repository ``WEB`` has one commit."""
-    with capture_logs() as logs, patch.multiple(scheduler, TICK_S=0.02, RETRY_S=0.2, RETRY_S_MAX=0.4):
+    with capture_logs() as logs, patch.multiple(scheduler, TICK_S=0.02, RETRY=Backoff(0.2, 0.4)):
         async with forwarding_site(folder, node_ids(len(regions)), **{"replicas": 1, **QUICK, **settings}) as site:
             made, home = OutpostRegions(site, regions, logs), site.service
             await home.nodes.set_placement("operator", PlacementUpdate(home="us"))

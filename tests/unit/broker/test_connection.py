@@ -11,7 +11,7 @@ import pytest
 from pika.exceptions import ChannelWrongStateError
 
 from broker import connection
-from broker.connection import BACKOFF_FIRST_S, BACKOFF_LAST_S, Link, Session
+from broker.connection import RETRY, Link, Session
 from tests.support.in_process.stalls import ignore_stalls
 
 
@@ -43,9 +43,9 @@ async def test_the_retry_delay_grows_only_after_all_brokers_have_failed(
         async with asyncio.timeout(0.2):
             await link._run()
     assert tried == ["one:5672/v", "two:5673/v", "three:5671/v"] * 3 + ["one:5672/v"]
-    first = BACKOFF_FIRST_S
+    first = RETRY.first_s
     assert pauses == [first, first, 2 * first, first, first, 4 * first, first, first, 8 * first]
-    assert max(pauses) <= BACKOFF_LAST_S
+    assert max(pauses) <= RETRY.longest_s
 
 
 class Opened:

@@ -9,7 +9,7 @@ from unittest.mock import patch
 import pytest
 
 from node.access.rules import Credential
-from node.maintenance.repair.scrub import RETRY_S_MAX, RepairPlan
+from node.maintenance.repair.scrub import RETRY, RepairPlan
 from node.ports.errors import DamagedPart, DiskFull, JournalDamaged, NotAMember, ReadUnavailable, StorageError, WrongKind
 from node.ports.object_checker import Finding
 from node.protocol.consensus.outcome import OutcomeKind
@@ -459,9 +459,9 @@ async def test_a_failing_git_check_is_retried_with_growing_delays() -> None:
 
         box.store.checker.verify_objects = beyond  # type: ignore[method-assign]
         integrity = box.runtime.integrity
-        integrity._again[KEY] = 0.0, RETRY_S_MAX
+        integrity._again[KEY] = 0.0, RETRY.longest_s
         assert not await integrity._guarded(KEY)
-        assert integrity._again[KEY][1] == 2 * RETRY_S_MAX
+        assert integrity._again[KEY][1] == 2 * RETRY.longest_s
 
 
 @simulated

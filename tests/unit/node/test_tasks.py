@@ -9,6 +9,7 @@ from structlog.testing import capture_logs
 
 from broker import connection
 from broker.connection import Link
+from node.common.backoff import Backoff
 from node.common.tasks import LOG_EVERY_S, SHOWN_S, Supervisor
 from node.ports.errors import StorageError
 from node.protocol.events import Suspected
@@ -160,7 +161,7 @@ async def test_a_connection_to_the_broker_survives_a_bug(monkeypatch: pytest.Mon
             raise KeyError("a bug")
 
     monkeypatch.setattr(connection, "Session", Broken)
-    monkeypatch.setattr(connection, "BACKOFF_FIRST_S", 0.001)
+    monkeypatch.setattr(connection, "RETRY", Backoff(0.001, 2.0))
 
     async def set_up(session: object) -> None:
         raise StorageError("never")

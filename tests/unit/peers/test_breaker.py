@@ -5,7 +5,7 @@ import statistics
 
 import pytest
 
-from node.peers.breaker import FAILURES_MAX, GOOD_MAX, PAUSE_S, PAUSE_S_MAX, SLOW_MAX, SLOW_S, TRIALS_MAX, Breakers
+from node.peers.breaker import FAILURES_MAX, GOOD_MAX, RETRY, SLOW_MAX, SLOW_S, TRIALS_MAX, Breakers
 from node.peers.majority import HEDGE_S
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Message, Ping, Pong, Prepare, Query
@@ -96,11 +96,11 @@ def test_the_circuit_closes_after_a_fast_ping_and_successful_trial_requests() ->
     changes = Changes()
     for _ in range(FAILURES_MAX):
         changes.breakers.failed(B, "refused", 0.0, 0.0)
-    changes.breakers.answered(B, 0.01, PAUSE_S - 0.1, ping=True)
+    changes.breakers.answered(B, 0.01, RETRY.first_s - 0.1, ping=True)
     assert changes.breakers.open == {B}, "too early"
-    changes.breakers.answered(B, SLOW_S + 0.1, PAUSE_S + 0.1, ping=True)
+    changes.breakers.answered(B, SLOW_S + 0.1, RETRY.first_s + 0.1, ping=True)
     assert changes.breakers.open == {B}, "too slow"
-    changes.breakers.answered(B, 0.01, PAUSE_S + 0.2, ping=True)
+    changes.breakers.answered(B, 0.01, RETRY.first_s + 0.2, ping=True)
     assert not changes.breakers.open
     for _ in range(TRIALS_MAX):
         assert changes.breakers.admits(B)
@@ -128,7 +128,7 @@ def test_the_circuit_stays_open_twice_as_long_after_each_failed_trial_up_to_a_li
         pauses.append(round(now - began_at))
         changes.breakers.failed(B, "refused", now, now + 0.1)
         now += 0.1
-    assert pauses == [round(min(PAUSE_S * 2**number, PAUSE_S_MAX)) for number in range(8)]
+    assert pauses == [round(min(RETRY.first_s * 2**number, RETRY.longest_s)) for number in range(8)]
     assert changes.breakers.opened(B) == 9
 
 

@@ -22,15 +22,16 @@ from node.command.client import ANSWER_BYTES_MAX, silence
 from node.command.output import CommandError, Exit, Output
 from node.command.remote.urls import is_loopback
 from node.command.repo.repositories import next_page
+from node.common.backoff import Backoff
 
 TOKEN_VARIABLE = "GITQUORUM_SOURCE_TOKEN"
 TIMEOUT_S = 60.0
 TRIES = 6
 PAGES_MAX = 2000
-LIMITED_S = 60.0
-"""The initial wait after a rate limit response that has no reset time, as GitHub recommends. The wait doubles on each retry."""
 WAIT_S_MAX = 3700.0
 """GitHub's limits are reset every hour."""
+AFTER_ERROR, AFTER_LIMIT = Backoff(1.0, WAIT_S_MAX), Backoff(60.0, WAIT_S_MAX)
+"""The waits after a server error, and after a rate limit that has no reset time. GitHub recommends a minute for the latter."""
 MESSAGE_LENGTH_MAX = 300
 
 
@@ -107,8 +108,8 @@ def wait_for(response: Response, tried: int) -> float | None:
         if headers.get(f"{prefix}-Remaining") == "0" and (reset_at := headers.get(f"{prefix}-Reset", "")).isdecimal():
             return max(float(reset_at) - now, 0) + 1
     if response.status >= 500:
-        return 2.0**tried
-    return LIMITED_S * 2.0**tried if response.status == 429 or b"rate limit" in response.body.lower() else None
+        return AFTER_ERROR.after_failures(tried + 1)
+    return AFTER_LIMIT.after_failures(tried + 1) if response.status == 429 or b"rate limit" in response.body.lower() else None
 
 
 def _time_of(date: str) -> float | None:
