@@ -1,18 +1,16 @@
 """The Git objects behind a metadata ref: commits whose messages hold JSON. They form a chain or a tree.
 
 A commit's Git tree has an LFS pointer for each large file that its message adds, so garbage collection keeps those files (L5).
-One ``git log`` reads a whole ref. The node builds every object itself, so it writes the pack and the index without git.
-
-Reference: gitformat-pack(5).
+One ``git log`` reads a whole ref. The node builds every object itself, so dulwich writes the pack and the index without git.
 """
 
 import hashlib
-import struct
-import zlib
-from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from itertools import accumulate
+from io import BytesIO
 from typing import Any
+
+from dulwich.object_format import get_object_format
+from dulwich.pack import UnpackedObject, write_pack_data, write_pack_index_v2
 
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef
@@ -94,35 +92,20 @@ class PackBuilder:
             if created := self._created.get((commit := unseen.pop()).oid):
                 objects |= created
                 unseen += commit.parents
-        names = sorted(objects)
-        entries, first_bytes = [_entry(*objects[name]) for name in names], Counter(name[0] for name in names)
-        pack = b"PACK" + struct.pack(">LL", 2, len(names)) + b"".join(entries)
-        checksum = self._hash(pack)
-        index = b"\xfftOc" + struct.pack(">257L", 2, *accumulate(first_bytes.get(byte, 0) for byte in range(256)))
-        offsets = accumulate(map(len, entries[:-1]), initial=12)
-        index += b"".join(names) + struct.pack(f">{2 * len(names)}L", *map(zlib.crc32, entries), *offsets) + checksum
-        pack, index = pack + checksum, index + self._hash(index)
+        records = (UnpackedObject(_TYPES[kind], sha=name, decomp_chunks=[data]) for name, (kind, data) in objects.items())
+        pack_file, index_file = BytesIO(), BytesIO()
+        entries, checksum = write_pack_data(pack_file, records, get_object_format(self._format.value), num_records=len(objects))
+        write_pack_index_v2(index_file, sorted((name, *entry) for name, entry in entries.items()), checksum)
+        pack, index = pack_file.getvalue(), index_file.getvalue()
         pack_sha256, index_sha256 = (Digest(hashlib.sha256(each).hexdigest()) for each in (pack, index))
         ref = PackRef(f"pack-{checksum.hex()}", pack_sha256, len(pack), index_sha256, len(index))
         return ref, InlinePack(pack_sha256, pack, index)
 
     def _add(self, objects: _Objects, kind: bytes, content: bytes) -> bytes:
         """Adds an object, and returns its binary ID."""
-        name = self._hash(b"%b %d\0%b" % (kind, len(content), content))
+        name = self._format.hasher(b"%b %d\0%b" % (kind, len(content), content)).digest()
         objects[name] = kind, content
         return name
-
-    def _hash(self, content: bytes) -> bytes:
-        return self._format.hasher(content).digest()
-
-
-def _entry(kind: bytes, content: bytes) -> bytes:
-    header, size = bytearray([_TYPES[kind] << 4 | len(content) & 15]), len(content) >> 4
-    while size:
-        header[-1] |= 128
-        header.append(size & 127)
-        size >>= 7
-    return bytes(header) + zlib.compress(content)
 
 
 def _pointer(file: LargeFile) -> bytes:
