@@ -15,6 +15,7 @@ from node.service.cluster.overview import NodeOverview
 from node.service.cluster.status import NodeStatus
 from node.service.lfs.archives import LargeFileArchives
 from node.service.lfs.files import LargeFileService
+from node.service.lfs.in_bucket import BucketUpkeep
 from node.service.lfs.locks import LockService
 from node.service.lfs.missing import MissingFiles
 from node.service.metadata.store import MetadataStore
@@ -28,8 +29,8 @@ from node.service.repositories.fork import Forks
 from node.service.repositories.names import NameService
 from node.service.repositories.snapshots import NodeSnapshots
 from node.service.routing import NodeRouting
+from node.service.write.client_pushes import ClientPushes
 from node.service.write.outcomes import Outcomes
-from node.service.write.push import Pushes
 from node.service.write.quotas import QuotaService
 from node.service.write.writes import Writes
 
@@ -48,10 +49,11 @@ class Service:
     directory: Directory
     inspector: Inspector
     writes: Writes
-    pushes: Pushes
+    pushes: ClientPushes
     outcomes: Outcomes
     quotas: QuotaService
     files: LargeFileService
+    bucket: BucketUpkeep
     missing_files: MissingFiles
     archives: LargeFileArchives
     locks: LockService

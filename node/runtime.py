@@ -88,6 +88,7 @@ from node.service.cluster.status import NodeStatus
 from node.service.disk import Disk
 from node.service.lfs.archives import LargeFileArchives
 from node.service.lfs.files import LargeFileService
+from node.service.lfs.in_bucket import BucketUpkeep
 from node.service.lfs.locks import LockService
 from node.service.lfs.missing import MissingFiles
 from node.service.lfs.relatives import Relatives
@@ -103,7 +104,9 @@ from node.service.repositories.fork import Forks
 from node.service.repositories.names import NameService
 from node.service.repositories.snapshots import NodeSnapshots
 from node.service.routing import NodeRouting
+from node.service.write.client_pushes import ClientPushes
 from node.service.write.outcomes import Outcomes
+from node.service.write.protection import Protector
 from node.service.write.push import Pushes
 from node.service.write.quotas import QuotaService
 from node.service.write.writes import Writes
@@ -238,14 +241,15 @@ class Runtime:
         writes = Writes(env, storage, cluster, transactions, registry, records, disk, read_repair, reads, access)
         quotas = QuotaService(clock, storage, cluster, access)
         relatives = Relatives(journal, catalog, access, reads)
-        lfs = LargeFileService(env, storage, cluster, files, relays, bucket, disk, writes, access, quotas, relatives)
-        pushes = Pushes(env, storage, catalog, registry, distributor, disk, read_repair, reads, writes, access, quotas, lfs)
+        lfs = LargeFileService(env, storage, files, relays, bucket, disk, writes, access, quotas, relatives)
+        pushes = Pushes(env, storage, registry, distributor, disk, read_repair, reads, writes, quotas, lfs)
+        protector = Protector(config, registry, access)
         self._list_writer = writer = ListWriter(env, storage, cluster, access, reads, writes, pushes)
         issuers = [issuer.name for issuer in config.issuers]
         edits = AccessEdits(access, reads, writes, writer, issuers, sender.exchange, journal.levels)
         names = NameService(env, cluster, access, reads, writes, edits, writer, quotas)
         carrier = Carrier(env, store, files, registry, distributor, relays, writes, pushes)
-        for_outposts = ReconcilerServices(registry, access, reads, carrier, pushes.protector, names.transitions)
+        for_outposts = ReconcilerServices(registry, access, reads, carrier, protector, names.transitions)
         self._outpost_scheduler = scheduler = Scheduler(env, storage, cluster, for_outposts)
         self._node_list = node_list = NodeListKeeper(env, storage.fence, cluster, writer)
         self.shared_keys = SharedKeyService(config, nodes, signer, node_list)
@@ -266,10 +270,11 @@ class Runtime:
             sign_ins=SignIns(config, journal.levels, access, edits, directory),
             inspector=Inspector(config, storage, cluster, registry, reads),
             writes=writes,
-            pushes=pushes,
+            pushes=ClientPushes(journal, catalog, access, protector, pushes),
             outcomes=Outcomes(env, journal, cluster, registry, records, access, reads.limiter),
             quotas=quotas,
             files=lfs,
+            bucket=BucketUpkeep(env, storage, cluster, bucket),
             missing_files=MissingFiles(storage, contents, access),
             archives=LargeFileArchives(access, lfs),
             locks=LockService(env, reads, writes, access),
@@ -371,7 +376,7 @@ class Runtime:
         spawn(supervisor("the large file check", self._reconciler.compare))
         spawn(supervisor("the download of large files", self._reconciler.fetch))
         spawn(supervisor("the large file scrub", self._reconciler.scrub))
-        spawn(supervisor("the bucket monitor", self.service.files.check_bucket))
+        spawn(supervisor("the bucket monitor", self.service.bucket.watch))
         spawn(supervisor("the outposts", self._outpost_scheduler.run))
         spawn(supervisor("the webhooks", self.hooks.run))
         if self.env.config.otlp_url:

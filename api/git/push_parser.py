@@ -1,6 +1,6 @@
 """Parses the part of a push before its pack: shallow lines, ref commands with the client's capabilities, and push options.
 
-It is sans-IO, like ``pkt.py``: feed bytes until it returns a ``PushRequest``; ``rest()`` is then the start of the pack. Only
+It is sans-IO, like ``pkt.py``: feed bytes until it returns a ``CommandList``; ``rest()`` is then the start of the pack. Only
 the syntax is validated here; ``node/service/write/push.py`` decides which refs may be written.
 Reference: gitprotocol-pack(5), "Reference Update Request".
 """
@@ -28,7 +28,7 @@ class BadPushRequest(ValueError):
 
 
 @dataclass(frozen=True, slots=True)
-class PushRequest:
+class CommandList:
     """A push's ref updates and options, and the client's capabilities."""
 
     commands: tuple[Command, ...]
@@ -81,7 +81,7 @@ class PushRequestParser:
         self._refusal = ""
         self._format: ObjectFormat | None = None
 
-    def feed(self, data: bytes) -> PushRequest | None:
+    def feed(self, data: bytes) -> CommandList | None:
         """Adds bytes. Returns the request once its last flush packet has arrived.
 
         Raises:
@@ -151,8 +151,8 @@ class PushRequestParser:
         else:
             self._options.append(option)
 
-    def _request(self) -> PushRequest:
-        return PushRequest(
+    def _request(self) -> CommandList:
+        return CommandList(
             tuple(self._commands),
             self._capabilities,
             tuple(self._shallow),

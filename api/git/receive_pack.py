@@ -17,7 +17,7 @@ from api.git.first_send import is_proxied
 from api.git.kept_refs import names_kept_refs, translate
 from api.git.pkt import FLUSH_PKT, TooManyBytes, pkt
 from api.git.problems import FAILURES
-from api.git.push_parser import BadPushRequest, PushRequest, PushRequestParser
+from api.git.push_parser import BadPushRequest, CommandList, PushRequestParser
 from api.git.report_status import LimitExceeded, remark, report, unknown_notice
 from api.git.side_band import RESULT, SideBand
 from api.outpost_routing import region_of
@@ -41,7 +41,7 @@ from node.protocol.model.ids import TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX
 from node.service.read.reads import Consistency
-from node.service.write.command import Command
+from node.service.write.command import Command, PushRequest
 from node.service.write.repeats import Arrival, digest_of_client, key_of
 
 SKIP_BYTES_MAX = 256 * 1024
@@ -109,7 +109,7 @@ async def answer_push(
     config: Config,
     name: RepositoryName,
     by: Credential,
-    request: PushRequest,
+    request: CommandList,
     head: bytes,
     pieces: AsyncIterator[bytes],
 ) -> None:
@@ -124,7 +124,7 @@ async def _answer(
     exchange: GitExchange,
     config: Config,
     name: RepositoryName,
-    request: PushRequest,
+    request: CommandList,
     band: SideBand,
     outcome: Outcome | NodeError,
     written_as: Mapping[str, str | None],
@@ -148,7 +148,7 @@ async def refuse_oversized(exchange: GitExchange, what: Problem) -> None:
     await exchange.answer(HTTPStatus.OK, RESULT, pkt(f"\x03nothing was written: {what.detail}\n".encode()) + FLUSH_PKT)
 
 
-async def read_commands(pieces: AsyncIterator[bytes], bytes_max: int, share: Share) -> tuple[PushRequest, bytes]:
+async def read_commands(pieces: AsyncIterator[bytes], bytes_max: int, share: Share) -> tuple[CommandList, bytes]:
     """Reads the push commands. Also returns any pack bytes that were read along with the commands."""
     parser = PushRequestParser(bytes_max)
     try:
@@ -163,7 +163,7 @@ async def read_commands(pieces: AsyncIterator[bytes], bytes_max: int, share: Sha
 
 
 async def _pack(
-    exchange: GitExchange, request: PushRequest, head: bytes, pieces: AsyncIterator[bytes], band: SideBand
+    exchange: GitExchange, request: CommandList, head: bytes, pieces: AsyncIterator[bytes], band: SideBand
 ) -> AsyncIterator[bytes]:
     """Yields the pack that follows the commands. Afterwards it starts sending keepalives, because the client is waiting."""
     if request.sends_pack:
@@ -182,7 +182,7 @@ async def _push(
     service: Service,
     name: RepositoryName,
     by: Credential,
-    request: PushRequest,
+    request: CommandList,
     pack: AsyncIterator[bytes],
     band: SideBand,
 ) -> tuple[Outcome | NodeError, Mapping[str, str | None]]:
@@ -199,12 +199,10 @@ async def _push(
             if not commands:
                 return _NOTHING_TO_WRITE, written_as
         arrival = _arrival(exchange, name, by, request, commands)
-        push = partial(
-            service.pushes.push,
+        push = PushRequest(
             name,
             commands,
             pack,
-            by=by,
             atomic=request.atomic,
             shallow=request.shallow,
             options=request.options,
@@ -213,7 +211,7 @@ async def _push(
             key=arrival.key,
             txn=exchange.txn,
         )
-        outcome = await service.writes.repeats.once(arrival, push)
+        outcome = await service.writes.repeats.once(arrival, partial(service.pushes.push, push, by))
     except PackRefused as error:
         return (PackRefused(f"{error}; {USE_IMPORT}") if PACK_TOO_LARGE in str(error) else error), {}
     except (DiskRefused, PreReceiveFailed) as error:
@@ -229,7 +227,7 @@ async def _push(
 
 
 def _arrival(
-    exchange: GitExchange, name: RepositoryName, by: Credential, request: PushRequest, commands: Sequence[Command]
+    exchange: GitExchange, name: RepositoryName, by: Credential, request: CommandList, commands: Sequence[Command]
 ) -> Arrival:
     """``commands`` are the request's commands after their translation, which depends on the refs. So the key omits them."""
     client = digest_of_client(by)

@@ -17,10 +17,8 @@ from node.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.names import check_writable_ref
-from node.service.metadata.tagging import ReleasePusher
-from node.service.write.command import Command
+from node.service.write.command import Command, PushRequest
 from node.service.write.lfs_pointers import OPTION as MISSING_FILES_OPTION
-from node.service.write.push import PushRequest
 from node.workers.objects.calls import CallResult
 
 TRIES, PAUSE_S = 12, 0.01
@@ -91,15 +89,12 @@ def require_committed(req: ApiRequest, outcome: Outcome | None) -> None:
 
 async def push_release(req: ApiRequest, commands: Sequence[Command], pack: bytes) -> Outcome:
     """Atomically pushes a new tag and the hidden refs that store its release. See ``NewTag.push``."""
-    name, output, pushes = await req.target(), _HookOutput(), req.service.pushes
-    pusher = ReleasePusher(req.service.access, pushes.protector, name, req.by, output.add)
-    await pusher.admit()
+    output, txn = _HookOutput(), take_txn(req.request.scope)
+    request = PushRequest(await req.target(), commands, _chunks(pack), atomic=True, say=output.add, txn=txn)
     # The node has built the pack, so a client's size limit does not apply, and another release's lost file is no obstacle.
-    request = PushRequest(
-        name, commands, _chunks(pack), atomic=True, options=(MISSING_FILES_OPTION,), by=req.by, source_bytes=len(pack)
-    )
+    request = replace(request, source_bytes=len(pack), options=(MISSING_FILES_OPTION,))
     with _as_problems():
-        outcome = await pushes.run(request, pusher, take_txn(req.request.scope))
+        outcome = await req.service.pushes.push_release(request, req.by)
     return replace(outcome, reason=output.explain(outcome).rstrip(".")) if outcome.kind is OutcomeKind.REJECTED else outcome
 
 
@@ -107,8 +102,9 @@ async def _push(req: ApiRequest, commands: Sequence[Command], result: CallResult
     """Pushes the objects. Returns a rejected outcome only if the ref has moved; other rejections raise ``Problem``."""
     pack, stores, output = _chunks(result.pack or EMPTY_PACK), None if commands else Oid(result.oid), _HookOutput()
     with _as_problems():
-        name, txn, push = await req.target(), take_txn(req.request.scope), req.service.pushes.push
-        outcome = await push(name, commands, pack, by=req.by, say=output.add, key=key, stores=stores, txn=txn)
+        name, txn = await req.target(), take_txn(req.request.scope)
+        request = PushRequest(name, commands, pack, say=output.add, key=key, stores=stores, txn=txn)
+        outcome = await req.service.pushes.push(request, req.by)
     if outcome.kind is OutcomeKind.REJECTED and not _first_rejection(outcome)[1].startswith(_STALE):
         raise problem("push-refused", output.explain(outcome))
     return outcome

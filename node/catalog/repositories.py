@@ -283,6 +283,11 @@ def belongs_on_disk(level: int, refs: int) -> bool:
     return Feature.LIST_ON_DISK.allowed_at(level) and refs > IN_MEMORY_MAX
 
 
+def has_other_end(name: RepositoryName) -> bool:
+    """Whether an outpost or its home serves the same name, with other voters and another history."""
+    return isinstance(name, Resolved) and (name.has_outposts or name.outpost is not None)
+
+
 def requested_name(name: RepositoryName) -> RepositoryName:
     """Returns the name used in the client's request, before it was resolved."""
     return name.asked if isinstance(name, Resolved) else name

@@ -9,7 +9,6 @@ interruption, the commits that the target already has are not sent again.
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass
 from typing import Any
 
 import structlog
@@ -34,11 +33,10 @@ from node.replica.registry import Registry
 from node.replica.transfer.distribute import Distributor
 from node.replica.transfer.file_copies import FileCopies
 from node.replica.transfer.relay import Relays
-from node.service.write.command import Command
-from node.service.write.lfs_pointers import OPTION
+from node.service.write.command import Command, PushRequest
 from node.service.write.protection import ProtectionVerdict
-from node.service.write.push import Pushes, PushRequest
-from node.service.write.pusher import InternalPusher
+from node.service.write.push import Pushes
+from node.service.write.pusher import Pusher
 from node.service.write.revalidation import Revalidation
 from node.service.write.writes import Writes, always
 
@@ -51,14 +49,26 @@ _HEADER_BYTES = 12
 log = structlog.get_logger()
 
 
-@dataclass(frozen=True, slots=True)
-class _Checked(InternalPusher):
-    check: Check
+class _CarryingPusher(Pusher):
+    """Applies the caller's check, and then copies the push's large files, so that no pointer lacks its file (H9)."""
+
+    may_lack_files = True
+
+    def __init__(self, carrier: "Carrier", source: Register, target: Register, actor: str, check: Check | None) -> None:
+        super().__init__(actor, always)
+        self._carrier, self._source, self._target = carrier, source, target
+        self._check = check or super().protect
 
     async def protect(
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
     ) -> ProtectionVerdict:
-        return await self.check(updates, quarantine, revalidation)
+        verdict, files = await self._check(updates, quarantine, revalidation), self._source.files
+        if files and not verdict.refusals:
+            named = set((await quarantine.pointers()).values())
+            await self._carrier.upload([files[name].file for name in named if name in files], self._target)
+            # If the source has all files, the pointers are still checked: a file may be dropped before the push commits (L4).
+            self.may_lack_files = not all(name in files for name in named)
+        return verdict
 
 
 class Carrier:
@@ -119,24 +129,11 @@ class Carrier:
         check: Check | None,
         stores: Oid | None = None,
     ) -> Outcome:
-        options = [OPTION]
-
-        async def checked(
-            updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
-        ) -> ProtectionVerdict:
-            verdict = await check(updates, quarantine, revalidation) if check else ProtectionVerdict({}, None, None)
-            if source.files and not verdict.refusals:  # copy large files first, so that no pointer lacks its file (H9)
-                named = set((await quarantine.pointers()).values())
-                await self.upload([source.files[name].file for name in named if name in source.files], target)
-                if all(name in source.files for name in named):
-                    options.clear()  # re-enable the pointer check: a large file may be dropped before the push commits (L4)
-            return verdict
-
         commands = [Command(update.ref, update.old, update.new) for update in push.updates]
         async with aclosing(pack):
             name, size = RepositoryName.parse(target.repository), sum(each.pack.size_bytes for each in source.packs.values())
-            request = PushRequest(name, commands, pack, atomic=True, options=options, stores=stores, source_bytes=size)
-            return await self._pushes.run(request, _Checked(actor, always, checked))
+            request = PushRequest(name, commands, pack, atomic=True, stores=stores, source_bytes=size)
+            return await self._pushes.run(request, _CarryingPusher(self, source, target, actor, check))
 
     async def _pack(
         self, push: Push, source: Register, target: Register, tips: set[Oid], known: set[Oid]

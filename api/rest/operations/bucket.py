@@ -25,7 +25,7 @@ class BucketRoutes:
         if not re.fullmatch("[0-9a-f]{2}", prefix):
             raise problem("no-such-path")
         try:
-            files = await self._service.files.unneeded(prefix, delete=request.method == "DELETE")
+            files = await self._service.bucket.prune(prefix, delete=request.method == "DELETE")
         except (FileRefused, BucketFailed) as error:
             raise problem("invalid-request" if isinstance(error, FileRefused) else "storage-failed", str(error)) from error
         return Response(

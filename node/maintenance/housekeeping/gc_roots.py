@@ -5,12 +5,15 @@ Roots depend only on history, so all nodes find the same roots. Functions raise 
 """
 
 import asyncio
+from collections.abc import Sequence
 
 from node.peers.clocks import TIMEOUT_S
 from node.peers.peers import Peers
 from node.ports.errors import StorageError, TransportError
 from node.ports.journal import Journal
+from node.protocol.features import Feature
 from node.protocol.messages import History, HistoryEntry, HistoryPage
+from node.protocol.model.change import PackRef
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
@@ -78,6 +81,12 @@ async def kept_by_mark(journal: Journal, register: Register) -> int:
     if not register.marked:
         return register.deleted_at_version + 1
     return (await _page(journal, register, register.marked - 1, 1))[0].change.requests[0].keeps_from
+
+
+def root_key(stored: Oid | None, packs: Sequence[PackRef], level: int) -> str | None:
+    """Returns the ``Request.key`` that makes an object without a ref a root. The request needs a pack, because voters check the
+    sweep mark only for requests with packs or updates. At a lower cluster level, older nodes would not find the root."""
+    return STORED_PREFIX + stored if stored and packs and Feature.STORED_OBJECTS.allowed_at(level) else None
 
 
 async def roots_of(journal: Journal, register: Register, first: int, last: int) -> set[Oid]:

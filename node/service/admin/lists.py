@@ -35,9 +35,9 @@ from node.protocol.model.refs import Ref
 from node.replica.parts import ClusterView, Environment, Storage
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
-from node.service.write.command import Command
-from node.service.write.push import Pushes, PushRequest, as_stream
-from node.service.write.pusher import InternalPusher
+from node.service.write.command import Command, PushRequest
+from node.service.write.push import Pushes, as_stream
+from node.service.write.pusher import Pusher
 from node.service.write.writes import Admit, Writes, always
 
 TRIES = 20
@@ -105,9 +105,7 @@ class ListWriter:
             return await self._writes.submit(ChangeKind.UPDATE, REGISTER, request, admit, atomic=True)
         if not old:
             await self._writes.make(REGISTER, actor, admit)  # REJECTED only means that the register already exists
-        return await self._pushes.run(
-            PushRequest(REGISTER, commands, as_stream(pack), atomic=True), InternalPusher(actor, admit)
-        )
+        return await self._pushes.run(PushRequest(REGISTER, commands, as_stream(pack), atomic=True), Pusher(actor, admit))
 
     def _is_stored(self, oid: Oid, refs: Mapping[RefName, Ref]) -> bool:
         """Whether a tag is known to point to the blob. If so, the blob is stored, as ``gitquorum/access`` is never swept."""

@@ -1,6 +1,5 @@
 """Serves large files. An upload is a change, like a push: its bytes go to a quorum or a bucket before the vote."""
 
-import asyncio
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
 from contextlib import closing, suppress
@@ -10,7 +9,7 @@ from hashlib import sha256
 
 from node.access.rules import Credential, Right
 from node.common.concurrency_limiter import ConcurrencyLimiter
-from node.ports.errors import BucketFailed, DiskFailed, DiskFull, FileRefused, FileTooLarge, NodeError, QuotaExceeded
+from node.ports.errors import DiskFailed, DiskFull, FileTooLarge, NodeError, QuotaExceeded
 from node.ports.large_files import Bucket
 from node.ports.objects import Spool, Stored
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -19,7 +18,7 @@ from node.protocol.model.ids import Digest, RepoId
 from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LargeFile, LfsUpdate
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.replica.parts import ClusterView, Environment, Storage
+from node.replica.parts import Environment, Storage
 from node.replica.transfer.file_copies import FileCopies
 from node.replica.transfer.relay import NoQuorum, Relays
 from node.service.access.authorizer import Access
@@ -32,8 +31,6 @@ from node.service.write.writes import Writes
 UPLOADS_MAX, UPLOADS_EACH_MAX, UPLOADS_WAITING_MAX = 32, 16, 128
 UPLOAD_WAIT_S = 20.0
 """How long an upload waits for its turn. git-lfs gives up after 30 s of silence."""
-CHECK_S, RECHECK_S = 30.0, 5.0
-"""The intervals between checks of the bucket: ``CHECK_S`` while it works, and ``RECHECK_S`` while it is failing."""
 PIECE_BYTES = 256 * 1024
 FILES_MAX = 500_000
 """The maximum number of large files in one repository. Their list is held in memory while the repository is in use."""
@@ -46,7 +43,6 @@ class LargeFileService:
         self,
         env: Environment,
         storage: Storage,
-        cluster: ClusterView,
         files: FileCopies,
         relays: Relays,
         bucket: Bucket | None,
@@ -58,7 +54,7 @@ class LargeFileService:
     ) -> None:
         self.relatives = relatives
         self._quotas = quotas
-        self._env, self._storage, self._cluster, self._files = env, storage, cluster, files
+        self._env, self._storage, self._files = env, storage, files
         self._relays = relays
         self._bucket = bucket
         self._disk = disk
@@ -195,26 +191,6 @@ class LargeFileService:
     def download(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
         """Streams a file. It must be listed in a repository readable by the client (L3). The iterator raises ``NodeError``."""
         return in_bucket.read(self._bucket, file, offset) if file.upload else self._files.read(file, offset)
-
-    async def unneeded(self, prefix: str, *, delete: bool) -> Sequence[LargeFile]:
-        """Returns the unreferenced files in the bucket that have this prefix. Every node must be reachable.
-
-        Raises:
-            ReadUnavailable, BucketFailed, FileRefused.
-        """
-        if self._bucket is None:
-            raise FileRefused("nothing to prune: this node has no lfs_store, and large files on disk are removed automatically")
-        found = await in_bucket.unneeded(self._env, self._storage, self._cluster, self._bucket, prefix)
-        for file in found if delete else ():
-            await self._bucket.delete(file)
-        return found
-
-    async def check_bucket(self) -> None:
-        """Checks the bucket periodically until cancelled, so that /health also reports keys that are revoked after startup."""
-        while self._bucket is not None:
-            with suppress(BucketFailed):
-                await self._bucket.check()
-            await asyncio.sleep(RECHECK_S if self._bucket.problem else CHECK_S)
 
 
 async def _spooled(spool: Spool, size_bytes: int) -> AsyncIterator[bytes]:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Collection
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from hashlib import sha256
 
 import structlog
@@ -26,6 +26,8 @@ LOOKUPS_MAX = 16
 """The maximum number of concurrent requests to the bucket for one batch."""
 LOOKUP_S = 20.0
 """The timeout for a whole batch of lookups. git-lfs gives up after 30 s."""
+CHECK_S, RECHECK_S = 30.0, 5.0
+"""The intervals between checks of the bucket: ``CHECK_S`` while it works, and ``RECHECK_S`` while it is failing."""
 
 log = structlog.get_logger()
 
@@ -119,6 +121,29 @@ def _generation(config: Config, storage: Storage, prefix: str) -> str:
         raise ReadUnavailable(f"{config.me} is still restoring its repositories")
     epoch = storage.journal.epochs.epoch
     return f"{epoch.incarnation}.{epoch.boot}.{epoch.boot_id}.{storage.journal.files_removed.get(prefix, 0)}"
+
+
+class BucketUpkeep:
+    """Watches this node's bucket, if it has one, and prunes it."""
+
+    def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, bucket: Bucket | None) -> None:
+        self._env, self._storage, self._cluster, self._bucket = env, storage, cluster, bucket
+
+    async def watch(self) -> None:
+        """Checks the bucket periodically until cancelled, so that /health also reports keys that are revoked after startup."""
+        while self._bucket is not None:
+            with suppress(BucketFailed):
+                await self._bucket.check()
+            await asyncio.sleep(RECHECK_S if self._bucket.problem else CHECK_S)
+
+    async def prune(self, prefix: str, *, delete: bool) -> list[LargeFile]:
+        """Returns the ``unneeded`` files with this prefix. Raises ``ReadUnavailable``, ``BucketFailed`` or ``FileRefused``."""
+        if self._bucket is None:
+            raise FileRefused("nothing to prune: this node has no lfs_store, and large files on disk are removed automatically")
+        found = await unneeded(self._env, self._storage, self._cluster, self._bucket, prefix)
+        for file in found if delete else ():
+            await self._bucket.delete(file)
+        return found
 
 
 async def unneeded(env: Environment, storage: Storage, cluster: ClusterView, bucket: Bucket, prefix: str) -> list[LargeFile]:

@@ -1,8 +1,10 @@
-"""One line of a push, as the client sent it."""
+"""A push as its sender asked for it, before any check."""
 
+from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
 
-from node.protocol.model.ids import ZERO_OID, Oid
+from node.protocol.model.ids import ZERO_OID, Oid, TxnId
+from node.protocol.model.names import RepositoryName
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,3 +19,29 @@ class Command:
     @property
     def deletes(self) -> bool:
         return self.new == ZERO_OID
+
+
+@dataclass(frozen=True, slots=True)
+class PushRequest:
+    """A push's commands, its pack, and how the sender wants them handled."""
+
+    name: RepositoryName
+    commands: Sequence[Command]
+    pack: AsyncIterator[bytes]
+    """It might not be read to its end, and is ``EMPTY_PACK`` if the client sends none."""
+    atomic: bool = False
+    shallow: Sequence[Oid] = ()
+    """The commits at which the client's history is cut off."""
+    options: Sequence[bytes] = ()
+    """The values of ``git push -o``."""
+    progress: Callable[[str], None] = lambda line: None
+    say: Callable[[str], None] = lambda text: None
+    """Receives warnings and the output of ``Config.pre_receive``, whereas ``progress`` receives periodic status lines."""
+    key: str | None = None
+    """The idempotency key."""
+    stores: Oid | None = None
+    """In a push without commands, an object of the pack that is kept as if a ref to it had just been deleted (K3)."""
+    txn: TxnId | None = None
+    """An ID chosen by a forwarding node, which reports it to the client if this node stops answering."""
+    source_bytes: int = 0
+    """See ``ObjectStore.receive``."""

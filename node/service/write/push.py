@@ -9,6 +9,8 @@
     point      the repository has the large files that the push needs (L4)  ``lfs_pointers.py``
     submit     copy large packs to a quorum (O3), let the coordinator decide
 
+The ``Pusher`` says which refs the sender may name, and which rules and quotas apply to it.
+
 If a step refuses a command, the other commands continue, unless the push is atomic. Before ``submit``, nothing is visible or
 sent, and a client that disconnects leaves nothing behind. From then on the outcome does not depend on the client.
 
@@ -16,16 +18,13 @@ The right to push is checked three times: before anything is read from the clien
 prolong; and when the push reaches the front of the queue.
 """
 
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
 from node.access.records import REGISTER
-from node.access.rules import Credential, Right
-from node.catalog.repositories import Resolved
-from node.maintenance.housekeeping.gc_roots import STORED_PREFIX
+from node.maintenance.housekeeping.gc_roots import root_key
 from node.maintenance.repair.read_repair import ReadRepair
-from node.peers.catalog import Catalog
 from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, NodeError, PackRefused, QuotaExceeded
 from node.ports.objects import EMPTY_PACK, Quarantine
 from node.ports.system import Clock
@@ -33,26 +32,22 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.features import Feature
 from node.protocol.messages import inline_bytes_max
 from node.protocol.model.change import ChangeKind, RefUpdate, Request
-from node.protocol.model.ids import ZERO_OID, Digest, Oid, RefName, TxnId
-from node.protocol.model.metadata_refs import METADATA_PREFIX, RESTORE_OPTION, feature_of, is_metadata
+from node.protocol.model.ids import Digest, RefName, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import MARKED_MEANWHILE, Register, other_format
 from node.protocol.repack import size_of
-from node.protocol.unset import UNSET, Unset
 from node.replica.host import ReplicaHost
 from node.replica.parts import Environment, Storage
 from node.replica.registry import Registry
 from node.replica.transactions.times import Stopwatch
 from node.replica.transfer.distribute import Distributor
-from node.service.access.authorizer import Access
 from node.service.disk import Disk
 from node.service.read.reads import Reads
-from node.service.write.bad_refs import select
-from node.service.write.command import Command
-from node.service.write.lfs_pointers import OPTION, Adopter, lacking_files, looks_like_a_move, refusal, warning
-from node.service.write.protection import Protector, Refusals
-from node.service.write.pusher import ClientPusher, InternalPusher, Pusher
+from node.service.write.command import PushRequest
+from node.service.write.lfs_pointers import Adopter, lacking_files, looks_like_a_move, refusal, warning
+from node.service.write.protection import Refusals
+from node.service.write.pusher import Pusher
 from node.service.write.quotas import QuotaService
 from node.service.write.revalidation import Revalidation
 from node.service.write.writes import Writes
@@ -64,28 +59,6 @@ BUFFERED_BYTES_MAX = 64 * 1024
 streamed to git. This limit does not decide whether a pack is sent to peers inline: the size of git's output does (O1)."""
 
 
-@dataclass(frozen=True, slots=True)
-class PushRequest:
-    """What the client sent. ``Pushes.push`` describes the fields."""
-
-    name: RepositoryName
-    commands: Sequence[Command]
-    pack: AsyncIterator[bytes]
-    atomic: bool = False
-    shallow: Sequence[Oid] = ()
-    options: Sequence[bytes] = ()
-    progress: Callable[[str], None] = lambda line: None
-    key: str | None = None
-    stores: Oid | None = None
-    access_version: int | Unset = UNSET
-    """See ``Request.access_version``."""
-    by: Credential | None = None
-    """The client's credential, or ``None`` for an internal push. Large files are reused only from repositories it may read."""
-    say: Callable[[str], None] = lambda text: None
-    source_bytes: int = 0
-    """See ``ObjectStore.receive``."""
-
-
 @dataclass(slots=True)
 class _Push:
     """The state of one push. Each step of ``Pushes`` updates it."""
@@ -94,13 +67,12 @@ class _Push:
     pusher: Pusher
     revalidation: Revalidation
     txn: TxnId
+    """A resubmission gets a new ID, unless a forwarding node has chosen this one."""
     updates: Sequence[RefUpdate]
     """The ref updates that have passed all checks so far."""
     refusals: Refusals
     watch: Stopwatch
     object_format: ObjectFormat
-    forwarded: bool = False
-    """Whether the push was forwarded. The forwarding node may report ``txn`` to the client, so a resubmission keeps that ID."""
     head: RefName | None = None
     """The default branch at the time when the protection rules were applied."""
     deleted_at_version: int = 0
@@ -126,97 +98,47 @@ class Pushes:
         self,
         env: Environment,
         storage: Storage,
-        catalog: Catalog,
         registry: Registry,
         distributor: Distributor,
         disk: Disk,
         read_repair: ReadRepair,
         reads: Reads,
         writes: Writes,
-        access: Access,
         quotas: QuotaService,
         files: Adopter,
     ) -> None:
-        self._files = files
-        self._quotas = quotas
-        self._access = access
-        self.protector = Protector(env.config, registry, access)
-        self._env, self._storage, self._catalog = env, storage, catalog
-        self._registry = registry
-        self._reads = reads
-        self._writes = writes
+        self._env, self._storage, self._registry = env, storage, registry
         self._distributor = distributor
-        self._read_repair = read_repair
         self._disk = disk
+        self._read_repair = read_repair
+        self._reads, self._writes = reads, writes
+        self._quotas = quotas
+        self._files = files
 
-    async def push(
-        self,
-        name: RepositoryName,
-        commands: Sequence[Command],
-        pack: AsyncIterator[bytes],
-        *,
-        by: Credential,
-        atomic: bool = False,
-        shallow: Sequence[Oid] = (),
-        options: Sequence[bytes] = (),
-        progress: Callable[[str], None] = lambda line: None,
-        say: Callable[[str], None] = lambda text: None,
-        key: str | None = None,
-        stores: Oid | None = None,
-        txn: TxnId | None = None,
-    ) -> Outcome:
-        """Handles a push, from the first byte of its pack to its outcome. ``pack`` might not be read to its end, and is
-        ``EMPTY_PACK`` if the client sends none. ``shallow`` lists the commits at which the client's history is cut off.
-        ``options`` come from ``git push -o``. ``progress`` receives periodic status lines, and ``say`` receives the output of
-        ``Config.pre_receive``. ``key`` is the idempotency key. In a push without commands, ``stores`` names an object
-        of the pack, which is kept as if a ref to it had just been deleted (K3). ``txn`` is an ID chosen by a forwarding node,
-        which reports it to the client if this node stops answering.
+    async def run(self, request: PushRequest, pusher: Pusher) -> Outcome:
+        """Runs a push. The sender must already have passed the first access check.
 
         Raises (nothing is written in these cases):
             PackRefused: in git's own words.
             DiskRefused: this node's disk has no room, or has failed.
-            AccessRefused: ``by`` may not push here.
+            AccessRefused: the sender may not push here.
             Busy: too many pushes are under way.
             ReadUnavailable: this node's copy is damaged and cannot be repaired in time, or this node is not a member now.
-            Exceptions from ``pack`` propagate.
+            Exceptions from ``request.pack`` propagate.
         """
-        pusher = ClientPusher(self._access, self.protector, name, by, say)
-        await pusher.admit()
-        version: int | Unset = UNSET
-        if isinstance(name, Resolved) and name.outpost and self._storage.journal.levels.current.allows(Feature.ACCESS_VERSIONS):
-            version = self._catalog.version  # there must be no await between the access check and this line
-        request = PushRequest(name, commands, pack, atomic, shallow, options, progress, key, stores, version)
-        if RESTORE_OPTION in options:
-            return await self._restore_metadata(request, by, txn)
-        return await self.run(replace(request, by=by, say=say), pusher, txn)
-
-    async def _restore_metadata(self, request: PushRequest, by: Credential, txn: TxnId | None) -> Outcome:
-        """Lets ``gitquorum restore`` create the refs that store statuses and releases. Moving or deleting a ref is refused."""
-        admit, active = partial(self._access.require, by, Right.ADMIN), self._storage.journal.levels.current.active
-        actor = (await admit()).name
-        reason = feature_of([command.ref for command in request.commands]).refusal("restoring statuses and releases", active)
-        if not reason and not all(is_metadata(command.ref) and command.old == ZERO_OID for command in request.commands):
-            reason = f"a push with the option {RESTORE_OPTION.decode()} may only create refs below {METADATA_PREFIX}"
-        if reason:
-            return _rejected(txn or self._env.entropy.txn_id(), {RefName(each.ref): reason for each in request.commands})
-        return await self.run(request, InternalPusher(actor, admit), txn)
-
-    async def run(self, request: PushRequest, pusher: Pusher, txn: TxnId | None = None) -> Outcome:
-        """Runs a push. The sender must already have passed the first access check."""
-        forwarded, txn = txn is not None, txn or self._env.entropy.txn_id()
-        client = type(pusher) is ClientPusher
-        updates, refusals = select(request.commands, self._storage.journal.levels.current.active, client=client)
-        if not (updates or request.stores) or (request.atomic and refusals):
+        txn = request.txn or self._env.entropy.txn_id()
+        updates, refusals = pusher.select(request.commands, self._storage.journal.levels.current.active)
+        if _nothing_left(request, updates, refusals):
             return _rejected(txn, refusals)
 
         replica = await self._admit(request.name)
         revalidation = Revalidation(self._reads, self._read_repair, request.name, replica.applied_register)
         object_format = updates[0].object_format if updates else ObjectFormat.of(request.stores or "")
-        push = _Push(request, pusher, revalidation, txn, updates, refusals, Stopwatch("judge", 0.0), object_format, forwarded)
+        push = _Push(request, pusher, revalidation, txn, updates, refusals, Stopwatch("judge", 0.0), object_format)
         if await self._refuses_format(push):
             await revalidation.moved()  # this node may still have an earlier repository of the same name
             if reason := await self._refuses_format(push):
-                return replace(_rejected(txn, refusals | {update.ref: reason for update in updates}), reason=reason)
+                return _rejected(txn, refusals | {update.ref: reason for update in updates}, reason)
         try:
             quarantine = await self._receive(push)
         except PackRefused:
@@ -225,9 +147,9 @@ class Pushes:
         async with quarantine:
             await pusher.admit()
             await self._examine(push, quarantine)
-            if not (push.updates or request.stores) or (request.atomic and push.refusals):
+            if _nothing_left(request, push.updates, push.refusals):
                 return _rejected(txn, push.refusals)
-            if client and self._quotas.limits(request.name.key):
+            if pusher.obeys_quotas and self._quotas.limits(request.name.key):
                 return await self._decide_within_quotas(push, quarantine)
             return await self._decide(push, quarantine)
 
@@ -242,14 +164,12 @@ class Pushes:
         return replica
 
     async def _refuses_format(self, push: _Push) -> str:
-        """Returns the reason for refusing the push's object format, or an empty string. Clients cannot choose the format of a
-        repository that has an outpost, because the home and the outpost could end up with different formats."""
+        """Returns the reason for refusing the push's object format, or an empty string."""
         name, level = push.request.name, self._storage.journal.levels.current.active
         register = (await self._registry.get(name.key)).register
         if push.object_format is register.object_format:
             return ""
-        has_outpost = isinstance(name, Resolved) and (name.has_outposts or name.outpost is not None)
-        if (register.exists and not register.takes_any_format) or (has_outpost and push.request.by is not None):
+        if (register.exists and not register.takes_any_format) or not push.pusher.may_choose_format:
             return other_format(register.object_format, push.object_format)
         return Feature.SHA256.refusal("a SHA-256 repository", level)
 
@@ -306,7 +226,7 @@ class Pushes:
         if faults and await push.revalidation.recover_from("; ".join(faults.values())):
             fitting, faults = await quarantine.examine(push.updates)
         refusals = {ref: f"{reason}{push.revalidation.lag_note}" for ref, reason in faults.items()}
-        if fitting or (push.request.stores and not push.request.by):  # an outpost's partial transfer needs large files too
+        if fitting or push.request.stores:
             barred, _, push.head = await push.pusher.protect(fitting, quarantine, push.revalidation)
             refusals |= barred
         push.updates = [update for update in fitting if update.ref not in refusals]
@@ -320,7 +240,7 @@ class Pushes:
             push.refusals |= {update.ref: str(error) for update in push.updates if not update.deletes}
             push.updates = [update for update in push.updates if update.deletes]
             if not push.updates or (push.request.atomic and push.refusals):
-                return replace(_rejected(push.txn, push.refusals), reason=str(error))
+                return _rejected(push.txn, push.refusals, str(error))
             await quarantine.discard()
             async with await self._quarantine(push, EMPTY_PACK, None) as empty:
                 return await self._decide(push, empty)
@@ -334,16 +254,16 @@ class Pushes:
                 await self._complete(push, quarantine)
             if (lacking := await self._lacking_files(push, quarantine)) and push.has_files:
                 lacks = refusal(lacking) + push.revalidation.lag_note
-                rejected = _rejected(push.txn, push.refusals | {update.ref: lacks for update in push.updates})
-                return rejected if push.updates else replace(rejected, reason=lacks)
+                refusals = push.refusals | {update.ref: lacks for update in push.updates}
+                return _rejected(push.txn, refusals, "" if push.updates else lacks)
             outcome = await self._submit(push, quarantine, again=attempt > 0)
             if lacking and outcome.kind in (OutcomeKind.COMMITTED, OutcomeKind.UNKNOWN):
                 push.request.say(warning(lacking, push.request.name))
             if outcome.kind is not OutcomeKind.REJECTED or outcome.reason != MARKED_MEANWHILE or attempt == MARKS_MAX - 1:
                 break
-            if push.forwarded:
+            if push.request.txn:
                 await self._writes.reopen(push.txn)
-            push.unswept, push.txn = True, push.txn if push.forwarded else self._env.entropy.txn_id()
+            push.unswept, push.txn = True, push.request.txn or self._env.entropy.txn_id()
             push.watch = Stopwatch("judge", self._env.clock.now())
         if push.refusals:
             outcome = replace(outcome, rejections=(*push.refusals.items(), *outcome.rejections))
@@ -353,8 +273,8 @@ class Pushes:
 
     async def _lacking_files(self, push: _Push, quarantine: Quarantine) -> set[Digest]:
         """Returns the push's large files that are neither in this repository nor in a related one the client may read (L4)."""
-        name, by = push.request.name, push.request.by
-        if OPTION in push.request.options or not (push.has_files or by):
+        name, by = push.request.name, push.pusher.by
+        if push.pusher.may_lack_files or not (push.has_files or by):
             return set()
         adopt = partial(self._files.adopt, by=by) if by else None
         try:
@@ -380,11 +300,7 @@ class Pushes:
 
     async def _submit(self, push: _Push, quarantine: Quarantine, *, again: bool) -> Outcome:
         name, atomic, watch = push.request.name, push.request.atomic, push.watch
-        key = push.request.key
-        # This key makes the object a garbage collection root. It needs a pack, because voters check the sweep mark only for
-        # requests with packs or updates. It needs cluster level 2, because older nodes would not find the root.
-        if push.request.stores and quarantine.packs and self._storage.journal.levels.current.allows(Feature.STORED_OBJECTS):
-            key = STORED_PREFIX + push.request.stores
+        level = self._storage.journal.levels.current.active
         request = Request(
             push.txn,
             push.pusher.actor,
@@ -392,10 +308,10 @@ class Pushes:
             self._env.clock.wall_ms(),
             tuple(push.updates),
             packs=quarantine.packs,
-            key=key,
+            key=root_key(push.request.stores, quarantine.packs, level) or push.request.key,
             marked=push.marked,
             dropped=push.dropped,
-            access_version=push.request.access_version,
+            access_version=push.pusher.access_version,
         )
         watch.enter("stage", self._env.clock.now())
         small = {pack.sha256: pack for pack in quarantine.inline}
@@ -446,8 +362,12 @@ class _Arriving(AsyncIterator[bytes]):
         return chunk
 
 
-def _rejected(txn: TxnId, refusals: Refusals) -> Outcome:
-    return Outcome(OutcomeKind.REJECTED, txn, rejections=tuple(refusals.items()), sent=False)
+def _nothing_left(request: PushRequest, updates: Sequence[RefUpdate], refusals: Refusals) -> bool:
+    return not (updates or request.stores) or (request.atomic and bool(refusals))
+
+
+def _rejected(txn: TxnId, refusals: Refusals, reason: str = "") -> Outcome:
+    return Outcome(OutcomeKind.REJECTED, txn, reason=reason, rejections=tuple(refusals.items()), sent=False)
 
 
 async def as_stream(pack: bytes) -> AsyncIterator[bytes]:

@@ -1,70 +1,81 @@
-"""The sender of a push: whether it may write, and which protection rules apply to it."""
+"""The sender of a push. ``push.py`` takes the same steps for every sender, and asks the ``Pusher`` about what differs."""
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
 
 from node.access.rules import Credential, Decision, Right, Ruling, Who
+from node.catalog.repositories import has_other_end
 from node.ports.errors import AccessRefused
 from node.ports.objects import Quarantine
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
-from node.protocol.model.names import RepositoryName
+from node.protocol.unset import UNSET, Unset
 from node.service.access.authorizer import Access
-from node.service.write.protection import ProtectionVerdict, Protector
+from node.service.write.bad_refs import select
+from node.service.write.command import Command, PushRequest
+from node.service.write.lfs_pointers import OPTION
+from node.service.write.protection import ProtectionVerdict, Protector, Refusals
 from node.service.write.revalidation import Revalidation
 from node.service.write.writes import Admit
 
 
-class ClientPusher:
-    """The client that is sending a push, with its credential."""
+class Pusher:
+    """The node itself, pushing on behalf of ``actor``. It may write hidden refs, and is exempt from quotas and protection."""
 
-    def __init__(
-        self, access: Access, protector: Protector, name: RepositoryName, by: Credential, say: Callable[[str], None]
-    ) -> None:
-        self._access = access
-        self._protector = protector
-        self._name = name
-        self._by = by
-        self._say = say
-        self._who: Who | None = None
-        self._judged: ProtectionVerdict | None = None
+    by: Credential | None = None
+    """The client's credential. Large files are reused only from repositories that it may read."""
+    access_version: int | Unset = UNSET
+    """See ``Request.access_version``."""
+    obeys_quotas = False
+    may_choose_format = True
+    """Whether the first push may choose the repository's object format."""
+    may_lack_files = False
+    """Whether the push may point to large files that the repository lacks (L4)."""
 
-    @property
-    def actor(self) -> str:
-        assert self._who is not None, "admit comes first"
-        return self._who.name
+    def __init__(self, actor: str, admit: Admit) -> None:
+        self.actor, self.admit = actor, admit
 
-    async def admit(self) -> Who:
-        """Raises ``AccessRefused`` if the client may no longer write, or if the rules have changed since ``protect`` ran."""
-        who = await self._access.require(self._by, Right.WRITE, self._name.key)
-        if self._judged is not None and self._judged.grounds != self._protector.grounds(self._name, who):
-            reason = "the protection rules for these refs changed while the push was waiting: push again"
-            raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
-        if self._who is None:
-            self._who = who
-        return who
+    def select(self, commands: Sequence[Command], level: int) -> tuple[Sequence[RefUpdate], Refusals]:
+        return select(commands, level, client=False)
 
     async def protect(
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
     ) -> ProtectionVerdict:
-        assert self._who is not None, "admit comes first"
-        if any(update.ref.startswith(INCOMPLETE_PREFIXES) for update in updates):  # admins only: these refs block every fetch
-            await self._access.require(self._by, Right.ADMIN, self._name.key)
-        self._judged = await self._protector.judge(self._name, self._who, self._say, updates, quarantine, revalidation)
-        return self._judged
-
-
-@dataclass(frozen=True, slots=True)
-class InternalPusher:
-    """The node itself as a pusher. It writes access records on behalf of a user, and is exempt from branch protection."""
-
-    actor: str
-    admit: Admit
-
-    async def protect(
-        self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
-    ) -> ProtectionVerdict:
+        """Judges the valid updates. There are none if the push only stores an object."""
         return ProtectionVerdict({}, None, None)
 
 
-Pusher = ClientPusher | InternalPusher
+class ClientPusher(Pusher):
+    """A client whose credential ``by`` has just been admitted as ``who``."""
+
+    by: Credential
+    obeys_quotas = True
+
+    def __init__(self, access: Access, protector: Protector, request: PushRequest, by: Credential, who: Who) -> None:
+        self._access, self._protector = access, protector
+        self._name, self._say = request.name, request.say
+        self.actor, self.by, self._who = who.name, by, who
+        self.may_choose_format = not has_other_end(
+            request.name
+        )  # a home and its outpost must not end up with different formats
+        self.may_lack_files = OPTION in request.options
+        self._judged: ProtectionVerdict | None = None
+
+    async def admit(self) -> None:
+        """Raises ``AccessRefused`` if the client may no longer write, or if the rules have changed since ``protect`` ran."""
+        who = await self._access.require(self.by, Right.WRITE, self._name.key)
+        if self._judged is not None and self._judged.grounds != self._protector.grounds(self._name, who):
+            reason = "the protection rules for these refs changed while the push was waiting: push again"
+            raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
+
+    def select(self, commands: Sequence[Command], level: int) -> tuple[Sequence[RefUpdate], Refusals]:
+        return select(commands, level, client=True)
+
+    async def protect(
+        self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
+    ) -> ProtectionVerdict:
+        if not updates:
+            return ProtectionVerdict({}, None, None)
+        if any(update.ref.startswith(INCOMPLETE_PREFIXES) for update in updates):  # admins only: these refs block every fetch
+            await self._access.require(self.by, Right.ADMIN, self._name.key)
+        self._judged = await self._protector.judge(self._name, self._who, self._say, updates, quarantine, revalidation)
+        return self._judged

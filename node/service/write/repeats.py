@@ -17,7 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from node.access.rules import Credential
-from node.catalog.repositories import Listing, Resolved, requested_name
+from node.catalog.repositories import Listing, Resolved, has_other_end, requested_name
 from node.ports.errors import Busy, NodeError, ReadUnavailable, StorageError, TransportError
 from node.ports.journal import Journal
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -244,14 +244,14 @@ class Repeats:
                 raise ReadUnavailable("an identical push was committed before")
             version = search.found[0].change.position.version
             remembered = all(report and report.forgotten_to < version for report in reports)
-            if not (remembered and search.same_voters) or _has_other_end(arrival.name):
+            if not (remembered and search.same_voters) or has_other_end(arrival.name):
                 return _unknown(f"an identical push was committed as version {version}, and its refs were moved back")
             if not shown:
                 return None  # this client pushes without reading the refs, so its silence proves nothing
         if search.found is None:
             return None
         entry, request = search.found
-        if _has_other_end(arrival.name):  # the other end may have moved the refs back, and advertised them for a new push
+        if has_other_end(arrival.name):  # the other end may have moved the refs back, and advertised them for a new push
             return _unknown(f"an identical push was committed as version {entry.change.position.version}")
         outcome = await self._as_committed(arrival.name, entry, request.txn)
         reasons, written = dict(outcome.rejections), {update.ref for update in request.updates}
@@ -334,18 +334,13 @@ def _has_new_value(arrival: Arrival, register: Register) -> bool:
     return any(_value(register, command.ref) == command.new for command in arrival.commands)
 
 
-def _has_other_end(name: RepositoryName) -> bool:
-    """Whether an outpost or its home serves the same name, with other voters and another history."""
-    return isinstance(name, Resolved) and (name.has_outposts or name.outpost is not None)
-
-
 def _may_be_elsewhere(arrival: Arrival, reports: Sequence[PushReport | None], register: Register) -> bool:
     """Whether an earlier copy may have reached another repository, which alone knows its key. That is the other end of an
     outpost, or the previous holder of the name."""
     name = arrival.name
     if not isinstance(name, Resolved):
         return False
-    if _has_other_end(name) and _has_new_value(arrival, register):
+    if has_other_end(name) and _has_new_value(arrival, register):
         return True
     return name.key != name.asked.key and all(report and not report.advertised for report in reports)
 

@@ -17,8 +17,9 @@ from node.protocol.model.ids import TxnId
 from node.protocol.model.names import HIDDEN_PREFIX, RepositoryName
 from node.protocol.model.register import Register
 from node.service.read.inspector import Inspector
-from node.service.write.command import Command
-from node.service.write.push import Pushes, as_stream
+from node.service.write.client_pushes import ClientPushes
+from node.service.write.command import Command, PushRequest
+from node.service.write.push import as_stream
 
 VERSIONS_PER_READ = 128
 VERSIONS_MAX, UPDATES_MAX = 4096, 50_000
@@ -82,9 +83,9 @@ def _entries_of(change: Change, ref: str) -> Iterator[ReflogEntry]:
 
 
 async def restore_ref(
-    pushes: Pushes, name: RepositoryName, update: RefUpdate, by: Credential, txn: TxnId | None = None
+    pushes: ClientPushes, name: RepositoryName, update: RefUpdate, by: Credential, txn: TxnId | None = None
 ) -> Outcome:
-    """Returns a committed, aborted or unknown outcome. Raises ``NotRestored``, and the same errors as ``Pushes.push``."""
+    """Returns a committed, aborted or unknown outcome. Raises ``NotRestored``, and the same errors as ``Pushes.run``."""
     if update.deletes:
         raise NotRestored("the ref has no former value to restore")
     output = ""
@@ -93,10 +94,9 @@ async def restore_ref(
         nonlocal output
         output = (output + text)[:HOOK_OUTPUT_MAX]
 
+    commands = [Command(update.ref, update.old, update.new)]
     try:
-        outcome = await pushes.push(
-            name, [Command(update.ref, update.old, update.new)], as_stream(EMPTY_PACK), by=by, say=keep, txn=txn
-        )
+        outcome = await pushes.push(PushRequest(name, commands, as_stream(EMPTY_PACK), say=keep, txn=txn), by)
     except PackRefused as error:
         raise NotRestored(str(error)) from error
     if outcome.kind is OutcomeKind.REJECTED:

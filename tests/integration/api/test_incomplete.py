@@ -8,7 +8,7 @@ from node.protocol.model.names import RepositoryName
 from node.service.write.command import Command
 from tests.support.asgi import ask
 from tests.support.in_process.patience import _wait_for_records  # noqa: F401
-from tests.support.in_process.runtime import OPERATOR, A, stream
+from tests.support.in_process.runtime import OPERATOR, A, push_to
 from tests.support.in_process.site import site
 from tests.support.in_process.ssh_listener import ssh_site
 from tests.support.values.git import pack_of
@@ -30,7 +30,7 @@ ALLOWED = f"/repos/{WEB}", f"/repos/{WEB}/history", f"/repos/{WEB}/refs?incomple
 async def test_an_incomplete_repository_serves_its_settings_but_not_its_content(tmp_path):
     async def move_mark(old, new):
         command = Command(RefName("refs/gitquorum/incomplete/restore/x"), Oid(old), Oid(new))
-        await web.service.pushes.push(RepositoryName.parse(WEB), [command], stream(pack_of()), by=OPERATOR)
+        await push_to(web.service, RepositoryName.parse(WEB), [command], pack_of(), by=OPERATOR)
 
     async def status(path, method="GET", body=None, media="application/json"):
         headers = {"Host": "localhost", "Authorization": f"Bearer {ada.token}", "Content-Type": media}
@@ -67,6 +67,6 @@ async def test_ssh_clients_are_told_about_oversized_pushes_and_incomplete_reposi
         await here.git("commit", "-m", "noise", cwd=clone)
         assert "gitquorum repo import --update" in (await here.git("push", cwd=clone, ok=False)).err
         mark = Command(RefName("refs/gitquorum/incomplete/import/x"), ZERO_OID, Oid(here.tip))
-        await here.site.service.pushes.push(RepositoryName.parse(WEB), [mark], stream(pack_of()), by=OPERATOR)
+        await push_to(here.site.service, RepositoryName.parse(WEB), [mark], pack_of(), by=OPERATOR)
         for command in (("fetch",), ("archive", "--remote=origin", "main")):
             assert "the repository is incomplete" in (await here.git(*command, cwd=clone, ok=False)).err

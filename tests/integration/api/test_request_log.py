@@ -215,10 +215,10 @@ async def test_push_latency_is_measured_from_the_end_of_the_pack(front: Front, m
     for module in ("api.server.middleware", "api.git.receive_pack"):
         monkeypatch.setattr(f"{module}.monotonic", lambda: now[0])
 
-    async def push(name: Any, commands: Any, pack: Any, *, say: Any, **named: Any) -> Outcome:
-        async for _ in pack:
+    async def push(request: Any, by: Any) -> Outcome:
+        async for _ in request.pack:
             now[0] += 60  # time spent on the client's network
-        say("the answer begins")
+        request.say("the answer begins")
         await asyncio.sleep(0.01)
         now[0] += 0.25
         return outcome(OutcomeKind.COMMITTED)

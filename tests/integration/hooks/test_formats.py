@@ -11,7 +11,7 @@ from node.ports.objects import EMPTY_PACK
 from node.protocol.model.names import RepositoryName
 from node.service.write.command import Command
 from tests.support.in_process.git_node import git
-from tests.support.in_process.runtime import OPERATOR, oid, simulated, stream
+from tests.support.in_process.runtime import OPERATOR, oid, push_to, simulated
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
 from tests.support.waiting import until
@@ -68,8 +68,8 @@ async def test_githubkit_accepts_the_ping_event_and_all_push_events(tmp_path, ca
         push = await event()
         assert (push.forced, push.commits, push.head_commit.id) == (True, [], tip)
 
-        await here.service.pushes.push(
-            RepositoryName("acme", "web"), [Command(tag.ref, tag.after, oid(0))], stream(EMPTY_PACK), by=OPERATOR
+        await push_to(
+            here.service, RepositoryName("acme", "web"), [Command(tag.ref, tag.after, oid(0))], EMPTY_PACK, by=OPERATOR
         )
         assert (await event()).deleted
 

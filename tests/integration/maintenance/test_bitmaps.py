@@ -24,7 +24,7 @@ from node.storage.git.process import GitLimits
 from node.storage.git.read.upload_pack import SETTINGS
 from node.storage.git.store import DiskObjects
 from tests.support.in_process.repacked import files_of, pack_files, push
-from tests.support.in_process.runtime import A, InProcessCluster, stream
+from tests.support.in_process.runtime import A, InProcessCluster, push_to
 from tests.support.values.git import MAIN, NAME, Thing, git, history
 from tests.support.waiting import until
 
@@ -172,9 +172,7 @@ async def test_a_clone_receives_the_base_of_every_delta(tmp_path: Path) -> None:
         words = ["git", "pack-objects", "--revs", "--stdout", "--thin", "--shallow", "--quiet"]
         tips = f"{new}\n" + f"^{old}\n" * (old != ZERO_OID)
         made = await asyncio.to_thread(subprocess.run, words, cwd=work, input=tips.encode(), capture_output=True, check=True)
-        outcome = await cluster[A].service.pushes.push(
-            NAME, [Command(RefName(MAIN), old, new)], stream(made.stdout), by=Credential()
-        )
+        outcome = await push_to(cluster[A].service, NAME, [Command(RefName(MAIN), old, new)], made.stdout)
         assert outcome.kind is OutcomeKind.COMMITTED
         return new
 

@@ -33,7 +33,7 @@ from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from tests.support.in_process import insides
 from tests.support.in_process.repacked import files_of, pack_files, push
-from tests.support.in_process.runtime import A, B, C, InProcessCluster, stream
+from tests.support.in_process.runtime import A, B, C, InProcessCluster, push_to
 from tests.support.values.access import user
 from tests.support.values.git import (
     LARGE_BYTES,
@@ -82,9 +82,7 @@ async def mark(cluster: InProcessCluster, node: NodeId = A, *, now: bool = True)
 
 
 async def create(cluster: InProcessCluster, node: NodeId, ref: RefName, new: Thing, *sent: Thing) -> Outcome:
-    return await cluster[node].service.pushes.push(
-        NAME, [Command(ref, ZERO_OID, new.oid)], stream(pack_of(*sent)), by=Credential()
-    )
+    return await push_to(cluster[node].service, NAME, [Command(ref, ZERO_OID, new.oid)], pack_of(*sent))
 
 
 async def swept(cluster: InProcessCluster) -> set[str]:
@@ -541,9 +539,7 @@ class Client:
     async def _push(self, node: NodeId, what: str, ref: RefName, new: Oid, *sent: Thing) -> bool:
         command = Command(ref, self.refs.get(ref, ZERO_OID), new)
         try:
-            kind = (
-                await self._cluster[node].service.pushes.push(NAME, [command], stream(pack_of(*sent)), by=Credential())
-            ).kind
+            kind = (await push_to(self._cluster[node].service, NAME, [command], pack_of(*sent))).kind
         except PackRefused:
             kind = OutcomeKind.REJECTED
         assert kind in (OutcomeKind.COMMITTED, OutcomeKind.REJECTED)

@@ -16,7 +16,7 @@ from node.protocol.model.ids import ZERO_OID, NodeId
 from node.protocol.model.lfs_pointers import file_named_by
 from node.service.write.command import Command
 from node.storage.git.read import lfs_pointers
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, stream
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, push_to
 from tests.support.values.git import Thing, blob, commit, pack_of, tree
 from tests.support.values.lfs import download, file_of, pointer, upload
 from tests.support.waiting import until
@@ -35,7 +35,7 @@ def pointing(content: bytes, padding: int = 0) -> list[Thing]:
 async def push(cluster: InProcessCluster, node: NodeId, ref: str, things: list[Thing], *options: bytes) -> Outcome:
     old = (await cluster.read(node)).refs.get(ref)
     command = Command(ref, old.oid if old else ZERO_OID, things[-1].oid if things else ZERO_OID)
-    return await cluster[node].service.pushes.push(NAME, [command], stream(pack_of(*things)), by=Credential(), options=options)
+    return await push_to(cluster[node].service, NAME, [command], pack_of(*things), options=options)
 
 
 async def swept(cluster: InProcessCluster, *, now: bool = True) -> None:

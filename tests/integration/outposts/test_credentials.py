@@ -19,7 +19,7 @@ from node.service.admin.access_edits import TokenRequest
 from node.service.write.command import Command
 from tests.integration.outposts.test_reconciler import resolved
 from tests.support.in_process.outposts import WEB, world
-from tests.support.in_process.runtime import OPERATOR, A, stream
+from tests.support.in_process.runtime import OPERATOR, A, push_to
 
 
 async def token(w, name, holder=WEB, *, may="write", days=None, rotate=False, **limits):
@@ -39,9 +39,7 @@ async def push_branches(w, credentials):
     name = service.access.nearest(await resolved(w, w.leader()))
     assert name.outpost
     for branch, by in credentials.items():
-        outcome = await service.pushes.push(
-            name, [Command(f"refs/heads/{branch}", ZERO_OID, w.first)], stream(EMPTY_PACK), by=by
-        )
+        outcome = await push_to(service, name, [Command(f"refs/heads/{branch}", ZERO_OID, w.first)], EMPTY_PACK, by=by)
         assert outcome.kind is OutcomeKind.COMMITTED, outcome
     return outcome.change.requests[0]
 

@@ -23,7 +23,7 @@ from node.protocol.model.names import RepositoryName
 from node.service.write.command import Command
 from tests.support.in_process.insides import registry
 from tests.support.in_process.outposts import MAIN, WEB, world
-from tests.support.in_process.runtime import OPERATOR, A, stream
+from tests.support.in_process.runtime import OPERATOR, A, push_to
 from tests.support.in_process.terminal import Terminal
 
 
@@ -237,9 +237,7 @@ async def test_an_outpost_sends_all_its_pushes_home_before_it_is_removed(tmp_pat
                 return listed
 
             with patch.object(w.cluster[near].runtime.cluster.catalog, "confirm", lagging):
-                late = await service.pushes.push(
-                    routed, [Command("refs/heads/late", ZERO_OID, tip)], stream(EMPTY_PACK), by=OPERATOR
-                )
+                late = await push_to(service, routed, [Command("refs/heads/late", ZERO_OID, tip)], EMPTY_PACK, by=OPERATOR)
             assert (late.kind, w.outpost().state) == (OutcomeKind.REJECTED, "removing")
             await home.names.undelete(WEB, None, by=OPERATOR)
             await service.access.refresh()

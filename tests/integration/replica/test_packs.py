@@ -18,7 +18,7 @@ from node.storage.git.packs.stage import DiskStage
 from node.storage.threads import Threads
 from tests.support.fakes.fakes import pack_of
 from tests.support.in_process.insides import transfers, unanswered
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, simulated, stream
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, push_to, simulated
 from tests.support.waiting import until
 
 COMMITTED, ABORTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED
@@ -161,7 +161,7 @@ async def test_the_pack_of_a_large_atomic_push_is_not_sent_if_one_ref_is_stale()
         commands = [Command(OTHER, ZERO_OID, oid(2)), Command(MAIN, ZERO_OID, oid(2))]
         for atomic, kind in ((True, OutcomeKind.REJECTED), (False, COMMITTED)):
             cluster.network.sent.clear()
-            outcome = await service.pushes.push(NAME, commands, stream(BIG), by=Credential(), atomic=atomic)
+            outcome = await push_to(service, NAME, commands, BIG, atomic=atomic)
             assert outcome.kind is kind
             assert bool(cluster.network.sent[A, "Stage"]) != atomic
             record = await service.outcomes.transaction(outcome.txn, by=Credential())

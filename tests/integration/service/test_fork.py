@@ -14,7 +14,7 @@ from node.service.repositories import fork as forks
 from node.service.repositories.fork import Forked
 from node.service.write.command import Command
 from tests.support.in_process.repacked import push
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, simulated, stream
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, push_to, simulated
 from tests.support.values.git import git, history, pack_of
 from tests.support.values.lfs import download, upload
 from tests.support.waiting import until
@@ -81,7 +81,7 @@ async def test_an_interrupted_fork_can_be_resumed(monkeypatch: pytest.MonkeyPatc
     async with InProcessCluster() as cluster:
         await cluster.create()
         commands = [Command(f"refs/heads/{branch}", ZERO_OID, "1" * 40) for branch in ("main", "x", "y", "z")]
-        await cluster[A].service.pushes.push(NAME, commands, stream(b"pack"), by=Credential())
+        await push_to(cluster[A].service, NAME, commands, b"pack")
 
         def rule(sender: str, to: str, message: object) -> float | None:
             last = isinstance(message, Prepare) and any(update.ref == MAIN for update in message.change.requests[0].updates)

@@ -3,7 +3,6 @@
 import os
 from pathlib import Path
 
-from node.access.rules import Credential
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import (
     INLINE_PACK_BYTES_MAX,
@@ -17,7 +16,7 @@ from node.protocol.messages import (
 from node.protocol.model.ids import ZERO_OID, Digest
 from node.service.write.command import Command
 from tests.support.in_process.levels import at_level_1
-from tests.support.in_process.runtime import A, stream
+from tests.support.in_process.runtime import A, push_to
 from tests.support.values.git import (
     LARGE_BYTES,
     MAIN,
@@ -69,7 +68,7 @@ async def test_a_completed_thin_pack_is_sent_inline_only_from_level_3(tmp_path: 
             else:
                 pack = pack_of(file, root, new)
             command, tip = Command(MAIN, tip.oid if tip else ZERO_OID, new.oid), new
-            outcome = await cluster[A].service.pushes.push(NAME, [command], stream(pack), by=Credential())
+            outcome = await push_to(cluster[A].service, NAME, [command], pack)
             assert outcome.kind is OutcomeKind.COMMITTED, outcome
             sha256 = (await cluster.read(A)).needs(0).packs[-1].sha256
             return [route for route, packs in (("prepare", carried), ("stage", staged)) if sha256 in packs]

@@ -18,7 +18,7 @@ from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from node.service.write.protection import REWINDS_MAX
 from tests.support.in_process.git_node import git
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, simulated, stream
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, push_to, simulated
 from tests.support.values.access import user
 
 COMMITTED, REJECTED = OutcomeKind.COMMITTED, OutcomeKind.REJECTED
@@ -32,7 +32,7 @@ async def push(
     cluster: InProcessCluster, by: Credential, *moves: tuple[str, int, int], node: NodeId = A, atomic: bool = False
 ) -> Outcome:
     commands = [Command(ref, oid(old), oid(new)) for ref, old, new in moves]
-    return await cluster[node].service.pushes.push(NAME, commands, stream(b""), by=by, atomic=atomic)
+    return await push_to(cluster[node].service, NAME, commands, by=by, atomic=atomic)
 
 
 async def edit(cluster: InProcessCluster, patch: dict[str, Any]) -> None:
@@ -166,7 +166,7 @@ async def test_a_user_can_be_disabled_while_a_slow_pre_receive_hook_runs(
 
         async def push(number: int) -> None:
             new = [Command(RefName(f"refs/heads/b{number}"), ZERO_OID, tip)]
-            await service.pushes.push(NAME_OF_EVE, new, stream(whole), by=Credential.of("eve-write"))
+            await push_to(service, NAME_OF_EVE, new, whole, by=Credential.of("eve-write"))
 
         pushes = [asyncio.create_task(push(number)) for number in range(12)]
         await asyncio.sleep(1)

@@ -13,7 +13,7 @@ from node.service.write.command import Command
 from node.service.write.quotas import stored_bytes
 from tests.support.asgi import ask
 from tests.support.cluster.harness import git
-from tests.support.in_process.runtime import A, B, oid, simulated, stream
+from tests.support.in_process.runtime import A, B, oid, push_to, simulated
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
 from tests.support.values.lfs import file_of
@@ -25,7 +25,7 @@ WEB = RepositoryName("bob", "web")
 async def fits(world, name, branch, node=A):
     """Pushes 10 kB, and returns whether the quota allowed it."""
     commands, pack = [Command(f"refs/heads/{branch}", oid(0), oid(1))], Random(branch).randbytes(10_000)
-    outcome = await world[node].service.pushes.push(RepositoryName.parse(name), commands, stream(pack), by=ADA)
+    outcome = await push_to(world[node].service, RepositoryName.parse(name), commands, pack, by=ADA)
     assert outcome.kind is OutcomeKind.COMMITTED or "quota exceeded" in outcome.reason, outcome
     return outcome.kind is OutcomeKind.COMMITTED
 

@@ -22,11 +22,11 @@ from node.protocol.model.ids import ZERO_OID, Ballot, NodeId, RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.service.write.command import Command
-from node.service.write.push import as_stream
 from tests.longruns.crash.subject import Subject
 from tests.longruns.crash.values import NAME, A, B, C, Chain, Packed, packed
 from tests.support.in_process.insides import packing_parts, sweeping
 from tests.support.in_process.repacked import files_of, pack_files
+from tests.support.in_process.runtime import push_to
 from tests.support.values.git import LARGE_BYTES, MEDIUM_BYTES, git
 
 SMALL_BYTES = 2_000
@@ -197,9 +197,7 @@ async def _with_a_deleted_branch(script: Script, node: Subject) -> bool:
         return False
     register = (await node.replica()).register
     ref = next(ref for ref in register.refs if ref != register.head)
-    outcome = await node.runtime.service.pushes.push(
-        NAME, [Command(ref, register.refs[ref].oid, ZERO_OID)], as_stream(EMPTY_PACK), by=Credential()
-    )
+    outcome = await push_to(node.runtime.service, NAME, [Command(ref, register.refs[ref].oid, ZERO_OID)], EMPTY_PACK)
     await node.settle()
     return outcome.kind is OutcomeKind.COMMITTED
 

@@ -47,6 +47,7 @@ from tests.support.fakes.fakes import FakePeers, FakeTransport, LoopClock, Netwo
 from tests.support.fakes.hooks import MemoryMarks
 from tests.support.in_process.insides import breakers, registry
 from tests.support.in_process.messaging import reply_to
+from tests.support.in_process.runtime import push_to
 from tests.support.values.lfs import file_of
 
 Tell = Callable[..., None]
@@ -201,7 +202,7 @@ class Subject:
             register = (await self.replica(name.key)).register
             old = register.refs[ref].oid if ref in register.refs else ZERO_OID
             command = Command(ref, old, pack.tip)
-            outcome = await self.runtime.service.pushes.push(name, [command], _chunks(pack.content), by=Credential())
+            outcome = await push_to(self.runtime.service, name, [command], _chunks(pack.content))
         except NodeError as error:
             tell("no", txn=txn, reason=str(error))
             return False

@@ -235,7 +235,7 @@ class FakeService:
         keeps_from = register.position.version if now else register.deleted_at_version + 1
         return self._write(register, ChangeKind.MARK, actor="anonymous", head=None, key=None, keeps_from=keeps_from)
 
-    async def push(self, name, commands, pack, **_):
+    async def push(self, request, by):
         return self._outcome(OutcomeKind.REJECTED, "missing necessary objects")
 
     def update(self, name: str, updates: Sequence[RefUpdate]) -> Outcome:

@@ -18,9 +18,9 @@ from node.protocol.model.register import Register
 from node.service.read.reads import Consistency
 from node.service.read.shared_answer import Waiting
 from node.service.read.upload_pack import UploadPackRequest
-from node.service.write.command import Command
+from node.service.write.command import Command, PushRequest
 from tests.support.in_process.insides import transactions
-from tests.support.in_process.runtime import A, InProcessCluster, stream
+from tests.support.in_process.runtime import A, InProcessCluster, push_to
 
 
 def git(*arguments: str, cwd: Path | None = None, env: Mapping[str, str] | None = None, stdin: bytes = b"") -> bytes:
@@ -78,7 +78,7 @@ class GitNode:
         lines = git("for-each-ref", "--format=%(objectname) %(refname)", cwd=client).decode().splitlines()
         commands = [Command(ref, ZERO_OID, Oid(oid)) for oid, ref in (line.split(" ") for line in lines)]
         pack = git("pack-objects", "--quiet", "--all", "--revs", "--stdout", cwd=client)
-        outcome = await self.cluster[A].service.pushes.push(RepositoryName.parse(name), commands, stream(pack), by=Credential())
+        outcome = await push_to(self.cluster[A].service, RepositoryName.parse(name), commands, pack)
         assert outcome.kind is OutcomeKind.COMMITTED, outcome
         await self.place(name)
         async with asyncio.timeout(30):
@@ -89,9 +89,9 @@ class GitNode:
         """Waits until changes are written to the repository, because tests inspect its files right after a push."""
         await (await self.cluster[A].replica(RepositoryName.parse(name))).write_out()
 
-    async def push(self, name: RepositoryName, *args: Any, **kwargs: Any) -> Outcome:
-        outcome = await self.pushes.call("push", name, *args, **kwargs)
-        await self.place(str(name))
+    async def push(self, request: PushRequest, by: Credential) -> Outcome:
+        outcome = await self.pushes.call("push", request=request, by=by)
+        await self.place(str(request.name))
         return outcome
 
     async def set_head(self, name: RepositoryName, *args: Any, **kwargs: Any) -> Outcome:

@@ -14,7 +14,7 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
-from tests.support.in_process.runtime import MAIN, OPERATOR, A, InProcessCluster, number, oid, simulated, stream
+from tests.support.in_process.runtime import MAIN, OPERATOR, A, InProcessCluster, number, oid, push_to, simulated
 
 parse = RepositoryName.parse
 
@@ -46,7 +46,7 @@ class Client:
 
     async def push(self, name, new, old=0):
         commands = [Command(MAIN, oid(old), oid(new))]
-        return await self.service.pushes.push(await self.resolve(name), commands, stream(b""), by=self.by)
+        return await push_to(self.service, await self.resolve(name), commands, by=self.by)
 
     async def main(self, name):
         found = await self.resolve(name)

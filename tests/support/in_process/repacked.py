@@ -4,14 +4,13 @@ import os
 from dataclasses import replace
 from pathlib import Path
 
-from node.access.rules import Credential
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import Change, ChangeKind, PackRef
 from node.protocol.model.ids import ZERO_OID, NodeId, RefName
 from node.protocol.model.register import Register
 from node.service.write.command import Command
 from node.storage.git.store import DiskObjects
-from tests.support.in_process.runtime import InProcessCluster, stream
+from tests.support.in_process.runtime import InProcessCluster, push_to
 from tests.support.values.git import MAIN, NAME, Thing, created, history, pack_of, pushed, request
 
 
@@ -46,5 +45,5 @@ def files_of(register: Register) -> set[str]:
 async def push(cluster: InProcessCluster, node: NodeId, ref: str, old: Thing | None, things: list[Thing]) -> None:
     """Moves ``ref`` to the last object in ``things``, or deletes the ref if there are no objects."""
     command = Command(RefName(ref), old.oid if old else ZERO_OID, things[-1].oid if things else ZERO_OID)
-    outcome = await cluster[node].service.pushes.push(NAME, [command], stream(pack_of(*things)), by=Credential())
+    outcome = await push_to(cluster[node].service, NAME, [command], pack_of(*things))
     assert outcome.kind is OutcomeKind.COMMITTED, outcome

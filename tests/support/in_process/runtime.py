@@ -34,7 +34,7 @@ from node.replica.host import ReplicaHost
 from node.runtime import Runtime
 from node.service.cluster.nodes import NodeUpdate
 from node.service.read.reads import Consistency
-from node.service.write.command import Command
+from node.service.write.command import Command, PushRequest
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.lfs.bucket import S3Bucket
@@ -337,7 +337,7 @@ class InProcessCluster:
     ) -> Outcome:
         """Moves ``ref`` from object number ``old`` to ``new``. The number 0 means that the ref does not exist."""
         commands = [Command(ref, oid(old), oid(new))]
-        return await self[node].service.pushes.push(name, commands, stream(content), by=Credential(), progress=progress)
+        return await push_to(self[node].service, name, commands, content, progress=progress)
 
     async def read(
         self,
@@ -374,6 +374,12 @@ def oid(value: int) -> Oid:
 
 def number(value: Oid) -> int:
     return int(value, 16)
+
+
+async def push_to(service, name, commands, pack=b"", *, by=None, **fields) -> Outcome:
+    """Pushes as a client, which is anonymous by default. ``pack`` is bytes or a stream, and ``fields`` go into the request."""
+    request = PushRequest(name, commands, stream(pack) if isinstance(pack, bytes) else pack, **fields)
+    return await service.pushes.push(request, by or Credential())
 
 
 async def stream(content: bytes) -> AsyncIterator[bytes]:

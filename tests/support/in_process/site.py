@@ -21,7 +21,7 @@ from node.service.write.command import Command
 from node.workers.pool import Workers
 from tests.support.asgi import Answer, ask
 from tests.support.in_process.git_node import git
-from tests.support.in_process.runtime import OPERATOR, A, InProcessCluster, stream
+from tests.support.in_process.runtime import OPERATOR, A, InProcessCluster, push_to
 
 HOST = "127.0.0.1:3001"
 BROWSER = {"Host": HOST, "Accept": "text/html,*/*;q=0.8"}
@@ -134,7 +134,7 @@ class WebSite:
         wanted = "".join([*(f"{oid}\n" for oid in new.values()), *(f"^{oid}\n" for oid in old.values())])
         pack = git("pack-objects", "--quiet", "--revs", "--stdout", cwd=client, stdin=wanted.encode())
         commands = [Command(ref, old.get(ref, ZERO_OID), oid) for ref, oid in new.items()]
-        outcome = await self.service.pushes.push(repository, commands, stream(pack), by=by)
+        outcome = await push_to(self.service, repository, commands, pack, by=by)
         assert outcome.kind is OutcomeKind.COMMITTED, outcome
         return outcome
 

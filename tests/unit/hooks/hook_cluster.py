@@ -11,7 +11,7 @@ from node.protocol.model.ids import NodeId, RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import preferred
 from node.service.write.command import Command
-from tests.support.in_process.runtime import OPERATOR, A, InProcessCluster, oid, stream
+from tests.support.in_process.runtime import OPERATOR, A, InProcessCluster, oid, push_to
 from tests.support.values.access import user
 
 TARGET = "https://ci.example.org"
@@ -66,7 +66,7 @@ class HookCluster(InProcessCluster):
         """Moves all ``branches`` forward in one push, and returns the new version of the repository."""
         tips = self._tips
         commands = [Command(RefName(f"refs/heads/{b}"), oid(tips[name, b]), oid(tips[name, b] + 1)) for b in branches]
-        outcome = _committed(await self.service.pushes.push(RepositoryName.parse(name), commands, stream(b""), by=by))
+        outcome = _committed(await push_to(self.service, RepositoryName.parse(name), commands, by=by))
         tips.update((name, branch) for branch in branches)
         return outcome.position.version if outcome.position else 0
 

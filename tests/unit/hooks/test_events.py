@@ -11,7 +11,7 @@ from node.protocol.model.ids import ZERO_OID, RefName
 from node.protocol.model.metadata_refs import RESTORE_OPTION, STATUSES_PREFIX
 from node.protocol.model.names import RepositoryName
 from node.service.write.command import Command
-from tests.support.in_process.runtime import OPERATOR, A, B, oid, simulated, stream
+from tests.support.in_process.runtime import OPERATOR, A, B, oid, push_to, simulated
 from tests.unit.hooks.hook_cluster import ADA, BOB, URL, HookCluster
 
 
@@ -151,7 +151,7 @@ async def test_a_push_is_reported_even_after_many_commit_status_updates(monkeypa
         await world.hook("bob/*")
         for number in range(8):
             command, name = Command(f"{STATUSES_PREFIX}0{number}", ZERO_OID, oid(1)), RepositoryName.parse("bob/web")
-            outcome = await world.service.pushes.push(name, [command], stream(b""), by=OPERATOR, options=[RESTORE_OPTION])
+            outcome = await push_to(world.service, name, [command], by=OPERATOR, options=[RESTORE_OPTION])
             assert outcome.position
         await world.move("bob/web")
         await world.settle(30)

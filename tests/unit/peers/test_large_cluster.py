@@ -14,7 +14,7 @@ from node.service.cluster.nodes import NodeUpdate
 from node.service.write.command import Command
 from tests.support.fakes.fakes import LATENCY_S
 from tests.support.in_process.moves import Placed, node_ids
-from tests.support.in_process.runtime import MAIN, A, oid, simulated, stream
+from tests.support.in_process.runtime import MAIN, A, oid, push_to, simulated
 from tests.unit.hooks.hook_cluster import ADA, HookCluster
 
 BEAT_S, SUSPECT_S = 0.5, 1.5
@@ -217,7 +217,7 @@ async def test_non_voters_get_no_webhook_marks_and_cannot_keep_access_rights_fre
         name = RepositoryName("bob", "web")
         voters = cluster[A].runtime.cluster.catalog.wanted(name.key)
         cluster.network.log.clear()
-        await cluster[voters[0]].service.pushes.push(name, [Command(MAIN, oid(0), oid(1))], stream(b""), by=ADA)
+        await push_to(cluster[voters[0]].service, name, [Command(MAIN, oid(0), oid(1))], by=ADA)
         await cluster.settle(5)
         assert [to for _, _, to in cluster.spans()].count(2) == 1
         assert {to for _, to, message in cluster.network.log if isinstance(message, HookMarks)} == set(voters)

@@ -16,7 +16,7 @@ from node.protocol.model.register import Register
 from node.protocol.recovery.snapshot import Snapshot, proved
 from node.service.write.command import Command
 from tests.support.in_process.levels import at_level_1
-from tests.support.in_process.runtime import NAME, A, simulated, stream
+from tests.support.in_process.runtime import NAME, A, push_to, simulated
 from tests.support.values.journal import MEMBERS, REPO
 
 SHA1, SHA256 = ObjectFormat
@@ -101,8 +101,6 @@ async def test_a_sha256_repository_needs_cluster_level_3():
         with pytest.raises(RecordRefused, match=advice):
             await service.names.create(NAME, by=Credential(), head=None, key=None, object_format=SHA256)
         await service.names.create(NAME, by=Credential(), head=None, key=None, object_format=SHA1)
-        outcome = await service.pushes.push(
-            NAME, [Command("refs/heads/main", ZERO_OID, "1" * 64)], stream(b""), by=Credential()
-        )
+        outcome = await push_to(service, NAME, [Command("refs/heads/main", ZERO_OID, "1" * 64)])
         assert advice in outcome.reason
         assert (await cluster.read(A)).takes_any_format

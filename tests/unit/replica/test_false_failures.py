@@ -4,7 +4,6 @@ import asyncio
 
 import pytest
 
-from node.access.rules import Credential
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import Abort, Prepare, Vote
 from node.protocol.model.change import ChangeKind
@@ -12,7 +11,7 @@ from node.protocol.model.ids import TxnId, as_forwarded
 from node.protocol.model.register import LABELED_MEANWHILE, MARKED_MEANWHILE
 from node.service.routing import RoutedRequest
 from node.service.write.command import Command
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, simulated, stream
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, push_to, simulated
 from tests.support.waiting import until
 from tests.unit.replica.test_records import record_of, vanish
 from tests.unit.replica.test_settling import ABORTED, COMMITTED, UNKNOWN, lose
@@ -23,7 +22,7 @@ TXN = as_forwarded(TxnId("20270101-5d0c41f2a6b97e83c1d4"))
 async def forwarded_push(cluster):
     service = cluster[A].service
     with RoutedRequest(service.routing, via=C):
-        return await service.pushes.push(NAME, [Command(MAIN, oid(0), oid(1))], stream(b""), by=Credential(), txn=TXN)
+        return await push_to(service, NAME, [Command(MAIN, oid(0), oid(1))], txn=TXN)
 
 
 @simulated

@@ -16,7 +16,7 @@ from node.protocol.model.ids import ZERO_OID, NodeId
 from node.replica.messaging import Messaging
 from node.replica.transactions.times import PHASES
 from node.service.write.command import Command
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, simulated
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, push_to, simulated
 
 QUICK = 0.001
 
@@ -169,7 +169,7 @@ async def test_the_upload_time_of_the_client_is_not_counted(size: int) -> None:
 
     async with InProcessCluster() as cluster:
         await ready(cluster)
-        outcome = await cluster[A].service.pushes.push(NAME, [Command(MAIN, ZERO_OID, oid(1))], slowly(), by=Credential())
+        outcome = await push_to(cluster[A].service, NAME, [Command(MAIN, ZERO_OID, oid(1))], slowly())
         phases = (await shown(cluster, outcome))["phases_ms"]
         assert phases["judge"] == 0
         assert (phases["stage"] > 0) == (size > 10), "a large pack is copied before the vote"

@@ -27,7 +27,7 @@ from node.service.admin import access_edits
 from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
-from tests.support.in_process.runtime import MAIN, NAME, OPERATOR, A, B, C, InProcessCluster, oid, simulated
+from tests.support.in_process.runtime import MAIN, NAME, OPERATOR, A, B, C, InProcessCluster, oid, push_to, simulated
 from tests.support.in_process.runtime import stream as pack
 from tests.support.values.access import tokens, user
 from tests.support.waiting import until
@@ -111,10 +111,10 @@ async def test_a_queued_push_is_refused_if_its_user_loses_access() -> None:
         ada = Credential.of("ada-all")
         await cluster[A].service.names.create(NAME, by=ada, head=None, key=None)
         cluster.network.rule = lambda sender, to, message: 0.3 if A in (sender, to) else 0.001
-        ahead = asyncio.create_task(cluster[A].service.pushes.push(NAME, [], pack(b""), by=ada))
+        ahead = asyncio.create_task(push_to(cluster[A].service, NAME, [], pack(b""), by=ada))
         pushes = [
             asyncio.create_task(
-                cluster[A].service.pushes.push(NAME, [Command(f"{MAIN}{n}", oid(0), oid(1))], pack(b"%d" % n), by=ada)  # type: ignore[arg-type]
+                push_to(cluster[A].service, NAME, [Command(f"{MAIN}{n}", oid(0), oid(1))], pack(b"%d" % n), by=ada)
             )
             for n in range(2)
         ]
@@ -332,12 +332,9 @@ async def test_a_queued_push_is_subject_to_newly_added_rules() -> None:
         await make(cluster, str(NAME), "alice-all")
         await edit(cluster, {NAME.key: {"grants": {"bob": "write"}}})
         cluster.network.rule = lambda sender, to, message: 0.3 if A in (sender, to) else 0.001
+        service, bob = cluster[A].service, Credential.of("bob-all")
         pushes = [
-            asyncio.create_task(
-                cluster[A].service.pushes.push(
-                    NAME, [Command(f"{MAIN}{n}", oid(0), oid(1))], pack(b"%d" % n), by=Credential.of("bob-all")
-                )
-            )
+            asyncio.create_task(push_to(service, NAME, [Command(f"{MAIN}{n}", oid(0), oid(1))], pack(b"%d" % n), by=bob))
             for n in range(3)
         ]
         await asyncio.sleep(0.1)
@@ -363,7 +360,7 @@ async def test_a_push_reveals_no_refs_if_its_user_is_disabled_during_the_upload(
                 raise failure
 
         with pytest.raises(AccessRefused):
-            await cluster[A].service.pushes.push(NAME, [Command(MAIN, oid(7), oid(1))], held(), by=Credential.of("alice-all"))
+            await push_to(cluster[A].service, NAME, [Command(MAIN, oid(7), oid(1))], held(), by=Credential.of("alice-all"))
 
 
 @simulated

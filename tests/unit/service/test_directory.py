@@ -13,7 +13,7 @@ from node.service.cluster import nodes
 from node.service.read import directory
 from node.service.routing import Elsewhere, RoutedRequest, require_local
 from node.service.write.command import Command
-from tests.support.in_process.runtime import MAIN, NAME, A, B, InProcessCluster, oid, simulated
+from tests.support.in_process.runtime import MAIN, NAME, A, B, InProcessCluster, oid, push_to, simulated
 
 SEVEN = tuple(f"node-{number}" for number in range(1, 8))
 
@@ -89,7 +89,7 @@ async def test_a_push_survives_the_replacement_of_all_its_voters():
 
         with RoutedRequest(box.service.routing):
             await require_local(NAME.key)
-            outcome = await box.service.pushes.push(NAME, [Command(MAIN, oid(0), oid(1))], slow_pack(), by=Credential())
+            outcome = await push_to(box.service, NAME, [Command(MAIN, oid(0), oid(1))], slow_pack())
         assert outcome.kind is OutcomeKind.COMMITTED
         assert await cluster.main(new[0]) == 1
         await cluster.rebalanced()

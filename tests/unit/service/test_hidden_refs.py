@@ -5,7 +5,7 @@ import pytest
 from node.access.rules import Credential
 from node.protocol.model.ids import ZERO_OID
 from node.service.write.command import Command
-from tests.support.in_process.runtime import MAIN, NAME, OPERATOR, A, InProcessCluster, oid, simulated, stream
+from tests.support.in_process.runtime import MAIN, NAME, OPERATOR, A, InProcessCluster, oid, push_to, simulated
 from tests.support.values.access import user
 
 
@@ -24,7 +24,7 @@ from tests.support.values.access import user
 @simulated
 async def test_only_admins_may_shadow_a_protected_ref(existing, new, refused):
     async def create(ref, by, number=2):
-        return dict((await service.pushes.push(NAME, [Command(ref, ZERO_OID, oid(number))], stream(b""), by=by)).rejections)
+        return dict((await push_to(service, NAME, [Command(ref, ZERO_OID, oid(number))], by=by)).rejections)
 
     async with InProcessCluster(access="tokens") as cluster:
         service = cluster[A].service
@@ -38,6 +38,6 @@ async def test_only_admins_may_shadow_a_protected_ref(existing, new, refused):
         if refused:
             assert f"would hide {existing}" in rejections[new]
             assert not await create(new, OPERATOR)
-            await service.pushes.push(NAME, [Command(new, oid(2), ZERO_OID)], stream(b""), by=OPERATOR)
+            await push_to(service, NAME, [Command(new, oid(2), ZERO_OID)], by=OPERATOR)
             if new.startswith("refs/tags/"):
                 assert not await create(new, Credential.of("bob-all"), 1), "the tip of the branch may be tagged"

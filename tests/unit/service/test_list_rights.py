@@ -13,7 +13,7 @@ from node.protocol.model.ids import ZERO_OID
 from node.service.access.authorizer import EVERYBODY
 from node.service.write.command import Command
 from tests.support.in_process.names import committed
-from tests.support.in_process.runtime import OPERATOR, A, InProcessCluster, simulated, stream
+from tests.support.in_process.runtime import OPERATOR, A, InProcessCluster, push_to, simulated
 from tests.unit.service.test_names import TARGET, WEB, account, with_web
 
 
@@ -22,7 +22,7 @@ async def test_clients_cannot_write_the_repository_list_even_in_an_open_cluster(
     async with with_web(access="open") as (cluster, client):
         removal = Command(entry_tag(WEB), client.service.access.refs[entry_tag(WEB)].oid, ZERO_OID)
         for attempt in (
-            lambda: client.service.pushes.push(REGISTER, [removal], stream(b""), by=client.by),
+            lambda: push_to(client.service, REGISTER, [removal], by=client.by),
             lambda: client.service.writes.mark(REGISTER, by=client.by, now=True),
             lambda: client.create(REGISTER.key),
             lambda: client.delete(REGISTER.key),

@@ -16,7 +16,7 @@ from node.protocol.model.register import preferred
 from node.service.lfs import in_bucket
 from node.service.write.command import Command
 from node.service.write.writes import always
-from tests.support.in_process.runtime import OPERATOR, A, InProcessCluster, oid, simulated, stream
+from tests.support.in_process.runtime import OPERATOR, A, InProcessCluster, oid, push_to, simulated, stream
 from tests.support.values.access import user
 from tests.support.values.lfs import file_of
 from tests.support.waiting import until
@@ -58,7 +58,7 @@ class Placed(InProcessCluster):
     async def branch(self, name, branch, size_bytes=0):
         service, found = await self.at(name)
         pack = stream(Random(name + branch).randbytes(size_bytes))
-        return await service.pushes.push(found, [Command(f"refs/heads/{branch}", oid(0), oid(1))], pack, by=ADA)
+        return await push_to(service, found, [Command(f"refs/heads/{branch}", oid(0), oid(1))], pack, by=ADA)
 
     async def rename(self, name, new):
         service, found = await self.at(name)

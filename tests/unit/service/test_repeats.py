@@ -18,7 +18,7 @@ from node.service.write import repeats
 from node.service.write.command import Command
 from node.service.write.repeats import Arrival, digest_of_client, key_of
 from tests.support.in_process.names import Client, committed
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, simulated, stream
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, push_to, simulated
 from tests.support.waiting import until
 from tests.unit.replica.test_settling import lose
 
@@ -49,7 +49,7 @@ class Cluster(InProcessCluster):
         async def push():
             if before:
                 await before()
-            return await service.pushes.push(arrival.name, commands, stream(b""), by=by, atomic=atomic, key=arrival.key)
+            return await push_to(service, arrival.name, commands, by=by, atomic=atomic, key=arrival.key)
 
         return await service.writes.repeats.once(arrival, push)
 

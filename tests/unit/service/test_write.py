@@ -20,7 +20,7 @@ from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from tests.support.in_process.insides import rows, unanswered
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, simulated, stream
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, push_to, simulated
 
 COMMITTED, ABORTED, UNKNOWN, REJECTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN, OutcomeKind.REJECTED
 LONGEST_S = 2.0 + 0.6 + 0.1
@@ -46,7 +46,7 @@ async def test_a_push_of_many_refs_waits_longer_for_its_votes(refs: int, committ
         await cluster.create()
         cluster.network.rule = lambda sender, to, message: 3.0 if isinstance(message, Vote) else 0.003
         commands = [Command(ref=f"refs/tags/v{number}", old=oid(0), new=oid(1)) for number in range(refs)]
-        outcome = await cluster[A].service.pushes.push(NAME, commands, stream(b"pack"), by=Credential())
+        outcome = await push_to(cluster[A].service, NAME, commands, b"pack")
         assert (outcome.kind is COMMITTED) is committed, outcome.reason
 
 
@@ -221,7 +221,7 @@ async def test_a_journal_is_used_again_after_a_transient_failure() -> None:
             asyncio.get_running_loop().call_later(0.5, lambda: setattr(cluster[A].journal, "failure", None))
             yield b"x"
 
-        await cluster[A].service.pushes.push(NAME, [Command(MAIN, oid(0), oid(1))], pack(), by=Credential())
+        await push_to(cluster[A].service, NAME, [Command(MAIN, oid(0), oid(1))], pack())
         await cluster.settle()
         main = await cluster.main(A)
         assert (await cluster.push(A, 7, main, content=b"y")).kind is COMMITTED
@@ -401,7 +401,7 @@ async def test_the_cost_of_a_push_is_linear_in_the_number_of_its_refs() -> None:
         async def cost(refs: int) -> float:
             commands = [Command(f"refs/tags/{refs}/{number}", oid(0), oid(number)) for number in range(1, refs + 1)]
             began = time.thread_time()
-            outcome = await cluster[A].service.pushes.push(NAME, commands, stream(b""), by=Credential())
+            outcome = await push_to(cluster[A].service, NAME, commands)
             assert outcome.kind is COMMITTED
             return time.thread_time() - began
 

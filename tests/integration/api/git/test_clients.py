@@ -147,7 +147,7 @@ def test_a_shallow_clone_can_push(filled: Server) -> None:
     oid = filled.commit(copy, "from the shallows")
     filled.git("push", "origin", "main", cwd=copy)
     assert filled.refs()["refs/heads/main"] == oid
-    assert len(filled.service.asked["push"]["shallow"]) == 1
+    assert len(filled.service.asked["push"]["request"].shallow) == 1
 
 
 def test_a_chunked_push_is_accepted(server: Server) -> None:

@@ -15,6 +15,7 @@ import pytest
 from api.git import advertise, budget, side_band
 from api.git.pkt import packets, pkt
 from api.git.smart_http import SmartHttp
+from node.access.rules import Credential
 from node.ports.errors import Busy, DiskRefused, PackRefused, ReadUnavailable, RepositoryAbsent, StorageError
 from node.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -23,6 +24,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.refs import Ref
 from node.protocol.model.register import Register
 from node.service.read.reads import Consistency
+from node.service.write.command import PushRequest
 from tests.support.asgi import Answer, ask
 from tests.support.in_process.git_node import GitNode, git, git_node
 from tests.support.in_process.runtime import A, chunks_of, stream
@@ -73,13 +75,11 @@ def push_of(service: GitNode, *refs: str, capabilities: str = CAPABILITIES, pack
 def delay(service: GitNode, wait: Callable[[Callable[[str], None]], Awaitable[None]]) -> None:
     """Makes each push receive its whole pack, and then await ``wait`` before it continues."""
 
-    async def push(
-        name: RepositoryName, commands: Any, pack: Any, *, progress: Callable[[str], None], **others: Any
-    ) -> Outcome:
-        whole = await chunks_of(pack)
-        await wait(progress)
-        outcome = await service.cluster[A].service.pushes.push(name, commands, stream(whole), progress=progress, **others)
-        await service.place(str(name))
+    async def push(request: PushRequest, by: Credential) -> Outcome:
+        whole = await chunks_of(request.pack)
+        await wait(request.progress)
+        outcome = await service.cluster[A].service.pushes.push(replace(request, pack=stream(whole)), by)
+        await service.place(str(request.name))
         return outcome
 
     service.pushes.push = push  # type: ignore[attr-defined]

@@ -22,7 +22,7 @@ from tests.support.asgi import ask
 from tests.support.github import WEB, Api, file, validate
 from tests.support.in_process.git_node import git
 from tests.support.in_process.patience import _wait_for_records  # noqa: F401
-from tests.support.in_process.runtime import OPERATOR, A, B, C, stream
+from tests.support.in_process.runtime import OPERATOR, A, B, C, push_to
 from tests.support.in_process.site import site
 
 NAME = RepositoryName.parse(WEB)
@@ -95,7 +95,7 @@ async def test_commit_statuses_appear_in_the_api_and_on_web_pages(tmp_path, monk
         assert (await ask(api.app, "GET", f"/api/v3/repos/{WEB}/commits/{ref}", headers=headers)).status in (404, 422)
 
         async def push(command, by=OPERATOR, options=(RESTORE_OPTION,)):
-            return (await here.service.pushes.push(NAME, [command], stream(EMPTY_PACK), by=by, options=options)).kind
+            return (await push_to(here.service, NAME, [command], EMPTY_PACK, by=by, options=options)).kind
 
         stale = Draft(register.refs, register.head).refuses(RefUpdate(ref, tip, first))
         assert hidden[:7] not in stale

@@ -16,7 +16,7 @@ from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from tests.support.asgi import ask
-from tests.support.in_process.runtime import OPERATOR, A, stream
+from tests.support.in_process.runtime import OPERATOR, A, push_to, stream
 from tests.support.in_process.site import WebSite, site
 from tests.support.values.git import blob, commit, pack_of, tree
 from tests.support.values.lfs import file_of, pointer
@@ -48,7 +48,7 @@ class Family:
         root = tree((b"100644", b"a", file := blob(pointer(content.encode()))))
         command, pack = Command(ref, ZERO_OID, (tip := commit(root)).oid), stream(pack_of(file, root, tip))
         by = Credential.of(self.tokens[who])
-        return await self.web.service.pushes.push(RepositoryName.parse(name), [command], pack, by=by, options=options)
+        return await push_to(self.web.service, RepositoryName.parse(name), [command], pack, by=by, options=options)
 
     async def register(self, name: str):
         return await self.web.service.reads.read(RepositoryName.parse(name), Consistency.LINEARIZABLE)

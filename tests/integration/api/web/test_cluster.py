@@ -18,7 +18,7 @@ from node.protocol.model.names import RepositoryName
 from node.service.access import authorizer
 from node.service.write.command import Command
 from tests.support.in_process.git_node import git
-from tests.support.in_process.runtime import OPERATOR, A, B, C, stream
+from tests.support.in_process.runtime import OPERATOR, A, B, C, push_to
 from tests.support.in_process.site import Visitor, WebSite, site
 from tests.support.waiting import until
 
@@ -42,7 +42,7 @@ async def refuse(here: WebSite, ref: str) -> str:
     """Makes a push that is rejected because it expects the wrong old value. Returns the URL of the push's page."""
     pack = git("pack-objects", "--quiet", "--stdout", cwd=here.client(str(WEB)), stdin=b"")
     tip = git("rev-parse", "main", cwd=here.client(str(WEB))).decode().strip()
-    outcome = await here.service.pushes.push(WEB, [Command(ref, Oid("1" * 40), Oid(tip))], stream(pack), by=OPERATOR)
+    outcome = await push_to(here.service, WEB, [Command(ref, Oid("1" * 40), Oid(tip))], pack, by=OPERATOR)
     assert outcome.kind is OutcomeKind.REJECTED
     return f"/-/push/{outcome.txn}"
 

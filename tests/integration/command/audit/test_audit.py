@@ -28,7 +28,7 @@ from node.protocol.model.ids import ZERO_OID, Oid
 from node.service.write.command import Command
 from node.storage.journal.journal import SqliteJournal
 from tests.support.in_process.git_node import git, git_node
-from tests.support.in_process.runtime import MAIN, NAME, A, B, InProcessCluster, oid, simulated, stream
+from tests.support.in_process.runtime import MAIN, NAME, A, B, InProcessCluster, oid, push_to, simulated
 from tests.support.values.access import user
 from tests.support.values.old_history import compress, small_blocks
 
@@ -54,7 +54,7 @@ async def live(recorded: Recorded) -> None:
         await service.names.create(NAME, by=OPERATOR, head=None, key=None)
         await service.edits.edit(OPERATOR, {NAME.key: {"grants": {"carol": "write", "bob": "read"}}})
         command = Command(MAIN, ZERO_OID, oid(1))
-        await cluster[B].service.pushes.push(NAME, [command], stream(b""), by=Credential.of("carol-write"))
+        await push_to(cluster[B].service, NAME, [command], by=Credential.of("carol-write"))
         await asyncio.sleep(1)
         for name in (REGISTER, NAME):
             recorded.entries += await cluster[A].journal.history(name.key, 0, 100)

@@ -11,6 +11,7 @@ import pytest
 from node.command.backup.folder import backup_file, writing
 from node.protocol.model.names import RepositoryName
 from tests.integration.command.backup.rollbacks import operator, reasons
+from tests.support.in_process.runtime import push_to
 from tests.support.values.lfs import pointer
 
 pytestmark = pytest.mark.slow
@@ -151,8 +152,7 @@ async def test_a_large_file_that_only_an_old_backup_has_is_protected_and_uploade
         await op.large_file("PUT", "acme/web", b"logo")
         await op.run("backup")
         await op.shell.run("repo sweep acme/web --now --yes")
-        pushes = op.site.service.pushes
-        with patch.object(pushes, "push", partial(pushes.push, options=(b"missing-files",))):
+        with patch("tests.support.in_process.site.push_to", partial(push_to, options=(b"missing-files",))):
             await op.site.commit("acme/web", {"logo.psd": pointer(b"logo")})
         for _ in range(2):
             assert reasons(await op.run("backup", "--keep 1"), "protected") == [(1, "acme/web", "large files")]

@@ -130,12 +130,12 @@ async def test_offering_a_lost_file_for_upload_needs_no_permission_to_list_the_b
     server.objects.clear()
     assert await files.offer(await cluster.read(A), [file_of(b"logo")]) == {file_of(b"logo"): None}
     with pytest.raises(BucketFailed, match="403 AccessDenied to s3:ListBucket"):
-        await files.unneeded("00", delete=False)
+        await cluster[A].service.bucket.prune("00", delete=False)
 
 
 async def test_the_health_check_reports_revoked_permissions_until_they_are_restored(server, tmp_path, monkeypatch):
     for name in ("CHECK_S", "RECHECK_S"):
-        monkeypatch.setattr(f"node.service.lfs.files.{name}", 0.02)
+        monkeypatch.setattr(f"node.service.lfs.in_bucket.{name}", 0.02)
     async with InProcessCluster((A,), disks=tmp_path, **server.settings) as cluster:
         await cluster.create()
         for server.fault, problem in (("", ""), ("revoked", "the bucket answers 403 InvalidAccessKeyId"), ("", "")):
@@ -148,7 +148,7 @@ async def test_the_health_check_reports_revoked_permissions_until_they_are_resto
 
 
 async def test_only_old_unreferenced_files_are_pruned(cluster: InProcessCluster, server: Bucket) -> None:
-    prefix, files = file_of(b"logo").sha256[:2], cluster[B].service.files
+    prefix, bucket = file_of(b"logo").sha256[:2], cluster[B].service.bucket
     for _ in range(3):  # each upload gets its own key
         await upload(cluster, A, b"logo")
     for node in cluster.nodes:  # A lagging node would still list an earlier upload.
@@ -157,13 +157,13 @@ async def test_only_old_unreferenced_files_are_pruned(cluster: InProcessCluster,
     await cluster.delete()
     await asyncio.sleep(0.5)
     server.put_at, before = "2999-01-01T00:00:00.000Z", server.put_at
-    assert await files.unneeded(prefix, delete=True) == []
+    assert await bucket.prune(prefix, delete=True) == []
     server.put_at = before
     cluster.network.down.add(C)
     with pytest.raises(ReadUnavailable, match="node-3"):
-        await files.unneeded(prefix, delete=True)
+        await bucket.prune(prefix, delete=True)
     cluster.network.down.clear()
-    assert [len(await files.unneeded(prefix, delete=delete)) for delete in (False, True, True)] == [2, 2, 0]
+    assert [len(await bucket.prune(prefix, delete=delete)) for delete in (False, True, True)] == [2, 2, 0]
     assert await download(cluster, A, b"logo", fork) == b"logo"
 
 
@@ -176,4 +176,4 @@ async def test_recent_files_are_not_pruned_even_if_the_node_clock_is_ahead(clust
     server.put_at = datetime.fromtimestamp(cluster[A].clock.wall_ms() / 1000, UTC).isoformat()
     for node, pruned in ((B, 0), (C, 1)):
         cluster[node].clock.ahead_ms = 30 * 86_400_000
-        assert len(await cluster[B].service.files.unneeded(file_of(b"logo").sha256[:2], delete=True)) == pruned
+        assert len(await cluster[B].service.bucket.prune(file_of(b"logo").sha256[:2], delete=True)) == pruned

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from api.git.fetch_request import BadFetchRequest, LsRefs, Nothing, Objects, read_request
 from api.git.pkt import BadPktLine, TooManyBytes, packets, pkt
-from api.git.push_parser import PUSH_OPTION_BYTES_MAX, PUSH_OPTIONS_MAX, BadPushRequest, PushRequest, PushRequestParser
+from api.git.push_parser import PUSH_OPTION_BYTES_MAX, PUSH_OPTIONS_MAX, BadPushRequest, CommandList, PushRequestParser
 from api.git.report_status import remark, report
 from node.ports.errors import Busy, NodeError, PackRefused
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -36,7 +36,7 @@ def encoded(commands: list[Command], capabilities: bytes = b"report-status", opt
     return b"".join(lines) + b"0000" + tail
 
 
-def parse(data: bytes, bytes_max: int = 1 << 20) -> tuple[PushRequest | None, bytes]:
+def parse(data: bytes, bytes_max: int = 1 << 20) -> tuple[CommandList | None, bytes]:
     parser = PushRequestParser(bytes_max)
     return parser.feed(data), parser.rest()
 
