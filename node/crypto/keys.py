@@ -100,9 +100,7 @@ def read_private(path: Path) -> Ed25519PrivateKey:
     Raises:
         KeyRefused: missing, not an Ed25519 key, or readable by others.
     """
-    content = read_secret(
-        path, "put this node's private key back, or make a new one (docs/run/keys.md, Rotate a node key)"
-    )
+    content = read_secret(path, "put this node's private key back, or make a new one (docs/run/keys.md, Rotate a node key)")
     try:
         key = load_pem_private_key(decode(content, path, errors="replace").encode(), password=None)
     except TypeError as error:
