@@ -7,7 +7,8 @@ from pathlib import Path
 from markdown_it import MarkdownIt
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
+MANUAL = sorted(ROOT.glob("docs/*/*.md"))
+PAGES = [*MANUAL, *ROOT.glob("node/protocol/*.md"), *(ROOT / each / "README.md" for each in (".", "docs", "tests"))]
 REFERENCE = re.compile(r"(?<![\w/])(docs/[\w/-]+\.md)(?:#([\w-]+)|, ['\"]?([A-Z][a-z ][\w -]*))?")
 """Matches references such as ``docs/<page>.md``, ``docs/<page>.md#anchor`` and ``docs/<page>.md, "Heading"``."""
 
@@ -40,12 +41,12 @@ def test_every_link_and_anchor_resolves():
     assert [link for page in PAGES for link in broken(page)] == []
 
 
-def test_the_readme_links_to_every_page():
-    assert set(PAGES[1:]) - {target for target, _ in links(PAGES[0])} == set()
+def test_the_index_links_to_every_page():
+    assert set(MANUAL) - {target for target, _ in links(ROOT / "docs/README.md")} == set()
 
 
 def test_code_and_alert_rules_refer_to_pages_and_headings_that_exist():
-    files = [ROOT / "Dockerfile", ROOT / "compose.yaml"]
+    files = [ROOT / "Dockerfile", ROOT / "compose.yaml", ROOT / "chart/values.yaml", *ROOT.glob("docs/*.json")]
     for folder in ("node", "api", "broker", "bench"):
         files += (path for path in (ROOT / folder).rglob("*") if path.suffix in (".py", ".yml", ".html"))
     found = [(path, match) for path in files for match in REFERENCE.finditer(path.read_text())]

@@ -19,16 +19,15 @@ def run(*command: str) -> None:
         pytest.fail(f"{' '.join(command)}\n{done.stdout[-6000:]}{done.stderr[-2000:]}", pytrace=False)
 
 
-def test_the_table_of_settings_is_up_to_date() -> None:
-    run(sys.executable, "docs/generate_settings.py", "--check")
+@pytest.mark.parametrize("part", ["settings", "metrics", "levels", "asyncapi", "architecture"])
+def test_the_generated_parts_of_the_manual_are_up_to_date(part) -> None:
+    run(sys.executable, f"docs/generate_{part}.py", "--check")
 
 
-def test_the_table_of_metrics_is_up_to_date() -> None:
-    run(sys.executable, "docs/generate_metrics.py", "--check")
-
-
-def test_the_asyncapi_document_is_up_to_date() -> None:
-    run(sys.executable, "docs/generate_asyncapi.py", "--check")
+def test_only_the_table_of_features_names_cluster_levels() -> None:
+    level = re.compile(r"[A-Z]_LEVEL(, \w+)* = \d|(\.active|\.sending|\blevel\)?) [<>]=? (\d|LOWEST)")
+    sources = [path for folder in ("node", "api", "broker") for path in (ROOT / folder).rglob("*.py")]
+    assert [str(path.relative_to(ROOT)) for path in sources if level.search(path.read_text())] == []
 
 
 def test_every_referenced_document_exists() -> None:
@@ -46,10 +45,6 @@ def test_every_referenced_test_exists() -> None:
     tests = {name for file in (ROOT / "tests").rglob("test_*.py") for name in re.findall(r"def (test_\w+)", file.read_text())}
     named = {name for page in (ROOT / "docs").rglob("*.md") for name in re.findall(r"`(test_\w+)`", page.read_text())}
     assert named - tests == set()
-
-
-def test_the_documented_architecture_matches_the_import_contract() -> None:
-    run(sys.executable, "docs/generate_architecture.py", "--check")
 
 
 def test_no_modules_import_each_other_in_a_circle() -> None:
