@@ -1,12 +1,14 @@
 """The composition root: builds a node's components, starts them in order (``start``), and ends every task (``stop``).
 
-``serve.py`` supplies the adapters. ``replica/host.py`` performs one repository's effects, ``service/cluster/peer_requests.py``
-answers other nodes, and ``facade.py`` lists what the API calls.
+``serve.py`` supplies the ``Adapters``. ``Runtime`` comes first, and the layers that it builds follow from the lowest to the
+highest. Each layer is built only from lower ones, and is complete when its constructor returns. The layers exist only in this
+module: a component is given the components that it uses. Calls to higher layers are listed in ``Runtime._subscribe``.
 """
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Iterator
 from contextlib import AsyncExitStack
+from dataclasses import dataclass
 
 import structlog
 
@@ -32,12 +34,12 @@ from node.maintenance.repair.scrub import Scrub
 from node.membership.addresses import AddressFinder, Probe
 from node.membership.membership import Membership
 from node.membership.node_list import NodeListKeeper
+from node.membership.rejoin_source import RejoinSource
 from node.outposts.carrier import Carrier
 from node.outposts.reconciler import ReconcilerServices
 from node.outposts.scheduler import Scheduler
 from node.outposts.service import OutpostService
 from node.peers.catalog import Catalog
-from node.peers.clocks import ClusterClock
 from node.peers.epochs import SeenEpochs
 from node.peers.fencing import Fence
 from node.peers.identity import ClusterIdentity
@@ -47,6 +49,7 @@ from node.peers.nodes import Nodes
 from node.peers.outpost_view import OutpostView
 from node.peers.peers import Peers
 from node.peers.retry_budget import RetryBudget
+from node.peers.router import Router
 from node.placement.moves.incoming_copies import IncomingCopies
 from node.placement.moves.read_replicas import ReadReplicas
 from node.placement.moves.rebalancer import Rebalancer
@@ -58,8 +61,7 @@ from node.ports.list_index import IndexFolder
 from node.ports.objects import ObjectStore
 from node.ports.system import Clock, Entropy, Signer, StampFile
 from node.ports.transport import Direct, Transport
-from node.protocol.messages import Ping, Pong
-from node.protocol.model.ids import NodeId, RefName
+from node.protocol.messages import Ping
 from node.protocol.recovery.epochs import MemberState
 from node.recovery.recoverer import RecoveryService
 from node.replica.alarms import Alarms
@@ -80,11 +82,18 @@ from node.service.admin.access_log import AccessLogReader
 from node.service.admin.hooks import HookService
 from node.service.admin.lists import ListWriter
 from node.service.admin.sign_ins import SignIns
+from node.service.cluster.delegated import DelegatedWrites
 from node.service.cluster.nodes import NodeService
 from node.service.cluster.overview import NodeOverview
+from node.service.cluster.peer_heartbeats import PeerHeartbeats
+from node.service.cluster.peer_history import PeerHistory
+from node.service.cluster.peer_messages import PeerMessages
 from node.service.cluster.peer_requests import PeerService
+from node.service.cluster.peer_transfers import PeerTransfers
+from node.service.cluster.problems import NodeProblems
+from node.service.cluster.readiness import NodeReadiness
 from node.service.cluster.shared_keys import SharedKeyService
-from node.service.cluster.status import NodeStatus
+from node.service.cluster.status import DataStatus, NodeStatus
 from node.service.disk import Disk
 from node.service.lfs.archives import LargeFileArchives
 from node.service.lfs.files import LargeFileService
@@ -110,329 +119,174 @@ from node.service.write.protection import Protector
 from node.service.write.push import Pushes
 from node.service.write.quotas import QuotaService
 from node.service.write.writes import Writes
-from node.telemetry.readings import Readings
+from node.telemetry import readings
+from node.telemetry.text import Reading
 from node.telemetry.traces import Traces
 
 log = structlog.get_logger()
 
-DISK_WATCH_S, SHORT_WATCH_S = 5.0, 1.0
-"""Free space is checked every ``DISK_WATCH_S``, or every ``SHORT_WATCH_S`` while it is low. Each write also checks it."""
 JOURNAL_WATCH_S = 2.0
 """The interval between checks that the journal's files still exist. Each transaction also checks this."""
 
 
-class Runtime:
-    """One node. The API calls ``service``, the transports call ``serving``, and the metrics come from ``readings``."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Adapters:
+    """What connects a node to its machine and its network, and the state that the node shares with those adapters."""
 
-    def __init__(
-        self,
-        config: Config,
-        *,
-        clock: Clock,
-        entropy: Entropy,
-        signer: Signer,
-        journal: Journal,
-        store: ObjectStore,
-        transport: Transport,
-        direct: Direct,
-        epochs: SeenEpochs,
-        hooks: HookEdges,
-        fallback: Transport | None = None,
-        budget: RetryBudget | None = None,
-        certificate: ServerCertificate | None = None,
-        host_keys: HostKeys | None = None,
-        bucket: Bucket | None = None,
-        nodes: Nodes | None = None,
-        probe: Probe | None = None,
-        access_stamp: StampFile | None = None,
-        index_folder: IndexFolder | None = None,
-        identity: ClusterIdentity | None = None,
-        show_voucher: ShowVoucher | None = None,
-        grace_s: float = 0.0,
-    ) -> None:
-        """``epochs`` supplies the sender's identity for every envelope, and is shared with the adapters. Pass ``budget`` if an
-        adapter retries requests itself and must share the node's retry budget. ``certificate`` is used only for monitoring.
-        ``host_keys`` are compared with the peers' keys."""
-        self._host_keys = host_keys
-        self._bucket = bucket
-        self._tasks = tasks = Tasks()
-        self._supervisor = supervisor = Supervisor(clock)
+    clock: Clock
+    entropy: Entropy
+    signer: Signer
+    journal: Journal
+    store: ObjectStore
+    transport: Transport
+    direct: Direct
+    epochs: SeenEpochs
+    """Supplies the sender's identity for every envelope."""
+    hooks: HookEdges
+    fallback: Transport | None = None
+    budget: RetryBudget | None = None
+    """Needed if an adapter retries requests itself, and must share the node's retry budget."""
+    certificate: ServerCertificate | None = None
+    """Used only for monitoring."""
+    host_keys: HostKeys | None = None
+    bucket: Bucket | None = None
+    nodes: Nodes | None = None
+    probe: Probe | None = None
+    access_stamp: StampFile | None = None
+    index_folder: IndexFolder | None = None
+    identity: ClusterIdentity | None = None
+    show_voucher: ShowVoucher | None = None
+
+
+class Runtime:
+    """One node. The API calls ``service``, the transports call ``messages`` and ``serving``, and scrapes call ``readings``."""
+
+    def __init__(self, config: Config, adapters: Adapters, grace_s: float = 0.0) -> None:
+        self.adapters = adapters
+        self.base = base = Base(config, adapters)
+        self.env, self.storage, self.cluster, self.activity = base.parts
+        self.replication = replication = Replication(base, adapters.show_voucher, grace_s)
+        self.repairs = repairs = Repairs(base, replication)
+        self.placement = placement = Placement(base, replication, repairs, adapters)
+        self.health = health = Health(base, replication, repairs, placement, adapters)
+        self.git = git = GitServices(base, replication, repairs, placement.access, adapters.bucket)
+        self.admin = admin = Administration(base, replication, placement, git, adapters.probe)
+        self.housekeeping = housekeeping = Housekeeping(base, replication, git)
+        self.service = _client_service(base, replication, repairs, placement, health, git, admin, housekeeping)
+        self.serving = _peer_service(base, replication, repairs, placement, health, git, housekeeping, adapters.host_keys)
+        self.messages = PeerMessages(
+            self.cluster.peers.outbox, self.storage.fence, base.disk, replication.registry, placement.read_replicas, base.tasks
+        )
+        self.nodes, self.membership, self.readiness = self.cluster.nodes, replication.membership, health.readiness
+        self.integrity, self.hooks = repairs.scrub, placement.hooks
         self.journal_abandoned = asyncio.Event()
         """Set once the node has stopped using a journal that vanished. ``serve.py`` then starts over with a new journal."""
-
-        # The lowest layer. It reaches higher layers only through callbacks, and no callback runs before ``start``.
-        self.nodes = nodes = nodes or Nodes(config)
-        clock = ClusterClock(clock, nodes)
-        self.env = env = Environment(config, clock, entropy, signer, Faults(config.fault_points))
-        self.storage = storage = Storage(journal, store, Fence(), DamageSigns(), DirtySet(config.join_packs), asyncio.Event())
-        self._disk = disk = Disk(config, journal, store)
-        budget = budget or RetryBudget(clock)
-        peers = Peers(
-            config,
-            nodes,
-            clock,
-            direct,
-            transport,
-            journal,
-            epochs,
-            budget,
-            supervisor,
-            fallback,
-            identity,
-            on_change=self._on_suspicion,
-            on_pong=self._on_pong,
-            since=lambda peer: self._lag_detector.since(peer),
-        )
-        catalog = Catalog(nodes, lambda: self.service.access, self._on_lists_changed)
-        locator = Locator(config, peers, nodes, catalog, lambda question: self.service.directory.locations(question))
-        majority, outposts = Majority(config.me, peers, clock), OutpostView(config, peers, catalog)
-        self.cluster = cluster = ClusterView(nodes, peers, majority, catalog, locator, outposts)
-        self.traces = traces = Traces(env, journal)
-        report = Report(debug=config.log_level == "debug")
-        transactions = Transactions(journal, clock, report, traces.add if config.otlp_url else None)
-        transfers = Transfers(config.move_bytes_per_s, clock, transactions)
-        files = FileCopies(config, peers, store.files, transfers)
-        self.activity = activity = NodeActivity(transactions, transfers, files, report, Alarms())
-
-        # Replicas, membership and repair.
-        self._registry = registry = Registry(env, storage, cluster, activity)
-        records = Records(journal, peers, transactions)
-        distributor, relays = Distributor(env, cluster), Relays(config, store, cluster, files)
-        self.membership = membership = Membership(env, storage, cluster, activity, registry, tasks, show_voucher, grace_s)
-        checker = ReplicaChecker(env, storage, registry)
-        repair = Repair(env, storage, cluster, activity.alarms, registry, checker, membership)
-        self._reconciler = reconciler = LfsReconciler(env, storage, files)
-        self.integrity = scrub = Scrub(env, storage, catalog, activity.alarms, registry, checker, repair, reconciler)
-        self.read_repair = read_repair = ReadRepair(clock, storage, registry, checker, scrub)
-        self.anti_entropy = anti_entropy = AntiEntropy(env, journal, cluster, registry, membership, tasks)
-        self._backfill = backfill = Backfill(env, storage, cluster, transfers, registry)
-
-        # Access rights, webhooks and placement.
-        access = Access(env, storage, cluster, registry, read_repair, access_stamp, index_folder)
-        self.hooks = sender = Sender(env, storage, cluster, registry, access, access.changed, hooks)
-        copies = IncomingCopies(env, storage, activity, registry, sender.copy_marks, tasks)
-        read_replicas = ReadReplicas(config, cluster, transfers, registry, copies)
-        self.rebalancer = Rebalancer(env, storage, cluster, activity, registry, read_replicas)
-        lag_detector = LagDetector(peers, registry, read_replicas, journal.followed, clock, tasks)
-        self._lag_detector: LagDetector = lag_detector
-        self.status = status = NodeStatus(
-            env,
-            storage,
-            cluster,
-            activity,
-            membership,
-            disk,
-            scrub,
-            access,
-            supervisor,
-            certificate,
-            sender.delivery,
-            host_keys,
-            reconciler,
-            bucket,
-            backfill,
-            lag_detector,
-        )
-
-        # The services for clients.
-        reads = Reads(env, cluster, registry, read_repair)
-        fetches = Fetches(config.fetches_max, clock, store, config.free_bytes_min)
-        contents = RepositoryContents(env, storage, cluster, registry, read_repair, fetches)
-        writes = Writes(env, storage, cluster, transactions, registry, records, disk, read_repair, reads, access)
-        quotas = QuotaService(clock, storage, cluster, access)
-        relatives = Relatives(journal, catalog, access, reads)
-        lfs = LargeFileService(env, storage, files, relays, bucket, disk, writes, access, quotas, relatives)
-        pushes = Pushes(env, storage, registry, distributor, disk, read_repair, reads, writes, quotas, lfs)
-        protector = Protector(config, registry, access)
-        self._list_writer = writer = ListWriter(env, storage, cluster, access, reads, writes, pushes)
-        issuers = [issuer.name for issuer in config.issuers]
-        edits = AccessEdits(access, reads, writes, writer, issuers, sender.exchange, journal.levels)
-        names = NameService(env, cluster, access, reads, writes, edits, writer, quotas)
-        carrier = Carrier(env, store, files, registry, distributor, relays, writes, pushes)
-        for_outposts = ReconcilerServices(registry, access, reads, carrier, protector, names.transitions)
-        self._outpost_scheduler = scheduler = Scheduler(env, storage, cluster, for_outposts)
-        self._node_list = node_list = NodeListKeeper(env, storage.fence, cluster, writer)
-        self.shared_keys = SharedKeyService(config, nodes, signer, node_list)
-        usage = Usage(clock, storage, tasks)
-        probe = probe or (lambda node, _: peers.request(node, Ping(), timeout_s=config.suspect_after_s))
-        self._addresses = AddressFinder(cluster, node_list, probe)
-        self.service: Service
-        directory = Directory(env, storage, cluster, registry)
-        self.service = service = Service(
-            status=status,
-            access=access,
-            routing=NodeRouting(env, storage.fence, cluster, transfers, registry, writes.limiter, disk),
-            reads=reads,
-            fetches=FetchService(store, registry, read_repair, fetches),
-            bundles=BundleCache(env, store, nodes, registry, contents, read_repair),
-            contents=contents,
-            directory=directory,
-            sign_ins=SignIns(config, journal.levels, access, edits, directory),
-            inspector=Inspector(config, storage, cluster, registry, reads),
-            writes=writes,
-            pushes=ClientPushes(journal, catalog, access, protector, pushes),
-            outcomes=Outcomes(env, journal, cluster, registry, records, access, reads.limiter),
-            quotas=quotas,
-            files=lfs,
-            bucket=BucketUpkeep(env, storage, cluster, bucket),
-            missing_files=MissingFiles(storage, contents, access),
-            archives=LargeFileArchives(access, lfs),
-            locks=LockService(env, reads, writes, access),
-            metadata=MetadataStore(env, storage, distributor, contents, reads, writes, access, quotas),
-            names=names,
-            forks=Forks(env, storage, catalog, registry, distributor, reads, writes, access, names, quotas),
-            snapshots=NodeSnapshots(env, storage, cluster, transfers, registry, reads, writes),
-            edits=edits,
-            access_log=AccessLogReader(journal, registry, reads),
-            hooks=HookService(clock, cluster, access, edits, sender),
-            overview=NodeOverview(env, journal, cluster, activity, registry, records, disk, usage),
-            nodes=NodeService(env, storage, cluster, transfers, writer, node_list, disk, status, probe),
-            upgrade=membership.upgrade,
-            outposts=OutpostService(entropy, cluster, access, writer, names.transitions, scheduler),
-            recovery=RecoveryService(env, storage, cluster, transfers, registry, access, reads, writes, writer, carrier),
-        )
-
-        # Housekeeping, the service for peers, and the metrics.
-        self._old_history = HistoryCompaction(env, journal, report, registry)
-        replacing = PackReplacement(env, storage, cluster, registry, distributor)
-        self._packing = packing = PackScheduler(env, storage, cluster, report, registry, replacing, writes.limiter, tasks)
-        self.serving = PeerService(
-            env,
-            storage,
-            cluster,
-            activity,
-            disk,
-            registry,
-            records,
-            distributor,
-            relays,
-            packing,
-            membership,
-            anti_entropy,
-            sender,
-            copies,
-            read_replicas,
-            status,
-            access,
-            tasks,
-            host_keys,
-        )
-        self.readings = Readings(
-            env,
-            storage,
-            cluster,
-            activity,
-            status,
-            membership,
-            registry,
-            access,
-            service,
-            disk,
-            scrub,
-            usage,
-            certificate,
-            sender,
-            traces,
-            reconciler,
-            backfill,
-        )
         self._subscribe()
 
     def _subscribe(self) -> None:
-        """Subscribes components to changes of the fence and of the node list. They are notified in the order given here."""
-        peers, registry, restorer = self.cluster.peers, self._registry, self.membership.restorer
-        fenced = registry, restorer, self._reconciler, self.integrity, self, self._backfill, self.rebalancer
+        """Connects lower layers to higher ones. Subscribers are notified in the order given here, and not before ``start``."""
+        repairs, placement, admin, peers = self.repairs, self.placement, self.admin, self.cluster.peers
+        registry, restorer, rebalancer = self.replication.registry, self.membership.restorer, placement.rebalancer
+
+        fenced = registry, restorer, repairs.large_files, repairs.scrub, self.activity.alarms, repairs.backfill, rebalancer
         self.storage.fence.subscribe(self.membership, restorer, *fenced)
-        self.nodes.subscribe(self.env.clock.on_nodes_changed)
-        lists = self._node_list, self._addresses
-        for follower in peers, self.membership.upgrade, *lists, self._outpost_scheduler, self.rebalancer:
+        for follower in peers, self.membership.upgrade, admin.node_list, admin.addresses, admin.outposts, rebalancer:
             self.nodes.subscribe(follower.on_nodes_changed)
+        self.cluster.catalog.subscribe(
+            placement.access,
+            lambda tags: admin.node_list.on_lists_changed(),
+            lambda tags: admin.writer.on_lists_changed(),
+            admin.outposts.on_lists_changed,
+            lambda tags: rebalancer.enter(),
+        )
+        self.cluster.locator.subscribe(self.git.directory.locations)
+        peers.heartbeats.subscribe(placement.lag_detector.since)
+        peers.subscribe_to_suspicion(registry.suspect)
+        peers.subscribe_to_pongs(self.membership.on_heartbeat)
+        for listener in self.adapters.host_keys, placement.access, placement.lag_detector, repairs.anti_entropy:
+            if listener is not None:
+                peers.subscribe_to_pongs(listener.on_pong)
 
     async def start(self) -> None:
         """Replay the journal, remove leftover files, and connect to the peers. Then settle the changes that are in doubt.
         A rejoining node restores its journal before it replays it. Raises ``StorageError``."""
         if self.storage.journal.epochs.member_record.state is not MemberState.REJOINING:
-            await self._registry.replay_once()
-        peers, spawn, supervisor = self.cluster.peers, self._tasks.spawn, self._supervisor.run
-        await peers.outbox.start(self.serving)
+            await self.replication.registry.replay_once()
+        peers, spawn, supervisor = self.cluster.peers, self.base.tasks.spawn, self.base.supervisor.run
+        await peers.outbox.start(self.messages)
         spawn(peers.heartbeats.run())
         spawn(supervisor("the transport monitor", peers.watch_transport))
         spawn(supervisor("the saving of peers' epochs", peers.epochs.run))
         spawn(supervisor("the refresh of access rights", self.service.access.run))
         spawn(supervisor("the list of repositories", self.service.names.transitions.run))
-        spawn(supervisor("the disk monitor", self._watch_disk))
+        spawn(supervisor("the disk monitor", self.base.disk.watch))
         spawn(supervisor("the journal file monitor", self._watch_journal))
-        spawn(supervisor("read repair", self.read_repair.run))
+        spawn(supervisor("read repair", self.repairs.read_repair.run))
         spawn(supervisor("the cluster level", self.membership.upgrade.run))
         spawn(supervisor("the vouchers", self.membership.vouchers.run))
-        spawn(supervisor("the list of nodes", self._node_list.run))
-        spawn(supervisor("the addresses of peers", self._addresses.run))
+        spawn(supervisor("the list of nodes", self.admin.node_list.run))
+        spawn(supervisor("the addresses of peers", self.admin.addresses.run))
         spawn(supervisor("the scrub", self.integrity.run))
         spawn(supervisor("the repairs", self.integrity.run_repairs))
-        spawn(supervisor("the download of skipped history", self._backfill.run))
-        spawn(supervisor("the compression of old history", self._old_history.run))
-        spawn(supervisor("the rebalancer", self.rebalancer.run))
-        spawn(supervisor("pack maintenance", self._packing.run))
-        spawn(supervisor("the large file check", self._reconciler.compare))
-        spawn(supervisor("the download of large files", self._reconciler.fetch))
-        spawn(supervisor("the large file scrub", self._reconciler.scrub))
+        spawn(supervisor("the download of skipped history", self.repairs.backfill.run))
+        spawn(supervisor("the compression of old history", self.housekeeping.old_history.run))
+        spawn(supervisor("the rebalancer", self.placement.rebalancer.run))
+        spawn(supervisor("pack maintenance", self.housekeeping.packing.run))
+        spawn(supervisor("the large file check", self.repairs.large_files.compare))
+        spawn(supervisor("the download of large files", self.repairs.large_files.fetch))
+        spawn(supervisor("the large file scrub", self.repairs.large_files.scrub))
         spawn(supervisor("the bucket monitor", self.service.bucket.watch))
-        spawn(supervisor("the outposts", self._outpost_scheduler.run))
+        spawn(supervisor("the outposts", self.admin.outposts.run))
         spawn(supervisor("the webhooks", self.hooks.run))
         if self.env.config.otlp_url:
-            spawn(supervisor("the traces", self.traces.run))
+            spawn(supervisor("the traces", self.base.traces.run))
         await self.membership.start()
-        self.status.started = True
+        self.readiness.started = True
         identity = self.storage.journal.identity
         log.info("node started", node=identity.node, transport=peers.transport.name, journal=identity.journal)
 
+    def drain(self) -> None:
+        """Fail the readiness probe, and forward new requests to other voters. The node keeps voting until ``stop``."""
+        self.readiness.stopping = self.service.routing.stopping = True
+
     async def stop(self) -> None:
         """Stop accepting requests, end every task, and close the journal last. Every step runs even if an earlier one fails."""
-        self.status.started = False
+        self.readiness.started = False
+        service, cluster, bucket = self.service, self.cluster, self.adapters.bucket
+        steps = (
+            cluster.peers.outbox.stop,
+            self.base.tasks.end,
+            self.hooks.close,
+            cluster.majority.close,
+            service.access.close,
+            service.fetches.shared.close,
+            service.missing_files.close,
+            service.bundles.close,
+            self.repairs.read_repair.close,
+            self.membership.close,
+            self.replication.registry.close,
+            self.activity.files.close,
+            *([] if bucket is None else [bucket.close]),
+            cluster.peers.stop,
+            self.storage.store.close,
+            self.storage.journal.close,
+        )
         async with AsyncExitStack() as stack:
-            stack.push_async_callback(self.storage.journal.close)
-            stack.push_async_callback(self.storage.store.close)
-            stack.push_async_callback(self.cluster.peers.stop)
-            if self._bucket is not None:
-                stack.push_async_callback(self._bucket.close)
-            stack.push_async_callback(self.activity.files.close)
-            stack.push_async_callback(self._registry.close)
-            stack.push_async_callback(self.membership.close)
-            stack.push_async_callback(self.read_repair.close)
-            stack.push_async_callback(self.service.bundles.close)
-            stack.push_async_callback(self.service.missing_files.close)
-            stack.push_async_callback(self.service.fetches.shared.close)
-            stack.push_async_callback(self.service.access.close)
-            stack.push_async_callback(self.cluster.majority.close)
-            stack.push_async_callback(self.hooks.close)
-            stack.push_async_callback(self._tasks.end)
-            await self.cluster.peers.outbox.stop()
+            for step in reversed(steps):
+                stack.push_async_callback(step)
 
-    def rejoin(self, reason: str) -> None:
-        """Start rejoining, because the journal has lost writes. The node fences itself and restores its state (R4)."""
-        self.membership.lose(reason)
-
-    async def leave(self, reason: str) -> None:
-        """Clear all alarms, since rejoining restores every replica (R4). A problem that persists raises a new alarm."""
-        self.activity.alarms.clear()
-
-    def enter(self) -> None:
-        """Do nothing: the runtime has no work to resume when the fence is lifted."""
-
-    # ------------------------------------------------------------ monitoring
-
-    async def _watch_disk(self) -> None:
-        """Log when the disk fails, when it runs low on space, and when it has enough space again."""
-        told = False
-        while not self._disk.failed:
-            short = self._disk.short
-            if short and not told:
-                log.warning("disk low on space", reason=short)
-            elif told and not short:
-                log.info("disk has space again")
-            told = bool(short)
-            await asyncio.sleep(SHORT_WATCH_S if short else DISK_WATCH_S)
-        log.error("disk failed", reason=self._disk.failed)
+    def readings(self) -> Iterator[Reading]:
+        config, report, access = self.env.config, self.activity.report, self.placement.access
+        yield from readings.of_requests(report, self.service)
+        yield from readings.of_state(self.env, self.storage, self.readiness, self.membership, self.replication.registry)
+        yield from readings.of_credentials(access, self.adapters.certificate)
+        yield from readings.of_peers(report, self.cluster.peers)
+        yield from readings.of_trouble(self.activity.alarms, access, self.readiness.ssh, self.base.traces)
+        yield from readings.of_data(config, report, self.health.data)
+        yield from readings.of_sizes(config, self.housekeeping.usage)
+        yield from readings.of_moves(self.activity.transfers)
+        yield from readings.of_outposts(self.cluster.outposts, self.env.clock.wall_ms())
+        yield from readings.of_hooks(self.hooks)
 
     async def _watch_journal(self) -> None:
         journal = self.storage.journal
@@ -442,24 +296,229 @@ class Runtime:
         if await self.membership.abandon_journal():
             self.journal_abandoned.set()
 
-    def _on_lists_changed(self, tags: Collection[RefName]) -> None:
-        self._node_list.on_lists_changed()
-        self._list_writer.on_lists_changed()
-        self._outpost_scheduler.on_lists_changed(tags)
-        self.rebalancer.enter()
 
-    def _on_suspicion(self) -> None:
-        self._registry.suspect(self.cluster.peers.suspected)
+# ---------------------------------------------------------------- the layers, from the lowest to the highest
 
-    def _on_pong(self, peer: NodeId, pong: Pong) -> None:
-        self.membership.on_heartbeat(peer, pong)
-        self._node_list.pongs[peer] = pong
-        self.cluster.outposts.heard[peer] = pong.outposts or ()
-        self.hooks.exchange.versions[peer] = pong.version
-        self.service.overview.free_bytes[peer] = pong.free_bytes
-        if self._host_keys is not None:
-            self._host_keys.peers[peer] = pong.host_keys
-        if pong.access:
-            self.service.access.adopt_confirmation(*pong.access, self.cluster.peers.heartbeats.asked_at(peer))
-        self._lag_detector.on_pong(peer, pong)
-        self.anti_entropy.on_pong(peer, pong)
+
+class Base:
+    """The four groups of ``replica/parts.py``, the disk, and the owner of the background tasks."""
+
+    def __init__(self, config: Config, adapters: Adapters) -> None:
+        journal, store = adapters.journal, adapters.store
+        self.tasks, self.supervisor = Tasks(), Supervisor(adapters.clock)
+        cluster = _cluster_view(config, adapters, self.supervisor)
+        clock = cluster.peers.clock
+        env = Environment(config, clock, adapters.entropy, adapters.signer, Faults(config.fault_points))
+        storage = Storage(journal, store, Fence(), DamageSigns(), DirtySet(config.join_packs), asyncio.Event())
+        self.disk = Disk(config, journal, store)
+        self.traces = Traces(env, journal)
+        report = Report(debug=config.log_level == "debug")
+        transactions = Transactions(journal, clock, report, self.traces.add if config.otlp_url else None)
+        transfers = Transfers(config.move_bytes_per_s, clock, transactions)
+        files = FileCopies(config, cluster.peers, store.files, transfers)
+        self.parts = env, storage, cluster, NodeActivity(transactions, transfers, files, report, Alarms())
+
+
+def _cluster_view(config: Config, adapters: Adapters, supervisor: Supervisor) -> ClusterView:
+    clock, journal, nodes = adapters.clock, adapters.journal, adapters.nodes or Nodes(config)
+    budget, identity = adapters.budget or RetryBudget(clock), adapters.identity or ClusterIdentity(journal.epochs)
+    router = Router(clock, sorted(nodes.others), adapters.transport, adapters.fallback)
+    peers = Peers(config, nodes, clock, adapters.direct, router, journal, adapters.epochs, budget, supervisor, identity)
+    majority, catalog = Majority(config.me, peers, peers.clock), Catalog(nodes)
+    locator, outposts = Locator(config, peers, nodes, catalog), OutpostView(config, peers, catalog)
+    return ClusterView(nodes, peers, majority, catalog, locator, outposts)
+
+
+class Replication:
+    """The replicas, the transfers between them, and the membership that allows them to vote."""
+
+    def __init__(self, base: Base, show_voucher: ShowVoucher | None, grace_s: float) -> None:
+        env, storage, cluster, activity = base.parts
+        self.registry = Registry(env, storage, cluster, activity)
+        self.records = Records(storage.journal, cluster.peers, activity.transactions)
+        self.distributor = Distributor(env, cluster)
+        self.relays = Relays(env.config, storage.store, cluster, activity.files)
+        self.membership = Membership(env, storage, cluster, activity, self.registry, base.tasks, show_voucher, grace_s)
+
+
+class Repairs:
+    """The components that find damaged or missing data, and fetch it from peers."""
+
+    def __init__(self, base: Base, replication: Replication) -> None:
+        env, storage, cluster, activity = base.parts
+        registry, membership = replication.registry, replication.membership
+        checker = ReplicaChecker(env, storage, registry)
+        repair = Repair(env, storage, cluster, activity.alarms, registry, checker, membership)
+        self.large_files = LfsReconciler(env, storage, activity.files)
+        self.scrub = Scrub(env, storage, cluster.catalog, activity.alarms, registry, checker, repair, self.large_files)
+        self.read_repair = ReadRepair(env.clock, storage, registry, checker, self.scrub)
+        self.anti_entropy = AntiEntropy(env, storage.journal, cluster, registry, membership, base.tasks)
+        self.backfill = Backfill(env, storage, cluster, activity.transfers, registry)
+
+
+class Placement:
+    """The components that move repositories between nodes, after the access rights and webhooks that a move depends on."""
+
+    def __init__(self, base: Base, replication: Replication, repairs: Repairs, adapters: Adapters) -> None:
+        env, storage, cluster, activity = base.parts
+        registry, followed = replication.registry, storage.journal.followed
+        self.access = Access(env, storage, cluster, registry, repairs.read_repair, adapters.access_stamp, adapters.index_folder)
+        self.hooks = Sender(env, storage, cluster, registry, self.access, self.access.changed, adapters.hooks)
+        self.copies = IncomingCopies(env, storage, activity, registry, self.hooks.copy_marks, base.tasks)
+        self.read_replicas = ReadReplicas(env.config, cluster, activity.transfers, registry, self.copies)
+        self.rebalancer = Rebalancer(env, storage, cluster, activity, registry, self.read_replicas)
+        self.lag_detector = LagDetector(cluster.peers, registry, self.read_replicas, followed, env.clock, base.tasks)
+
+
+class Health:
+    """What the node reports about itself."""
+
+    def __init__(
+        self, base: Base, replication: Replication, repairs: Repairs, placement: Placement, adapters: Adapters
+    ) -> None:
+        env, storage, cluster, activity = base.parts
+        disk, membership, access, bucket = base.disk, replication.membership, placement.access, adapters.bucket
+        readiness = NodeReadiness(env.config, storage.fence, cluster, activity.transfers, disk, access, placement.lag_detector)
+        problems = NodeProblems(
+            storage, cluster, activity, disk, membership, access, readiness, base.supervisor, adapters.certificate, bucket
+        )
+        self.readiness, self.data = readiness, DataStatus(disk, repairs.scrub, repairs.backfill, repairs.large_files, bucket)
+        delivery, host_keys = placement.hooks.delivery, adapters.host_keys
+        self.status = NodeStatus(*base.parts, membership, readiness, problems, self.data, delivery, host_keys)
+
+
+class GitServices:
+    """The reads and writes of repositories, on which all other services are built."""
+
+    def __init__(self, base: Base, replication: Replication, repairs: Repairs, access: Access, bucket: Bucket | None) -> None:
+        env, storage, cluster, activity = base.parts
+        disk, registry, read_repair = base.disk, replication.registry, repairs.read_repair
+        self.directory = Directory(env, storage, cluster, registry)
+        self.reads = reads = Reads(env, cluster, registry, read_repair)
+        self.fetches = Fetches(env.config.fetches_max, env.clock, storage.store, env.config.free_bytes_min)
+        self.contents = RepositoryContents(env, storage, cluster, registry, read_repair, self.fetches)
+        self.writes = writes = Writes(
+            env, storage, cluster, activity.transactions, registry, replication.records, disk, read_repair, reads, access
+        )
+        self.quotas = quotas = QuotaService(env.clock, storage, cluster, access)
+        relatives = Relatives(storage.journal, cluster.catalog, access, reads)
+        files, relays, distributor = activity.files, replication.relays, replication.distributor
+        self.lfs = LargeFileService(env, storage, files, relays, bucket, disk, writes, access, quotas, relatives)
+        self.bucket = BucketUpkeep(env, storage, cluster, bucket)
+        self.pushes = Pushes(env, storage, registry, distributor, disk, read_repair, reads, writes, quotas, self.lfs)
+        self.protector = Protector(env.config, registry, access)
+
+
+class Administration:
+    """The components that write ``gitquorum/access``: rights, names, outposts and the list of nodes."""
+
+    def __init__(
+        self, base: Base, replication: Replication, placement: Placement, git: GitServices, probe: Probe | None
+    ) -> None:
+        env, storage, cluster, activity = base.parts
+        config, registry, access, reads, writes = env.config, replication.registry, placement.access, git.reads, git.writes
+        self.writer = writer = ListWriter(env, storage, cluster, access, reads, writes, git.pushes)
+        issuers = [issuer.name for issuer in config.issuers]
+        self.edits = AccessEdits(access, reads, writes, writer, issuers, placement.hooks.exchange, storage.journal.levels)
+        self.names = NameService(env, cluster, access, reads, writes, self.edits, writer, git.quotas)
+        distributor, relays = replication.distributor, replication.relays
+        self.carrier = Carrier(env, storage.store, activity.files, registry, distributor, relays, writes, git.pushes)
+        for_outposts = ReconcilerServices(registry, access, reads, self.carrier, git.protector, self.names.transitions)
+        self.outposts = Scheduler(env, storage, cluster, for_outposts)
+        self.node_list = NodeListKeeper(env, storage.fence, cluster, writer)
+        self.shared_keys = SharedKeyService(config, cluster.nodes, env.signer, self.node_list)
+        self.probe = probe or (lambda node, _: cluster.peers.request(node, Ping(), timeout_s=config.suspect_after_s))
+        self.addresses = AddressFinder(cluster, self.node_list, self.probe)
+
+
+class Housekeeping:
+    """The components that measure the stored data and keep it small."""
+
+    def __init__(self, base: Base, replication: Replication, git: GitServices) -> None:
+        env, storage, cluster, activity = base.parts
+        registry, report = replication.registry, activity.report
+        self.usage = Usage(env.clock, storage, base.tasks)
+        self.old_history = HistoryCompaction(env, storage.journal, report, registry)
+        replacing = PackReplacement(env, storage, cluster, registry, replication.distributor)
+        self.packing = PackScheduler(env, storage, cluster, report, registry, replacing, git.writes.limiter, base.tasks)
+
+
+def _client_service(
+    base: Base,
+    replication: Replication,
+    repairs: Repairs,
+    placement: Placement,
+    health: Health,
+    git: GitServices,
+    admin: Administration,
+    housekeeping: Housekeeping,
+) -> Service:
+    """Builds the services that only the API calls, and lists them with those of the lower layers."""
+    env, storage, cluster, activity = base.parts
+    journal, disk, transfers, access = storage.journal, base.disk, activity.transfers, placement.access
+    registry, records, distributor = replication.registry, replication.records, replication.distributor
+    reads, writes, contents, quotas = git.reads, git.writes, git.contents, git.quotas
+    writer, edits, names = admin.writer, admin.edits, admin.names
+    return Service(
+        status=health.status,
+        access=access,
+        routing=NodeRouting(env, storage.fence, cluster, transfers, registry, writes.limiter, disk),
+        reads=reads,
+        fetches=FetchService(storage.store, registry, repairs.read_repair, git.fetches),
+        bundles=BundleCache(env, storage.store, cluster.nodes, registry, contents, repairs.read_repair),
+        contents=contents,
+        directory=git.directory,
+        sign_ins=SignIns(env.config, journal.levels, access, edits, git.directory),
+        inspector=Inspector(env.config, storage, cluster, registry, reads),
+        writes=writes,
+        pushes=ClientPushes(journal, cluster.catalog, access, git.protector, git.pushes),
+        outcomes=Outcomes(env, journal, cluster, registry, records, access, reads.limiter),
+        quotas=quotas,
+        files=git.lfs,
+        bucket=git.bucket,
+        missing_files=MissingFiles(storage, contents, access),
+        archives=LargeFileArchives(access, git.lfs),
+        locks=LockService(env, reads, writes, access),
+        metadata=MetadataStore(env, storage, distributor, contents, reads, writes, access, quotas),
+        names=names,
+        forks=Forks(env, storage, cluster.catalog, registry, distributor, reads, writes, access, names, quotas),
+        snapshots=NodeSnapshots(env, storage, cluster, transfers, registry, reads, writes),
+        edits=edits,
+        access_log=AccessLogReader(journal, registry, reads),
+        hooks=HookService(env.clock, cluster, access, edits, placement.hooks),
+        overview=NodeOverview(env, journal, cluster, activity, registry, records, disk, housekeeping.usage),
+        nodes=NodeService(env, storage, cluster, transfers, writer, admin.node_list, disk, health.readiness, admin.probe),
+        upgrade=replication.membership.upgrade,
+        outposts=OutpostService(env.entropy, cluster, access, writer, names.transitions, admin.outposts),
+        recovery=RecoveryService(env, storage, cluster, transfers, registry, access, reads, writes, writer, admin.carrier),
+    )
+
+
+def _peer_service(
+    base: Base,
+    replication: Replication,
+    repairs: Repairs,
+    placement: Placement,
+    health: Health,
+    git: GitServices,
+    housekeeping: Housekeeping,
+    host_keys: HostKeys | None,
+) -> PeerService:
+    env, storage, cluster, activity = base.parts
+    config, disk, files, anti_entropy = env.config, base.disk, activity.files, repairs.anti_entropy
+    registry, membership, distributor = replication.registry, replication.membership, replication.distributor
+    journal, transfers, readiness, packing = storage.journal, activity.transfers, health.readiness, housekeeping.packing
+    return PeerService(
+        storage.fence,
+        PeerHeartbeats(
+            journal, cluster, transfers, disk, registry, membership, anti_entropy, placement.access, readiness, host_keys
+        ),
+        PeerHistory(config, storage, cluster, registry, replication.records, anti_entropy, base.tasks),
+        PeerTransfers(config, storage, cluster.nodes, files, disk, registry, distributor, replication.relays, packing),
+        placement.copies,
+        DelegatedWrites(env, storage, files, registry, disk, base.tasks),
+        git.directory,
+        RejoinSource(storage, cluster, registry),
+        membership.vouchers,
+        placement.hooks,
+    )

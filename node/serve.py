@@ -1,4 +1,4 @@
-"""``gitquorum serve`` runs one node in the foreground. This is the composition root, which connects all the adapters.
+"""``gitquorum serve`` runs one node in the foreground. It builds the adapters and the front end around ``runtime.py``.
 
 The order of startup matters. The node first locks the data directory and opens the journal, so a second process is refused
 before it touches anything. It then replays, starts the protocol, and starts the front end. Shutdown is in reverse order.
@@ -12,7 +12,7 @@ import ctypes
 import faulthandler
 import resource
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
@@ -56,10 +56,10 @@ from node.peers.retry_budget import RetryBudget
 from node.ports.errors import NodeError
 from node.ports.hooks import HookEdges
 from node.ports.large_files import Bucket
-from node.ports.transport import Direct, DirectEndpoint, Transport
+from node.ports.transport import Direct, DirectEndpoint, Respondent, Transport
 from node.protocol.messages import Ping, Pong
 from node.protocol.model.ids import NodeId
-from node.runtime import Runtime
+from node.runtime import Adapters, Runtime
 from node.storage.access_stamp import AccessStampFile
 from node.storage.environment import check_environment
 from node.storage.git.process import GitLimits
@@ -139,9 +139,7 @@ async def _serve(config: Config) -> None:
         "removed"
     ):
         raise NodeError(f"{config.me} was removed from its cluster; to use this machine again, add it as a new node")
-    signer, certificate = _keyring(config), ServerCertificate.of(config)
-    hook_keys = HookKeys(config.hook_key).current if config.hook_targets else lambda: (b"",)
-    host_keys = HostKeys(config.ssh_host_keys) if config.ssh_url else None
+    keys = _Keys(config)
 
     def open_(lost: str) -> SqliteJournal:
         members = None if config.existing_cluster or load_nodes(config.data_dir, config.private_key) else config.voters
@@ -151,7 +149,7 @@ async def _serve(config: Config) -> None:
     again = False
     while (journal := following) is not None:
         try:
-            following = await _live(config, signer, hook_keys, certificate, host_keys, journal, open_)
+            following = await _live(config, keys, journal, open_)
         except (NodeError, OSError) as error:
             if not again:
                 raise
@@ -161,119 +159,60 @@ async def _serve(config: Config) -> None:
     log.info("node stopped", node=config.node_id)
 
 
-async def _live(
-    config: Config,
-    signer: Keyring,
-    hook_keys: Callable[[], tuple[bytes, ...]],
-    certificate: ServerCertificate | None,
-    host_keys: HostKeys | None,
-    journal: SqliteJournal,
-    open_: Open,
-) -> SqliteJournal | None:
+class _Keys:
+    """The node's keys. They are read once, and outlast a lost journal."""
+
+    def __init__(self, config: Config) -> None:
+        self.signer, self.certificate = _keyring(config), ServerCertificate.of(config)
+        self.hook_keys = HookKeys(config.hook_key).current if config.hook_targets else lambda: (b"",)
+        self.host_keys = HostKeys(config.ssh_host_keys) if config.ssh_url else None
+
+
+async def _live(config: Config, keys: _Keys, journal: SqliteJournal, open_: Open) -> SqliteJournal | None:
     """Run the node until its journal is lost. Returns the next journal, or ``None`` if the process was told to stop."""
     store = await asyncio.to_thread(DiskObjects, config.data_dir, _limits(config))
-    epochs = SeenEpochs(journal.epochs)
-    clock = SystemClock()
+    epochs, clock = SeenEpochs(journal.epochs), SystemClock()
     folders = DiskFolder.of_data(config.data_dir), DiskFolder.of_key(config.private_key)
     nodes, identity = await recall(config, journal.epochs, *folders, clock.wall_ms())
-    signer.set_keys(nodes.public_keys, nodes.retired_keys)
-    nodes.subscribe(lambda: signer.set_keys(nodes.public_keys, nodes.retired_keys))
-    codec = Codec(config.signed_cluster, config.me, signer, epochs, members=nodes, levels=journal.levels)
     budget = RetryBudget(clock)
-    mutual = PeerTls(signer.private, signer.public_keys) if certificate else None
-    http_peers = HttpPeers(codec, nodes.urls, budget, None if config.mutual_tls == "off" else mutual)
-    nodes.subscribe(lambda: http_peers.set_urls(nodes.urls))
-    peers: Direct = http_peers
-    over_http = DirectTransport(codec, http_peers)
-    transport, fallback = _transports(config, nodes, codec, over_http)
-    isolation = Isolation() if config.drills or config.drill_token else None
-    if isolation is not None:
-        transport, peers = GatedTransport(transport, isolation), GatedPeers(peers, isolation)
-        fallback = fallback and GatedTransport(fallback, isolation)
-    runtime = Runtime(
-        config,
+    network = _Network(config, keys, journal, nodes, epochs, budget)
+    adapters = Adapters(
         clock=clock,
         entropy=SystemEntropy(),
-        signer=signer,
+        signer=keys.signer,
         journal=journal,
         store=store,
-        transport=transport,
-        fallback=fallback,
-        direct=peers,
+        transport=network.transport,
+        fallback=network.fallback,
+        direct=network.direct,
         epochs=epochs,
-        hooks=HookEdges(hook_keys, HttpReceivers(), SqliteMarks(config.data_dir)),
+        hooks=HookEdges(keys.hook_keys, HttpReceivers(), SqliteMarks(config.data_dir)),
         budget=budget,
         access_stamp=AccessStampFile(config.data_dir),
         index_folder=SqliteIndexFolder(config.data_dir),
-        certificate=certificate,
-        host_keys=host_keys,
+        certificate=keys.certificate,
+        host_keys=keys.host_keys,
         bucket=_bucket(config),
         nodes=nodes,
         identity=identity,
-        show_voucher=http_peers.show_voucher,
-        grace_s=GRACE_HEARTBEATS * config.heartbeat_s,
-        probe=partial(_probe, config, signer, epochs),
+        show_voucher=network.http_peers.show_voucher,
+        probe=partial(_probe, config, keys.signer, epochs),
     )
-    direct: DirectEndpoint = DirectServer(codec, runtime.serving, transport=over_http)
-    if isolation is not None:
-        direct = GatedEndpoint(direct, isolation)
-    workers, for_rest = Workers(store.git_environment), rest_workers(store.git_environment)
-    smart_http = SmartHttp(runtime.service, config)
-    request_log = RequestLog(debug=config.log_level == "debug", link=runtime.traces.link if config.otlp_url else None)
-    connections = Connections(Limits.of(config), request_log)
-    upstream = Upstream(runtime.service.routing, http_peers.tls)
-    ssh_context = SshContext(runtime.service, config, request_log, smart_http.budget, smart_http.rate_limiter, upstream)
-    app = create_app(
-        runtime.service,
-        config,
-        direct=direct,
-        smart_http=smart_http,
-        web=Web(runtime.service, config, workers) if config.pages else None,
-        rest_workers=for_rest,
-        isolation=isolation,
-        integrity=runtime.integrity,
-        rejoins=runtime.membership,
-        exchange_keys=runtime.shared_keys.exchange,
-        request_log=request_log,
-        upstream=upstream,
-        ssh=ssh_context,
-    )
-    ssh = SshListener(
-        ssh_context, host_keys, partial(runtime.status.accepts_clients, "read"), partial(setattr, runtime.status, "ssh")
-    )
-    adapters = partial(_readings, config, request_log, connections, ssh, codec, journal, store, workers, for_rest)
-    cut = asyncio.Event()
+    runtime = Runtime(config, adapters, grace_s=GRACE_HEARTBEATS * config.heartbeat_s)
+    front = _FrontEnd(config, runtime, network, store)
 
     async def follow() -> SqliteJournal:
         await runtime.journal_abandoned.wait()
         following = await reopen_journal(journal, open_, lambda wants: setattr(runtime.membership, "wants", wants))
-        cut.set()
+        front.cut.set()
         return following
-
-    async def front() -> bool:
-        def drain() -> None:
-            runtime.status.stopping = runtime.service.routing.stopping = True
-            ssh.drain(0 if cut.is_set() else connections.limits.drain_s)
-
-        async with ssh.open():
-            return await serve_http(
-                app,
-                config,
-                connections=connections,
-                certificate=certificate,
-                peers=mutual,
-                on_draining=drain,
-                busy=ssh.busy,
-                cut=cut,
-            )
 
     task, told = asyncio.create_task(follow(), name="follow"), True
     try:
-        told = await _run(runtime, front, _metrics(config, runtime, adapters))
+        told = await _run(runtime, front, _metrics(config, runtime, partial(front.readings, journal, store)))
     finally:
-        await workers.close()
-        await for_rest.close()
-        if not cut.is_set():
+        await front.close()
+        if not front.cut.is_set():
             task.cancel()
         (following,) = await asyncio.gather(task, return_exceptions=True)
         if told and isinstance(following, SqliteJournal):
@@ -281,13 +220,116 @@ async def _live(
     return following if isinstance(following, SqliteJournal) and not told else None
 
 
-async def _run(runtime: Runtime, front: Callable[[], Awaitable[bool]], metrics: AbstractAsyncContextManager[None]) -> bool:
+class _Network:
+    """The paths to the other nodes. They follow the list of nodes, and a drill can cut them through ``isolation``."""
+
+    def __init__(
+        self, config: Config, keys: _Keys, journal: SqliteJournal, nodes: Nodes, epochs: SeenEpochs, budget: RetryBudget
+    ) -> None:
+        signer = keys.signer
+        signer.set_keys(nodes.public_keys, nodes.retired_keys)
+        nodes.subscribe(lambda: signer.set_keys(nodes.public_keys, nodes.retired_keys))
+        self.codec = codec = Codec(config.signed_cluster, config.me, signer, epochs, members=nodes, levels=journal.levels)
+        self.mutual = PeerTls(signer.private, signer.public_keys) if keys.certificate else None
+        self.http_peers = HttpPeers(codec, nodes.urls, budget, None if config.mutual_tls == "off" else self.mutual)
+        nodes.subscribe(lambda: self.http_peers.set_urls(nodes.urls))
+        self._over_http = DirectTransport(codec, self.http_peers)
+        self.direct: Direct = self.http_peers
+        self.transport: Transport = self._over_http
+        self.fallback: Transport | None = None
+        if config.transport == "amqp":
+            assert config.amqp_url is not None, "checked by Config"
+            self.fallback = self._over_http
+            self.transport = AmqpTransport(
+                codec, url=config.amqp_url, members=nodes, inspect_length=config.inspect_length, queue_type=config.queue_type
+            )
+        self.isolation = isolation = Isolation() if config.drills or config.drill_token else None
+        if isolation is not None:
+            self.transport, self.direct = GatedTransport(self.transport, isolation), GatedPeers(self.direct, isolation)
+            self.fallback = self.fallback and GatedTransport(self.fallback, isolation)
+
+    def endpoint(self, respondent: Respondent) -> DirectEndpoint:
+        server = DirectServer(self.codec, respondent, transport=self._over_http)
+        return server if self.isolation is None else GatedEndpoint(server, self.isolation)
+
+
+class _FrontEnd:
+    """The HTTP and SSH ports, and the worker processes behind them."""
+
+    def __init__(self, config: Config, runtime: Runtime, network: _Network, store: DiskObjects) -> None:
+        self.cut = asyncio.Event()
+        """Set to disconnect all clients at once."""
+        self._config, self._runtime, self._network = config, runtime, network
+        service, readiness, link = runtime.service, runtime.readiness, runtime.base.traces.link if config.otlp_url else None
+        self._workers, self._for_rest = Workers(store.git_environment), rest_workers(store.git_environment)
+        smart_http = SmartHttp(service, config)
+        self._request_log = request_log = RequestLog(debug=config.log_level == "debug", link=link)
+        self._connections = Connections(Limits.of(config), request_log)
+        upstream = Upstream(service.routing, network.http_peers.tls)
+        ssh = SshContext(service, config, request_log, smart_http.budget, smart_http.rate_limiter, upstream)
+        self._app = create_app(
+            service,
+            config,
+            direct=network.endpoint(runtime.serving),
+            smart_http=smart_http,
+            web=Web(service, config, self._workers) if config.pages else None,
+            rest_workers=self._for_rest,
+            isolation=network.isolation,
+            integrity=runtime.integrity,
+            rejoins=runtime.membership,
+            exchange_keys=runtime.admin.shared_keys.exchange,
+            request_log=request_log,
+            upstream=upstream,
+            ssh=ssh,
+        )
+        serves = partial(readiness.accepts_clients, "read")
+        self._ssh = SshListener(ssh, runtime.adapters.host_keys, serves, readiness.on_ssh_changed)
+
+    async def serve(self) -> bool:
+        """Serves clients until a signal arrives or ``cut`` is set. Returns whether the process was told to stop."""
+        async with self._ssh.open():
+            return await serve_http(
+                self._app,
+                self._config,
+                connections=self._connections,
+                certificate=self._runtime.adapters.certificate,
+                peers=self._network.mutual,
+                on_draining=self._drain,
+                busy=self._ssh.busy,
+                cut=self.cut,
+            )
+
+    def _drain(self) -> None:
+        self._runtime.drain()
+        self._ssh.drain(0 if self.cut.is_set() else self._connections.limits.drain_s)
+
+    async def close(self) -> None:
+        await self._workers.close()
+        await self._for_rest.close()
+
+    def readings(self, journal: SqliteJournal, store: DiskObjects) -> Iterator[Reading]:
+        """Yields the adapters' metrics."""
+        yield from each("requests_total", self._request_log.counts)
+        yield from each("request_seconds", self._request_log.seconds)
+        yield from each("connections", self._connections.by_side(REPLICATE_PATH))
+        yield from of_limiter("connections", self._connections.load)
+        yield from of_limiter("ssh", self._ssh.load)
+        yield from of_limiter("pages", self._workers.limiter.load)
+        yield from of_limiter("contents", self._for_rest.limiter.load)
+        yield from of_limiter("packs", store.load)
+        yield from each("messages_refused_total", self._network.codec.refused)
+        yield from each("git_seconds", store.git_seconds)
+        yield Reading("journal_sync_seconds", journal.sync_seconds)
+        yield Reading("build_info", 1, (VERSION, store.git_version, self._config.transport))
+
+
+async def _run(runtime: Runtime, front: _FrontEnd, metrics: AbstractAsyncContextManager[None]) -> bool:
     """Runs the node, and returns whether it was told to stop. Metrics are served during the replay, which may take long."""
     try:
         async with metrics:
             await runtime.start()
             await _learn_access(runtime)
-            return await front()
+            return await front.serve()
     finally:
         await runtime.stop()
 
@@ -296,7 +338,7 @@ async def _learn_access(runtime: Runtime) -> None:
     """Waits briefly for the access records before the port opens, provided that the other nodes are up. After a quick restart,
     a load balancer may send requests immediately, and the node needs the records to authorize them."""
     give_up_at = asyncio.get_running_loop().time() + LEARN_ACCESS_S
-    while runtime.status.ready("write") and asyncio.get_running_loop().time() < give_up_at:
+    while runtime.readiness.ready("write") and asyncio.get_running_loop().time() < give_up_at:
         if await runtime.service.access.try_refresh():
             return
 
@@ -307,34 +349,8 @@ async def _metrics(config: Config, runtime: Runtime, adapters: Source) -> AsyncI
         yield
         return
     with closing(Scrapes(config, (runtime.readings, adapters), runtime.nodes)) as scrapes:
-        async with MetricsPort(scrapes.text, runtime.status.passes_probe).open(config.metrics_host, config.metrics_port):
+        async with MetricsPort(scrapes.text, runtime.readiness.passes_probe).open(config.metrics_host, config.metrics_port):
             yield
-
-
-def _readings(
-    config: Config,
-    request_log: RequestLog,
-    connections: Connections,
-    ssh: SshListener,
-    codec: Codec,
-    journal: SqliteJournal,
-    store: DiskObjects,
-    workers: Workers,
-    for_rest: Workers,
-) -> Iterator[Reading]:
-    """Yields the adapters' metrics."""
-    yield from each("requests_total", request_log.counts)
-    yield from each("request_seconds", request_log.seconds)
-    yield from each("connections", connections.by_side(REPLICATE_PATH))
-    yield from of_limiter("connections", connections.load)
-    yield from of_limiter("ssh", ssh.load)
-    yield from of_limiter("pages", workers.limiter.load)
-    yield from of_limiter("contents", for_rest.limiter.load)
-    yield from of_limiter("packs", store.load)
-    yield from each("messages_refused_total", codec.refused)
-    yield from each("git_seconds", store.git_seconds)
-    yield Reading("journal_sync_seconds", journal.sync_seconds)
-    yield Reading("build_info", 1, (VERSION, store.git_version, config.transport))
 
 
 def _keyring(config: Config) -> Keyring:
@@ -360,21 +376,6 @@ def _bucket(config: Config) -> Bucket | None:
     from node.storage.lfs.bucket import S3Bucket  # importing botocore costs time and memory
 
     return S3Bucket(config)
-
-
-def _transports(config: Config, nodes: Nodes, codec: Codec, over_http: Transport) -> tuple[Transport, Transport | None]:
-    """Returns the configured transport and its fallback, if it has one."""
-    if config.transport == "amqp":
-        assert config.amqp_url is not None, "checked by Config"
-        broker = AmqpTransport(
-            codec,
-            url=config.amqp_url,
-            members=nodes,
-            inspect_length=config.inspect_length,
-            queue_type=config.queue_type,
-        )
-        return broker, over_http
-    return over_http, None
 
 
 def _limits(config: Config) -> GitLimits:

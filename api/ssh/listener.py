@@ -21,7 +21,7 @@ from node.common.counts import Load
 from node.common.logs import Throttle
 from node.common.tasks import Tasks
 from node.crypto.host_keys import HostKeys
-from node.service.cluster.status import SshState
+from node.service.cluster.readiness import SshState
 from node.ssh.fork_server import ForkServer
 
 SIGNING_IN_MAX = 100

@@ -22,6 +22,7 @@ from node.access.ssh_keys import fingerprint_of_line
 from node.common.text.files import decode
 from node.crypto.key_files import state_of
 from node.crypto.keys import KeyRefused, read_secret
+from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId
 
 PAIR = ("ssh-ed25519", "ecdsa-sha2-nistp256")
@@ -75,6 +76,9 @@ class HostKeys:
         self._path = path
         self._seen = state_of(path)
         self._install(read_host_keys(path))
+
+    def on_pong(self, peer: NodeId, pong: Pong) -> None:
+        self.peers[peer] = pong.host_keys
 
     def reload(self) -> bool:
         """Reloads the file if it has changed. Returns whether the keys have changed."""

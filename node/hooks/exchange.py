@@ -22,8 +22,6 @@ class Exchange:
     """Fetches new delivery marks from each peer, resuming where the previous fetch ended."""
 
     def __init__(self, peers: Peers, merge: Callable[[Iterable[HookMark]], None], pause: Callable[[HookPause], None]) -> None:
-        self.versions: dict[NodeId, str] = {}
-        """The software version that each peer last reported. Releases without webhooks report no version."""
         self.troubles: dict[NodeId, dict[str, str]] = {}
         """Maps each peer that answered the last query to its failing hooks and their error messages."""
         self._peers = peers
@@ -33,8 +31,8 @@ class Exchange:
 
     @property
     def able(self) -> frozenset[NodeId]:
-        """The peers that are known to support webhooks."""
-        return frozenset(peer for peer, version in self.versions.items() if version) & self._peers.others
+        """The peers that are known to support webhooks. Releases without webhooks report no version."""
+        return frozenset(peer for peer, pong in self._peers.pongs.items() if pong.version) & self._peers.others
 
     def check_all_able(self) -> None:
         """Raises ``RecordRefused`` unless all nodes support webhooks. An older node would treat a hook's record as damaged."""

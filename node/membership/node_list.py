@@ -40,8 +40,6 @@ class Writer(Protocol):
 
 class NodeListKeeper:
     def __init__(self, env: Environment, fence: Fence, cluster: ClusterView, writer: Writer) -> None:
-        self.pongs: dict[NodeId, Pong] = {}
-        """The last answer of each peer."""
         self._env, self._fence, self._cluster = env, fence, cluster
         self._nodes = cluster.nodes
         self._writer = writer

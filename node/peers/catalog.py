@@ -45,9 +45,7 @@ class Source(Protocol):
 class Catalog:
     """This node's view of the lists."""
 
-    def __init__(self, nodes: Nodes, source: Callable[[], Source], on_change: Callable[[Collection[RefName]], None]) -> None:
-        """``on_change`` is called with the tags that have changed. ``source`` is lazy because of a circular dependency:
-        reading the lists requires a replica, and a replica requires the lists."""
+    def __init__(self, nodes: Nodes) -> None:
         self.lists = Lists()
         self.version = 0
         """The version of ``gitquorum/access`` that the view reflects."""
@@ -57,12 +55,21 @@ class Catalog:
         self.index = Index()
         self._own_index: Index | None = self.index
         """The in-memory index, updated by ``advance``. Used only while the repository list is in memory."""
-        self._nodes, self._source, self._on_change = nodes, source, on_change
+        self._nodes = nodes
+        self._source: Source | None = None
+        self._subscribers: tuple[Callable[[Collection[RefName]], None], ...] = ()
         self._offsets = BoundedDict[int, str](OFFSETS_MAX)
+
+    def subscribe(self, source: Source, *subscribers: Callable[[Collection[RefName]], None]) -> None:
+        """``source`` is built later than this view, since reading the lists requires a replica, and a replica requires the
+        lists. The ``subscribers`` are called in the given order with the tags that have changed."""
+        self._source, self._subscribers = source, subscribers
 
     @property
     def source(self) -> Source:
-        return self._source()
+        if self._source is None:
+            raise ReadUnavailable("this node is starting")
+        return self._source
 
     @property
     def founders(self) -> VoterSet:
@@ -236,4 +243,5 @@ class Catalog:
         replaced, self.index = index is not self.index, index
         self.lists, self.version, self.enabled, self.complete, self.loaded = lists, version, lists.enabled, lists.complete, True
         if changed or replaced:
-            self._on_change(changed)
+            for subscriber in self._subscribers:
+                subscriber(changed)

@@ -8,9 +8,9 @@ A node that starts during a partition may never hear a majority. It then adopts 
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from node.peers.nodes import Nodes
 from node.ports.errors import ReadUnavailable
@@ -32,17 +32,23 @@ class _Reading(NamedTuple):
     highest_ms: float
 
 
+class Pinger(Protocol):
+    """Obtains new readings. ``Peers`` implements it, and passes every answer to ``ClusterClock.observe``."""
+
+    @property
+    def silent(self) -> frozenset[NodeId]: ...
+
+    async def answers_ping(self, peer: NodeId, timeout_s: float) -> bool: ...
+
+
 class ClusterClock:
     """Implements ``ports.Clock`` with the wall time that the members agree on."""
 
-    def __init__(self, local: Clock, nodes: Nodes) -> None:
-        self._local, self._nodes = local, nodes
+    def __init__(self, local: Clock, nodes: Nodes, pinger: Pinger) -> None:
+        self._local, self._nodes, self._pinger = local, nodes, pinger
         self._readings: dict[NodeId, _Reading] = {}
         self._adopted: _Reading | None = None
         self._sorted: tuple[list[float], list[float]] | None = None
-        self.ping: Callable[[NodeId, float], Awaitable[bool]]
-        """Pings a peer with a timeout, and returns whether it answered. ``Peers`` sets this and ``silent``."""
-        self.silent: Callable[[], frozenset[NodeId]]
         self.on_nodes_changed()
 
     def now(self) -> float:
@@ -70,13 +76,13 @@ class ClusterClock:
 
     async def confirmed(self) -> Now:
         """Returns the time according to new readings. Raises ``ReadUnavailable`` unless a majority answers."""
-        responsive, answered = self._peers - self.silent(), list[NodeId]()
+        responsive, answered = self._peers - self._pinger.silent, list[NodeId]()
 
         def so_far() -> Now:
             return now_of(self.own_ms(), *self._sort(answered), self._needed, self._boot_ms())
 
         async def ask(peer: NodeId) -> None:
-            if await self.ping(peer, TIMEOUT_S):
+            if await self._pinger.answers_ping(peer, TIMEOUT_S):
                 answered.append(peer)
 
         async with asyncio.TaskGroup() as group:

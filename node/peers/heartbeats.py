@@ -20,15 +20,17 @@ The rotation and the reports follow Das, Gupta and Motivala, "SWIM", 2002. A rep
 import asyncio
 import math
 from collections import deque
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Container
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
+from typing import Protocol
 
 import structlog
 
 from node.common.tasks import Supervisor
+from node.config import Config
 from node.peers.epochs import SeenEpochs
 from node.peers.nodes import Nodes
 from node.peers.ping_limiter import PingLimiter
@@ -110,61 +112,67 @@ class _Peer:
     """When another node last reported this peer as lost."""
 
 
+class Owner(Direct, Protocol):
+    """Sends the pings, and knows how other requests to the peers have fared. ``Peers`` implements it."""
+
+    @property
+    def well(self) -> bool:
+        """Whether heartbeats may slow down."""
+
+    @property
+    def troubled(self) -> frozenset[NodeId]:
+        """The peers that must be pinged until they recover."""
+
+
 class Heartbeats:
     """Sends heartbeats to all peers. Calls ``on_change`` when the set of suspects changes, and ``on_pong`` for every answer."""
 
     def __init__(
         self,
-        peers: Direct,
+        config: Config,
+        nodes: Nodes,
+        peers: Owner,
         clock: Clock,
         journal: Journal,
         seen: SeenEpochs,
-        urls: Iterable[tuple[NodeId, str]],
-        *,
-        heartbeat_s: float,
-        suspect_after_s: float,
+        supervisor: Supervisor,
         on_change: Callable[[], None],
         on_pong: Callable[[NodeId, Pong], None],
-        supervisor: Supervisor | None = None,
-        well: Callable[[], bool] = lambda: True,
-        troubled: Callable[[], Iterable[NodeId]] = tuple,
-        nodes: Nodes | None = None,
-        since: Callable[[NodeId], int | Unset] = lambda peer: UNSET,
     ) -> None:
-        """``well()`` returns whether other components allow heartbeats to slow down.
-        ``troubled()`` returns the peers that must be pinged until they recover."""
-        self.since = since
-        """Returns the value for ``Ping.since``. Older releases lack that field, so it is sent only once a node list exists."""
+        self._since: Callable[[NodeId], int | Unset] = lambda peer: UNSET
         self.sent = 0
-        self._well = well
-        self._troubled = troubled
         self._announced_at = -math.inf
         self._nodes = nodes
         self._active_at: float | None = None
         self._sequence = journal.sequence
         self._idle: set[NodeId] = set()
         """The neighbors that are on the longer, idle heartbeat interval."""
-        self._supervisor = supervisor or Supervisor(clock)
+        self._supervisor = supervisor
         self._journal = journal
         self._seen = seen
         self._peers = peers
         self._clock = clock
         self._started_at = clock.now()
         self._table: dict[NodeId, _Peer] = {}
-        self._heartbeat_s = heartbeat_s
-        self._suspect_after_s = suspect_after_s
+        self._heartbeat_s = config.heartbeat_s
+        self._suspect_after_s = config.suspect_after_s
         self._on_change = on_change
         self._on_pong = on_pong
         self._hurry: dict[NodeId, asyncio.Event] = {}
         self._watchers: dict[NodeId, asyncio.Task[None]] = {}
         self._peers_changed = asyncio.Event()
-        self._limiter = PingLimiter(heartbeat_s)
-        self.set_peers(urls)
+        self._limiter = PingLimiter(config.heartbeat_s)
+        self.on_nodes_changed()
 
-    def set_peers(self, urls: Iterable[tuple[NodeId, str]]) -> None:
+    def subscribe(self, since: Callable[[NodeId], int | Unset]) -> None:
+        """``since`` supplies ``Ping.since``. Older releases lack that field, so it is sent only once a node list exists."""
+        self._since = since
+
+    def on_nodes_changed(self) -> None:
         """Replaces the peers. Peers that remain keep their state."""
         before, self._table = self._table, {}
-        for node, url in urls:
+        for node in self._nodes.others:
+            url = self._nodes.urls[node]
             self._table[node] = before.get(node) or _Peer(url)
             self._table[node].url = url
         self._members = tuple(sorted((self._journal.identity.node, *self._table)))
@@ -249,8 +257,8 @@ class Heartbeats:
             newest(epochs.incarnations, peer),
             levels=self._journal.levels.current,
             members=self._members,
-            nodes_version=self._nodes.version if self._nodes else 0,
-            nodes=self._nodes.update_for(peer) if self._nodes else b"",
+            nodes_version=self._nodes.version,
+            nodes=self._nodes.update_for(peer),
         )
 
     def doubt(self, node: NodeId, *, urgent: bool = False) -> None:
@@ -276,7 +284,7 @@ class Heartbeats:
 
     def reconsider(self) -> None:
         """Pings a peer ahead of its turn in the rotation if the peer has become a neighbor or is now in trouble."""
-        for node in (*self.neighbors, *self._troubled()):
+        for node in (*self.neighbors, *self._peers.troubled):
             if (peer := self._table.get(node)) is not None and peer.resting:
                 self._hurry[node].set()
 
@@ -316,18 +324,18 @@ class Heartbeats:
     def _pause_s(self, node: NodeId) -> float:
         if node in self.neighbors:
             return self._neighbor_pause_s(node)
-        if self._table[node].told != (self._journal.levels.current, self._nodes.version if self._nodes else 0):
+        if self._table[node].told != (self._journal.levels.current, self._nodes.version):
             return self._interval_s  # the change happened while the last heartbeat was under way
         now = self._clock.now()
         watched = {each for each, peer in self._table.items() if peer.suspected or now < peer.watched_until}
-        watched.update(self._troubled())
+        watched.update(self._peers.troubled)
         if node in watched:
             return self._interval_s * max(1.0, len(watched) / FULL_RATE_PEERS)
         self._table[node].resting = True
         return 2 * len(self._table) * self._turn_s  # a fallback, in case a clock jump skips the peer's turn in the rotation
 
     def _neighbor_pause_s(self, node: NodeId) -> float:
-        if self._active_at is None or self._journal.sequence != self._sequence or self.suspected or not self._well():
+        if self._active_at is None or self._journal.sequence != self._sequence or self.suspected or not self._peers.well:
             self._sequence = self._journal.sequence
             self.mark_active()
         elif self._clock.now() - self._active_at >= IDLE_BEATS * self._heartbeat_s:
@@ -390,7 +398,7 @@ class Heartbeats:
         ping, self.sent = self.ping(node), self.sent + 1
         peer.told = ping.levels, ping.nodes_version
         if ping.nodes_version:
-            ping = replace(ping, since=self.since(node), lost=self._lost() or UNSET)
+            ping = replace(ping, since=self._since(node), lost=self._lost() or UNSET)
         try:
             pong = await self._peers.request(node, ping, timeout_s=self._suspect_after_s)
         except TransportError as error:

@@ -26,11 +26,8 @@ KNOWN_MAX = 16_384
 class Locator:
     """One node's view of where repositories are."""
 
-    def __init__(
-        self, config: Config, peers: Peers, nodes: Nodes, catalog: Catalog, answer: Callable[[Locate], Awaitable[Locations]]
-    ) -> None:
-        self.answer = answer
-        """A callback that answers a location query from this node's own replicas."""
+    def __init__(self, config: Config, peers: Peers, nodes: Nodes, catalog: Catalog) -> None:
+        self._answer: Callable[[Locate], Awaitable[Locations]] | None = None
         self.known = BoundedDict[RepoId, VoterSet](KNOWN_MAX)
         """The newest known voters of each repository. They may be outdated."""
         self.pins = Counter[RepoId]()
@@ -38,6 +35,13 @@ class Locator:
         self._peers = peers
         self._nodes = nodes
         self._catalog = catalog
+
+    def subscribe(self, answer: Callable[[Locate], Awaitable[Locations]]) -> None:
+        self._answer = answer
+
+    async def answer(self, question: Locate) -> Locations:
+        """Answers a location query from this node's own replicas, through the subscriber."""
+        return await self._answer(question) if self._answer else Locations(())
 
     def in_use(self, repository: RepoId) -> bool:
         """Whether a client request is using this node's copy."""

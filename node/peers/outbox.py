@@ -58,7 +58,7 @@ log = structlog.get_logger()
 
 
 class MessageHandler(Protocol):
-    """Handles incoming messages. ``service/cluster/peer_requests.py`` implements it."""
+    """Handles incoming messages. ``service/cluster/peer_messages.py`` implements it."""
 
     def on_request(self, sender: NodeId, number: str, message: TransportRequest) -> None:
         """Handles a request. Except for commits, the answer is sent with ``Outbox.reply`` once the effects are durable."""

@@ -22,8 +22,6 @@ class OutpostView:
     def __init__(self, config: Config, peers: Peers, catalog: Catalog) -> None:
         self.own: dict[RepoId, OutpostReport] = {}
         """The reports for the outposts that this node reconciles."""
-        self.heard: dict[NodeId, tuple[OutpostReport, ...]] = {}
-        """The reports in each peer's last heartbeat."""
         self._config = config
         self._peers = peers
         self._catalog = catalog
@@ -41,7 +39,8 @@ class OutpostView:
     def report(self, outpost: RepoId) -> OutpostReport | None:
         """Returns the outpost's latest report, or ``None`` if none of its voters answers."""
         live = self._peers.others - self._peers.heartbeats.unanswering
-        heard = (each for peer in live for each in self.heard.get(peer, ()) if each.outpost == outpost)
+        pongs = filter(None, map(self._peers.pongs.get, live))
+        heard = (each for pong in pongs for each in pong.outposts or () if each.outpost == outpost)
         if found := self.own.get(outpost) or next(heard, None):
             return None if found.problem == VOTERS_UNREACHABLE else found
         return None if {self._config.me, *live}.isdisjoint(self._catalog.wanted(outpost)) else OutpostReport(outpost)

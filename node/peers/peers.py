@@ -30,7 +30,8 @@ from node.peers.retry_budget import RetryBudget
 from node.peers.router import Router
 from node.ports.errors import PeerUnreachable, StorageError, TransportError
 from node.ports.journal import Journal
-from node.ports.transport import Answers, Direct, Transport
+from node.ports.system import Clock
+from node.ports.transport import Answers, Direct
 from node.protocol.features import Feature
 from node.protocol.messages import (
     AcceptorPage,
@@ -73,7 +74,6 @@ from node.protocol.messages import (
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import quorum
 from node.protocol.recovery.founding import cluster_id
-from node.protocol.unset import Unset
 
 GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, StageFile, Transaction, PushQuery, Download)
 QUICK = (Ping, Query, Transaction)
@@ -89,64 +89,49 @@ class Peers:
         self,
         config: Config,
         nodes: Nodes,
-        clock: ClusterClock,
+        local_clock: Clock,
         direct: Direct,
-        transport: Transport,
+        router: Router,
         journal: Journal,
         epochs: SeenEpochs,
         budget: RetryBudget,
         supervisor: Supervisor,
-        fallback: Transport | None = None,
-        identity: ClusterIdentity | None = None,
-        *,
-        on_change: Callable[[], None],
-        on_pong: Callable[[NodeId, Pong], None],
-        since: Callable[[NodeId], int | Unset],
+        identity: ClusterIdentity,
     ) -> None:
-        """``on_change`` is called when ``suspected`` has changed, and ``on_pong`` with each answer to a heartbeat."""
-        self.identity = identity or ClusterIdentity(journal.epochs)
-        self.nodes = nodes
-        self._config = config
+        self.nodes, self.epochs, self.identity = nodes, epochs, identity
+        self.router, self.transport = router, router.transport
+        self._config, self._direct, self._budget = config, direct, budget
         self.others = frozenset(nodes.others)
-        self.transport = transport
-        self.router = Router(clock, sorted(self.others), transport, fallback)
-        self.router.far = self._far()
-        self.epochs = epochs
-        self.on_change, self.on_pong = on_change, on_pong
-        self.clock = clock
-        clock.ping, clock.silent = self._answers_ping, lambda: self.silent
-        self._direct = direct
-        self._budget = budget
+        self.pongs: dict[NodeId, Pong] = {}
+        """Each peer's last answer to a heartbeat. It is kept when the peer fails or is removed."""
+        self._on_suspicion: list[Callable[[frozenset[NodeId]], None]] = []
+        self._on_pongs: list[Callable[[NodeId, Pong], None]] = []
+        router.far = self._far()
+        self.clock = clock = ClusterClock(local_clock, nodes, self)
+        self.heartbeats = Heartbeats(config, nodes, self, clock, journal, epochs, supervisor, self._changed, self._on_pong)
         self._breakers = Breakers(
             self.others,
             needed=self._needed(),
-            suspected=lambda: self.heartbeats.suspected | self.router.unroutable,
+            suspected=lambda: self.heartbeats.suspected | router.unroutable,
             on_change=self._changed,
         )
-        self.heartbeats = Heartbeats(
-            self,
-            clock,
-            journal,
-            epochs,
-            self._urls(),
-            heartbeat_s=config.heartbeat_s,
-            suspect_after_s=config.suspect_after_s,
-            on_change=self._changed,
-            on_pong=self._on_pong,
-            supervisor=supervisor,
-            well=lambda: self._breakers.closed and not self.router.without_broker,
-            troubled=self._troubled,
-            nodes=nodes,
-            since=since,
-        )
-        self.outbox = Outbox(clock, self.router, epochs, self._breakers, budget, self.heartbeats)
+        self.outbox = Outbox(clock, router, epochs, self._breakers, budget, self.heartbeats)
+
+    def subscribe_to_suspicion(self, changed: Callable[[frozenset[NodeId]], None]) -> None:
+        """``changed`` is called with ``suspected`` whenever that set may have changed."""
+        self._on_suspicion.append(changed)
+
+    def subscribe_to_pongs(self, answered: Callable[[NodeId, Pong], None]) -> None:
+        """``answered`` is called with each answer to a heartbeat, in the order of subscription."""
+        self._on_pongs.append(answered)
 
     def on_nodes_changed(self) -> None:
+        self.clock.on_nodes_changed()
         before, self.others = self.others, frozenset(self.nodes.others)
         self.router.set_peers(self.nodes.others)
         self.router.far = self._far()
         self._breakers.set_peers(self.nodes.others, needed=self._needed())
-        self.heartbeats.set_peers(self._urls())
+        self.heartbeats.on_nodes_changed()
         for node in self.nodes.others:
             self.doubt(node)  # the next heartbeat carries the list
         if self.others != before:
@@ -156,12 +141,14 @@ class Peers:
         nodes = self.nodes
         return frozenset(peer for peer in self.others if not nodes.region == nodes.region_of(peer) == nodes.home)
 
-    def _troubled(self) -> frozenset[NodeId]:
-        """Returns the peers to ping until they recover. A peer that lost the broker counts only if this node is connected."""
-        return self._breakers.troubled | (self.router.without_broker if self.transport.up else frozenset())
+    @property
+    def well(self) -> bool:
+        return self._breakers.closed and not self.router.without_broker
 
-    def _urls(self) -> list[tuple[NodeId, str]]:
-        return [(node, self.nodes.urls[node]) for node in self.nodes.others]
+    @property
+    def troubled(self) -> frozenset[NodeId]:
+        """The peers to ping until they recover. A peer that lost the broker counts only if this node is connected."""
+        return self._breakers.troubled | (self.router.without_broker if self.transport.up else frozenset())
 
     def _needed(self) -> int:
         """How many nodes must be up to guarantee a write quorum for every repository, regardless of which nodes are down."""
@@ -233,13 +220,16 @@ class Peers:
             self._changed()
         if pong.outposts and (self.heartbeats.suspected or any(each.unsent for each in pong.outposts)):
             self.heartbeats.watch(peer)  # this node needs fresh reports to decide when its clients stop using an outpost
-        self.on_pong(peer, pong)
+        self.pongs[peer] = pong
+        for answered in self._on_pongs:
+            answered(peer, pong)
 
     def _changed(self) -> None:
         log.info("suspected peers changed", suspected=sorted(self.suspected))
         self.heartbeats.mark_active()
         self.heartbeats.reconsider()
-        self.on_change()
+        for changed in self._on_suspicion:
+            changed(self.suspected)
 
     async def watch_transport(self) -> None:
         """Report when the transport goes up or down, which changes the set of reachable voters. Runs until cancelled."""
@@ -303,7 +293,7 @@ class Peers:
                 await self.identity.keep_voucher(to, reply.voucher)
         return reply
 
-    async def _answers_ping(self, peer: NodeId, timeout_s: float) -> bool:
+    async def answers_ping(self, peer: NodeId, timeout_s: float) -> bool:
         try:
             await self.request(peer, self.heartbeats.ping(peer), timeout_s=timeout_s)
         except TransportError:

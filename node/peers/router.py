@@ -62,7 +62,7 @@ class Router:
         self.far: frozenset[NodeId] = frozenset()
         """Peers whose messages bypass the broker, because the peer or this node is outside the broker's region."""
         self._clock = clock
-        self._transport = transport
+        self.transport = transport
         self._fallback = fallback
         self._routes = {peer: _Route() for peer in peers}
         self._mailbox: Mailbox
@@ -73,20 +73,20 @@ class Router:
     async def start(self, mailbox: Mailbox) -> None:
         self._mailbox = mailbox
         if self._fallback is None:
-            await self._transport.start(mailbox)
+            await self.transport.start(mailbox)
         else:
             await self._fallback.start(_Inbox(self, _HTTP, mailbox.undeliverable))
-            await self._transport.start(_Inbox(self, _BROKER, self._returned))
+            await self.transport.start(_Inbox(self, _BROKER, self._returned))
 
     async def stop(self) -> None:
-        await asyncio.gather(*(each.stop() for each in (self._transport, self._fallback) if each is not None))
+        await asyncio.gather(*(each.stop() for each in (self.transport, self._fallback) if each is not None))
 
     # ------------------------------------------------------------ the state of the paths
 
     @property
     def unroutable(self) -> frozenset[NodeId]:
         """The peers that are unreachable because this node has lost its broker connection and has no fallback path to them."""
-        if self._transport.up:
+        if self.transport.up:
             return frozenset()
         return frozenset(peer for peer, route in self._routes.items() if not route.accepts_http)
 
@@ -104,14 +104,14 @@ class Router:
             route.silent_since = None
 
     def _connected(self, route: _Route) -> bool:
-        return route.has_broker and self._transport.up
+        return route.has_broker and self.transport.up
 
     # ------------------------------------------------------------ sending
 
     def post(self, to: NodeId, messages: Sequence[TaggedMessage]) -> None:
         """Like ``Transport.post``. The messages must be either all requests or all replies."""
         if self._fallback is None or to not in self._routes:
-            self._transport.post(to, messages)
+            self.transport.post(to, messages)
         elif isinstance(messages[0].message, TransportReply):
             self._post_replies(to, self._routes[to], messages)
         else:
@@ -119,7 +119,7 @@ class Router:
 
     def _post_requests(self, to: NodeId, route: _Route, messages: Sequence[TaggedMessage]) -> None:
         if not route.accepts_http:
-            self._transport.post(to, messages)
+            self.transport.post(to, messages)
             return
         if to in self.far:
             assert self._fallback is not None
@@ -152,7 +152,7 @@ class Router:
 
     def _try_broker(self, to: NodeId, messages: Sequence[TaggedMessage]) -> bool:
         try:
-            self._transport.post(to, messages)
+            self.transport.post(to, messages)
         except PeerUnreachable:
             return False
         return True

@@ -199,7 +199,7 @@ class Journal(Protocol):
 
     async def mark_rejoining(self, reason: str, at_ms: int) -> None:
         """Records that this journal may have lost writes, so that everything must be relearned from other nodes (R4). The
-        caller must also call ``runtime.Runtime.rejoin`` on the node that uses this journal."""
+        caller must also call ``Membership.lose`` on the node that uses this journal."""
         ...
 
     async def add_certificate(self, certificate: Certificate) -> None:

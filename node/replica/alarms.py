@@ -30,8 +30,12 @@ class Alarms:
     def newest_first(self) -> list[tuple[RepoId, str]]:
         return list(reversed(self._reasons.items()))
 
-    def clear(self) -> None:
+    async def leave(self, reason: str) -> None:
+        """Clears all alarms, since rejoining restores every replica (R4). A problem that persists raises a new alarm."""
         self._reasons.clear()
+
+    def enter(self) -> None:
+        """Does nothing: there is no work to resume when the fence is lifted."""
 
     def last(self, lists: Lists) -> str:
         """A description of the latest alarm, or "" if there is none."""

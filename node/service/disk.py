@@ -8,6 +8,10 @@ short    Less than ``free_bytes_min`` is free. The node refuses pushes, and vote
          reads, and fetches the other nodes' commits as long as they fit. This state ends by itself when space is freed.
 """
 
+import asyncio
+
+import structlog
+
 from node.access.records import REGISTER
 from node.config import Config
 from node.ports.journal import Journal
@@ -16,6 +20,10 @@ from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import RepoId
 
 MIB = 1024**2
+WATCH_S, SHORT_WATCH_S = 5.0, 1.0
+"""Free space is checked every ``WATCH_S``, or every ``SHORT_WATCH_S`` while it is low. Each write also checks it."""
+
+log = structlog.get_logger()
 
 
 class Disk:
@@ -53,6 +61,19 @@ class Disk:
         return self.failed or (
             "" if kind in (ChangeKind.DELETE, ChangeKind.LABEL) or repository == REGISTER.key else self.short
         )
+
+    async def watch(self) -> None:
+        """Log when the disk fails, when it runs low on space, and when it has enough space again."""
+        told = False
+        while not self.failed:
+            short = self.short
+            if short and not told:
+                log.warning("disk low on space", reason=short)
+            elif told and not short:
+                log.info("disk has space again")
+            told = bool(short)
+            await asyncio.sleep(SHORT_WATCH_S if short else WATCH_S)
+        log.error("disk failed", reason=self.failed)
 
     def __repr__(self) -> str:
         return f"<Disk {self.problem or 'good'}>"

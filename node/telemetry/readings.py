@@ -5,152 +5,123 @@ The adapters' statistics are read in ``node/serve.py``, the only module that has
 
 import time
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from typing import TypeVar
 
 from node.common import logs
 from node.common.counts import Histogram, Load
+from node.config import Config
 from node.crypto.tls import ServerCertificate
 from node.facade import Service
 from node.hooks.sender import Sender
 from node.maintenance.housekeeping.usage import Usage
-from node.maintenance.repair.backfill import Backfill
-from node.maintenance.repair.lfs_reconciler import LfsReconciler
-from node.maintenance.repair.scrub import Scrub
 from node.membership.membership import Membership
-from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
+from node.peers.outpost_view import OutpostView
+from node.peers.peers import Peers
+from node.replica.alarms import Alarms
+from node.replica.parts import Environment, Storage
 from node.replica.registry import Registry
+from node.replica.transactions.report import Report
+from node.replica.transfer.moves import Transfers
 from node.service.access.authorizer import Access
-from node.service.cluster.status import NodeStatus
-from node.service.disk import Disk
+from node.service.cluster.readiness import NodeReadiness, SshState
+from node.service.cluster.status import DataStatus
 from node.telemetry.text import Reading
 from node.telemetry.traces import Traces
 
 Labels = TypeVar("Labels", str, tuple[str, str])
 
 
-@dataclass(frozen=True, slots=True)
-class Readings:
-    """Collects readings from the components of a node."""
+def of_requests(counts: Report, service: Service) -> Iterator[Reading]:
+    yield from each("writes_total", counts.outcomes)
+    yield Reading("write_seconds", counts.seconds)
+    yield from each("phase_seconds", counts.phase_seconds)
+    yield from of_limiter("writes", service.writes.limiter.load)
+    yield from of_limiter("reads", service.reads.limiter.load)
+    yield from of_limiter("fetches", service.fetches.shared.load)
+    yield from of_limiter("lfs", service.files.limiter.load)
 
-    env: Environment
-    storage: Storage
-    cluster: ClusterView
-    activity: NodeActivity
-    status: NodeStatus
-    membership: Membership
-    registry: Registry
-    access: Access
-    service: Service
-    disk: Disk
-    scrub: Scrub
-    usage: Usage
-    certificate: ServerCertificate | None
-    hooks: Sender
-    traces: Traces
-    reconciler: LfsReconciler
-    backfill: Backfill
 
-    def __call__(self) -> Iterator[Reading]:
-        for part in (
-            self._writes,
-            self._standing,
-            self._peers,
-            self._trouble,
-            self._disk,
-            self._sizes,
-            self._moves,
-            self._outposts,
-            self._hooks,
-        ):
-            yield from part()
+def of_state(
+    env: Environment, storage: Storage, readiness: NodeReadiness, membership: Membership, registry: Registry
+) -> Iterator[Reading]:
+    ready = readiness.ready("read")
+    yield from each("ready", {"read": ready, "write": readiness.ready("write")})
+    yield Reading("member", 1, ("rejoining" if ready and storage.fence.restoring else membership.view().standing,))
+    levels = storage.journal.levels.current
+    yield from each("level", {"supported": levels.supported, "prepared": levels.prepared, "active": levels.active})
+    yield Reading("behind_seconds", readiness.behind_s)
+    yield Reading("doubt_seconds", registry.doubt_s)
+    yield Reading("clock_seconds", time.time())
+    yield Reading("clock_skew_seconds", env.clock.skew_s)
 
-    def _writes(self) -> Iterator[Reading]:
-        counts = self.activity.report
-        yield from each("writes_total", counts.outcomes)
-        yield Reading("write_seconds", counts.seconds)
-        yield from each("phase_seconds", counts.phase_seconds)
-        yield from of_limiter("writes", self.service.writes.limiter.load)
-        yield from of_limiter("reads", self.service.reads.limiter.load)
-        yield from of_limiter("fetches", self.service.fetches.shared.load)
-        yield from of_limiter("lfs", self.service.files.limiter.load)
 
-    def _standing(self) -> Iterator[Reading]:
-        ready = self.status.ready("read")
-        yield from each("ready", {"read": ready, "write": self.status.ready("write")})
-        yield Reading(
-            "member", 1, ("rejoining" if ready and self.storage.fence.restoring else self.membership.view().standing,)
-        )
-        levels = self.storage.journal.levels.current
-        yield from each("level", {"supported": levels.supported, "prepared": levels.prepared, "active": levels.active})
-        yield Reading("behind_seconds", self.status.behind_s)
-        yield Reading("doubt_seconds", self.registry.doubt_s)
-        yield Reading("clock_seconds", time.time())
-        yield Reading("clock_skew_seconds", self.env.clock.skew_s)
-        if not self.access.open:
-            yield Reading("access_age_seconds", self.access.age_s)
-        if self.certificate is not None:
-            yield Reading("certificate_end_timestamp_seconds", self.certificate.ends_at.timestamp())
+def of_credentials(access: Access, certificate: ServerCertificate | None) -> Iterator[Reading]:
+    if not access.open:
+        yield Reading("access_age_seconds", access.age_s)
+    if certificate is not None:
+        yield Reading("certificate_end_timestamp_seconds", certificate.ends_at.timestamp())
 
-    def _peers(self) -> Iterator[Reading]:
-        counts, peers = self.activity.report, self.cluster.peers
-        yield from each("peer_up", dict.fromkeys(peers.heartbeats.heard, 1))
-        yield Reading("heartbeats_total", peers.heartbeats.sent)
-        yield Reading("requests_delegated_total", counts.hand_offs)
-        yield from each("asked_total", counts.prepares_sent)
-        yield from each("votes_total", counts.votes)
-        yield from each("peer_delay_seconds", counts.vote_seconds)
-        yield Reading("broker_up", peers.transport.up)
-        yield Reading("fallback_messages_total", peers.router.fallback_messages)
 
-    def _trouble(self) -> Iterator[Reading]:
-        yield Reading(
-            "alarms", len(self.activity.alarms) + len(self.access.snapshot.unreadable) + bool(self.status.ssh.problem)
-        )
-        yield Reading("fault_timestamp_seconds", logs.TALLY.fault_at)
-        yield Reading("dropped_total", logs.TALLY.dropped, ("log lines",))
-        yield Reading("dropped_total", self.traces.dropped, ("traces",))
+def of_peers(counts: Report, peers: Peers) -> Iterator[Reading]:
+    yield from each("peer_up", dict.fromkeys(peers.heartbeats.heard, 1))
+    yield Reading("heartbeats_total", peers.heartbeats.sent)
+    yield Reading("requests_delegated_total", counts.hand_offs)
+    yield from each("asked_total", counts.prepares_sent)
+    yield from each("votes_total", counts.votes)
+    yield from each("peer_delay_seconds", counts.vote_seconds)
+    yield Reading("broker_up", peers.transport.up)
+    yield Reading("fallback_messages_total", peers.router.fallback_messages)
 
-    def _disk(self) -> Iterator[Reading]:
-        config, scrub = self.env.config, self.scrub.state()
-        yield Reading("disk_reserve_bytes", config.free_bytes_min)
-        yield Reading("disk_failed", bool(self.disk.failed))
-        yield Reading("looked_timestamp_seconds", self.scrub.checked_at_ms / 1000)
-        yield Reading("look_interval_seconds", config.scrub_interval_s)
-        yield from each("damage_total", {"repaired": scrub.repaired, "not": scrub.found - scrub.repaired})
-        counts = self.activity.report
-        yield Reading("history_saved_bytes_total", counts.history_bytes_saved)
-        yield from each("packs_total", {"replaced": counts.packs_replaced, "deleted": counts.packs_deleted})
-        yield Reading("packs_saved_bytes_total", counts.bytes_saved)
-        yield Reading("history_whole", self.backfill.complete)
-        if (missing := self.reconciler.missing) is not None:
-            yield Reading("lfs_missing", missing)
 
-    def _sizes(self) -> Iterator[Reading]:
-        if (sizes := self.usage.sizes()) is not None:
-            yield Reading("repositories", sizes.repositories)
-            yield Reading("repositories_bytes", sizes.bytes)
-            if self.env.config.metrics_names:  # labels include user-chosen names only if configured (W3)
-                yield from each("repository_bytes", sizes.largest)
+def of_trouble(alarms: Alarms, access: Access, ssh: SshState, traces: Traces) -> Iterator[Reading]:
+    yield Reading("alarms", len(alarms) + len(access.snapshot.unreadable) + bool(ssh.problem))
+    yield Reading("fault_timestamp_seconds", logs.TALLY.fault_at)
+    yield Reading("dropped_total", logs.TALLY.dropped, ("log lines",))
+    yield Reading("dropped_total", traces.dropped, ("traces",))
 
-    def _moves(self) -> Iterator[Reading]:
-        transfers = self.activity.transfers
-        yield Reading("under_replicated", transfers.progress.under_replicated)
-        yield Reading("read_replicas", transfers.progress.read_replicas)
-        yield Reading("moves_pending", sum(transfers.progress.incoming.values()))
-        yield Reading("handovers_total", transfers.handovers)
-        yield Reading("moved_bytes_total", transfers.received_bytes)
 
-    def _outposts(self) -> Iterator[Reading]:
-        reports, now_ms = self.cluster.outposts.own.values(), self.env.clock.wall_ms()
-        oldest_ms = min((each.oldest_ms for each in reports if each.unsent), default=now_ms)
-        yield Reading("outpost_unsent_seconds", max(0, now_ms - oldest_ms) / 1000)
-        yield Reading("outpost_unsent_refs", sum(each.unsent for each in reports))
-        yield Reading("outpost_conflicts", sum(each.conflicts for each in reports))
+def of_data(config: Config, counts: Report, data: DataStatus) -> Iterator[Reading]:
+    scrub = data.scrub.state()
+    yield Reading("disk_reserve_bytes", config.free_bytes_min)
+    yield Reading("disk_failed", bool(data.disk.failed))
+    yield Reading("looked_timestamp_seconds", data.scrub.checked_at_ms / 1000)
+    yield Reading("look_interval_seconds", config.scrub_interval_s)
+    yield from each("damage_total", {"repaired": scrub.repaired, "not": scrub.found - scrub.repaired})
+    yield Reading("history_saved_bytes_total", counts.history_bytes_saved)
+    yield from each("packs_total", {"replaced": counts.packs_replaced, "deleted": counts.packs_deleted})
+    yield Reading("packs_saved_bytes_total", counts.bytes_saved)
+    yield Reading("history_whole", data.backfill.complete)
+    if (missing := data.reconciler.missing) is not None:
+        yield Reading("lfs_missing", missing)
 
-    def _hooks(self) -> Iterator[Reading]:
-        yield from each("hook_events_total", self.hooks.delivery.results)
-        yield Reading("hook_oldest_seconds", self.hooks.oldest_s())
+
+def of_sizes(config: Config, usage: Usage) -> Iterator[Reading]:
+    if (sizes := usage.sizes()) is not None:
+        yield Reading("repositories", sizes.repositories)
+        yield Reading("repositories_bytes", sizes.bytes)
+        if config.metrics_names:  # labels include user-chosen names only if configured (W3)
+            yield from each("repository_bytes", sizes.largest)
+
+
+def of_moves(transfers: Transfers) -> Iterator[Reading]:
+    yield Reading("under_replicated", transfers.progress.under_replicated)
+    yield Reading("read_replicas", transfers.progress.read_replicas)
+    yield Reading("moves_pending", sum(transfers.progress.incoming.values()))
+    yield Reading("handovers_total", transfers.handovers)
+    yield Reading("moved_bytes_total", transfers.received_bytes)
+
+
+def of_outposts(outposts: OutpostView, now_ms: int) -> Iterator[Reading]:
+    reports = outposts.own.values()
+    oldest_ms = min((each.oldest_ms for each in reports if each.unsent), default=now_ms)
+    yield Reading("outpost_unsent_seconds", max(0, now_ms - oldest_ms) / 1000)
+    yield Reading("outpost_unsent_refs", sum(each.unsent for each in reports))
+    yield Reading("outpost_conflicts", sum(each.conflicts for each in reports))
+
+
+def of_hooks(hooks: Sender) -> Iterator[Reading]:
+    yield from each("hook_events_total", hooks.delivery.results)
+    yield Reading("hook_oldest_seconds", hooks.oldest_s())
 
 
 def each(name: str, values: Mapping[Labels, float | Histogram]) -> Iterator[Reading]:

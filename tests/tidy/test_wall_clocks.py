@@ -13,7 +13,7 @@ READS = re.compile(
 EXCEPTIONS = {
     "the source, and the report of this clock to peers and monitors": (
         "node/common/platform/system.py node/peers/clocks.py node/serve.py node/service/access/age.py "
-        "node/service/cluster/peer_requests.py node/telemetry/readings.py api/rest/operations/health.py"
+        "node/service/cluster/peer_heartbeats.py node/telemetry/readings.py api/rest/operations/health.py"
     ),
     "display only": (
         "api/server/server.py api/web/frame.py broker/codec.py node/common/logs.py node/common/platform/machine.py "

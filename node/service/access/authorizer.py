@@ -36,13 +36,13 @@ from node.maintenance.repair.read_repair import ReadRepair
 from node.ports.errors import AccessRefused, NodeError, ReadUnavailable
 from node.ports.list_index import IndexFolder
 from node.ports.system import StampFile
-from node.protocol.model.ids import Oid, RefName, RepoId
+from node.protocol.messages import Pong
+from node.protocol.model.ids import NodeId, Oid, RefName, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import EMPTY
 from node.protocol.model.register import Register
 from node.protocol.model.times import END_MS, Now
-from node.protocol.reads.staleness import Instant
 from node.protocol.unset import UNSET, Unset
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.reads import Reader, refuse_if_set_aside
@@ -364,12 +364,14 @@ class Access:
         """The last version that a majority confirmed, and the age of that confirmation. Heartbeat replies include this pair."""
         return UNSET if self._storage.fence.refusal else self._age.shared
 
-    def adopt_confirmation(self, version: int, age_s: float, asked_at: Instant) -> None:
+    def on_pong(self, peer: NodeId, pong: Pong) -> None:
         """Adopts a peer's confirmation (B6). Only non-voters do this. Voters always query a majority themselves."""
-        replica = self._registry.peek(REGISTER.key)
+        if not pong.access:
+            return
+        (version, age_s), replica = pong.access, self._registry.peek(REGISTER.key)
         usable = replica is not None and not (replica.votes or replica.aside or self._unread or self._storage.fence.refusal)
         if usable and 0 < version <= self._version:
-            self._age.adopt(version, age_s, asked_at)
+            self._age.adopt(version, age_s, self._cluster.peers.heartbeats.asked_at(peer))
 
     async def _resume(self) -> None:
         """Loads the stored access records at startup, so that a node can serve even if it restarts during a partition."""

@@ -28,7 +28,7 @@ from node.protocol.recovery.epochs import MemberState
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.transfer.moves import Transfers
 from node.service.admin.lists import ListWriter
-from node.service.cluster.status import NodeStatus
+from node.service.cluster.readiness import NodeReadiness
 from node.service.disk import Disk
 
 INVITATION_S = 30 * 60
@@ -111,7 +111,7 @@ class NodeService:
         writer: ListWriter,
         keeper: NodeListKeeper,
         disk: Disk,
-        status: NodeStatus,
+        readiness: NodeReadiness,
         probe: Probe,
     ) -> None:
         self._signer, self._storage, self._cluster, self._transfers = env.signer, storage, cluster, transfers
@@ -120,7 +120,7 @@ class NodeService:
         self._writer = writer
         self._keeper = keeper
         self._disk = disk
-        self._status = status
+        self._readiness = readiness
         self._probe = probe
         self._paused: dict[tuple[NodeId, int], tuple[str, float]] = {}
         """The progress of each unfinished ``_check_empty``: maps (node, list version) to (last checked ID, time)."""
@@ -128,7 +128,7 @@ class NodeService:
     def report(self) -> ClusterReport:
         """Returns a report based on the last heartbeats."""
         heard = self._cluster.peers.heartbeats.heard
-        return self._report({node: pong for node, pong in self._keeper.pongs.items() if node in heard})
+        return self._report({node: pong for node, pong in self._cluster.peers.pongs.items() if node in heard})
 
     async def survey(self) -> ClusterReport:
         """Queries every member now."""
@@ -138,7 +138,7 @@ class NodeService:
         nodes, me = self._nodes, self._config.me
         free = {node: pong.free_bytes for node, pong in pongs.items()} | {me: self._disk.free_bytes}
         told = {node: pong.progress for node, pong in pongs.items()} | {me: self._transfers.progress}
-        behind = {node: pong.behind_s or 0.0 for node, pong in pongs.items()} | {me: self._status.behind_s}
+        behind = {node: pong.behind_s or 0.0 for node, pong in pongs.items()} | {me: self._readiness.behind_s}
         progress = {node: each for node, each in told.items() if each and each.version}
         reports = tuple(
             NodeReport(

@@ -92,7 +92,7 @@ class Activity:
 
 
 class NodeOverview:
-    """Provides one node's overview. ``free_bytes`` is updated from heartbeats."""
+    """Provides one node's overview."""
 
     def __init__(
         self,
@@ -105,7 +105,6 @@ class NodeOverview:
         disk: Disk,
         usage: Usage,
     ) -> None:
-        self.free_bytes: dict[NodeId, int | None] = {}
         self._env, self._journal, self._cluster, self._activity = env, journal, cluster, activity
         self._registry = registry
         self._records = records
@@ -122,7 +121,8 @@ class NodeOverview:
 
     def disks(self) -> Mapping[NodeId, int | None]:
         """Returns the free bytes that each node last reported."""
-        return {**self.free_bytes, self._env.config.me: self._disk.free_bytes}
+        reported = {peer: pong.free_bytes for peer, pong in self._cluster.peers.pongs.items()}
+        return {**reported, self._env.config.me: self._disk.free_bytes}
 
     def alarms(self) -> Sequence[tuple[str, str]]:
         """Returns a (repository display name, reason) pair for each alarm, newest first."""

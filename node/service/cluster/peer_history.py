@@ -1,4 +1,4 @@
-"""Serves status, summaries, and pages of history (R2) or of a snapshot (K9) to a peer that is behind."""
+"""Tells a peer what this node has recorded: status, summaries, transactions, and pages of history (R2) or snapshots (K9)."""
 
 import asyncio
 from collections.abc import Iterable
@@ -9,7 +9,9 @@ import structlog
 
 from node.access.records import REGISTER
 from node.common.bounded_dict import BoundedDict
+from node.common.tasks import Tasks
 from node.config import Config
+from node.maintenance.repair.anti_entropy import AntiEntropy
 from node.ports.errors import HistorySkipped, NodeError
 from node.ports.journal import Held
 from node.protocol.messages import (
@@ -19,20 +21,28 @@ from node.protocol.messages import (
     HistoryEntry,
     HistoryPage,
     InlinePack,
+    Pong,
+    PushQuery,
+    PushReport,
     Query,
     SnapshotPage,
     SnapshotWanted,
     Status,
     Summary,
     SummaryPage,
+    TransactionReport,
+    TreeHashes,
+    TreePage,
 )
 from node.protocol.model.change import PackRef
-from node.protocol.model.ids import ORIGIN, NodeId, RepoId
+from node.protocol.model.ids import ORIGIN, NodeId, RepoId, TxnId
 from node.protocol.model.register import Register
 from node.protocol.recovery.snapshot import PACKS_MAX, Snapshot, is_shorter
 from node.protocol.repack import size_of
+from node.protocol.unset import UNSET, Unset
 from node.replica.parts import ClusterView, Storage
 from node.replica.registry import Registry
+from node.replica.transactions.lookup import Records
 
 CATCH_UP_S = 0.5
 """How long a query waits for this node to catch up on a missed handover."""
@@ -40,6 +50,8 @@ ABANDONED_S = 60.0
 """How long an abandoned snapshot of the on-disk list is kept. Meanwhile, it holds every overwritten entry in memory (N7)."""
 SNAPSHOTS_MAX = 64
 """The maximum number of multi-page snapshots that are kept for peers to read. A snapshot shares its replica's tables."""
+CHANGES_MAX, CHANGES_WAIT_S = 64, 0.05
+"""A heartbeat reply reads repository summaries within these limits, in case the disk is slow. The peer fetches the rest."""
 
 log = structlog.get_logger()
 
@@ -47,11 +59,22 @@ log = structlog.get_logger()
 class PeerHistory:
     """Serves history and snapshots to peers. A replica that is set aside serves neither, since its history may be damaged."""
 
-    def __init__(self, config: Config, storage: Storage, cluster: ClusterView, registry: Registry) -> None:
+    def __init__(
+        self,
+        config: Config,
+        storage: Storage,
+        cluster: ClusterView,
+        registry: Registry,
+        records: Records,
+        anti_entropy: AntiEntropy,
+        tasks: Tasks,
+    ) -> None:
         self._config, self._storage, self._cluster = config, storage, cluster
-        self._registry = registry
+        self._registry, self._records, self._anti_entropy, self._tasks = registry, records, anti_entropy, tasks
         self._being_read = BoundedDict[tuple[NodeId, RepoId], Snapshot](SNAPSHOTS_MAX)
         self._expiries: dict[NodeId, asyncio.TimerHandle] = {}
+        self._reading: set[NodeId] = set()
+        """The peers whose heartbeat replies are waiting for repository summaries to be read."""
 
     async def status(self, sender: NodeId, query: Query) -> Status:
         replica = await self._registry.get(query.repository)
@@ -59,6 +82,35 @@ class PeerHistory:
             replica.catch_up(committed.version, (sender,), committed)
             await replica.wait_applied(committed.version, CATCH_UP_S)
         return replica.status()
+
+    async def transaction(self, txn: TxnId) -> TransactionReport:
+        self._registry.check()
+        return TransactionReport(txn, await self._records.report(txn))
+
+    async def push(self, query: PushQuery) -> PushReport:
+        return (await self._registry.get(query.repository)).report(query)
+
+    async def tree(self, sender: NodeId, question: TreeHashes) -> TreePage:
+        self._registry.check()
+        return await self._anti_entropy.page(question.prefixes, sender)
+
+    async def with_changes(self, pong: Pong, sender: NodeId, since: int | Unset) -> Pong:
+        """Add repository summaries to a heartbeat reply. A reply with a node list gets none, as it could become too large."""
+        if since is UNSET or since >= pong.sequence or pong.nodes or sender in self._reading:
+            return pong
+
+        async def read() -> None:
+            nonlocal pong
+            try:
+                with suppress(NodeError):
+                    changes = await self.summaries(sender, since, CHANGES_MAX)
+                    pong = replace(pong, changes=changes)
+            finally:
+                self._reading.discard(sender)
+
+        self._reading.add(sender)
+        await asyncio.wait([self._tasks.spawn(read())], timeout=CHANGES_WAIT_S)
+        return pong
 
     async def summaries(self, sender: NodeId, since: int, limit: int) -> SummaryPage:
         """Return summaries of the repositories that the sender should store. All nodes store ``gitquorum/access``."""

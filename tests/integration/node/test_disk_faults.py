@@ -5,17 +5,20 @@ import errno
 import os
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from node.common.platform.system import SystemClock
+from node.common.tasks import Supervisor
 from node.peers.epochs import SeenEpochs
 from node.peers.heartbeats import Heartbeats
+from node.peers.nodes import Nodes
 from node.ports.errors import DiskFailed, DiskFull, DiskRefused
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import Needs
-from node.protocol.model.ids import NodeId, RefName
+from node.protocol.model.ids import RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.storage import files
@@ -156,21 +159,12 @@ async def test_repositories_can_be_deleted_but_not_created_when_disk_space_is_lo
 
 async def test_the_failure_detector_can_be_cancelled_while_a_probe_is_pending() -> None:
     """Python 3.11's ``wait_for`` can swallow the cancellation, which would keep the node from stopping."""
-    peer, journal = NodeId("node-2"), MemoryJournal(A)
-    heartbeats = Heartbeats(
-        FakePeers(Network(), A),
-        SystemClock(),
-        journal,
-        SeenEpochs(journal.epochs),
-        [(peer, "http://node-2.example")],
-        heartbeat_s=30.0,
-        suspect_after_s=60.0,
-        on_change=lambda: None,
-        on_pong=lambda node, pong: None,
-    )
+    config, journal = InProcessCluster((A, B), heartbeat_s=30.0, suspect_after_s=60.0).config(A), MemoryJournal(A)
+    clock, seen, peers = SystemClock(), SeenEpochs(journal.epochs), FakePeers(Network(), A)
+    heartbeats = Heartbeats(config, Nodes(config), peers, clock, journal, seen, Supervisor(clock), Mock(), Mock())
     running = asyncio.create_task(heartbeats.run())
     await asyncio.sleep(0.01)
-    heartbeats.doubt(peer)
+    heartbeats.doubt(B)
     await asyncio.sleep(0)  # the event is set, but its waiter has not run yet
     running.cancel()
     done, _ = await asyncio.wait([running], timeout=5)

@@ -119,7 +119,7 @@ async def test_a_push_is_rechecked_after_missing_objects_are_repaired(node: Behi
         await node.read(NAME, Consistency.LINEARIZABLE)
         return True
 
-    monkeypatch.setattr(node.cluster[C].runtime.read_repair, "failed", repaired)
+    monkeypatch.setattr(node.cluster[C].runtime.repairs.read_repair, "failed", repaired)
     assert TAKEN in (await node.push(*node.thin_pack())).body
     assert node.questions == 0, "the push itself asks nobody"
 
@@ -130,7 +130,7 @@ async def test_the_push_error_explains_that_a_repair_is_in_progress(node: Behind
     async def repairing(register: Register, words: str, repairs: int) -> bool:
         raise ReadUnavailable(said)
 
-    monkeypatch.setattr(node.cluster[C].runtime.read_repair, "failed", repairing)
+    monkeypatch.setattr(node.cluster[C].runtime.repairs.read_repair, "failed", repairing)
     answer = await node.push(*node.thin_pack())
     assert answer.status == 200, "git shows no other answer's words"
     assert f"unpack {said}".encode() in answer.body
@@ -170,9 +170,9 @@ async def test_a_node_queries_its_peers_once_before_refusing_a_push_with_missing
 
 async def test_a_client_is_told_if_recent_pushes_are_not_yet_on_disk(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.replica.host.WRITE_OUT_S", 0.05)
-    monkeypatch.setattr(node.cluster[C].runtime.read_repair, "failed", lambda *_: asyncio.sleep(0, False))
+    monkeypatch.setattr(node.cluster[C].runtime.repairs.read_repair, "failed", lambda *_: asyncio.sleep(0, False))
     monkeypatch.setattr(
-        node.cluster[C].runtime.read_repair, "ensure_intact", lambda *_, **__: asyncio.sleep(0)
+        node.cluster[C].runtime.repairs.read_repair, "ensure_intact", lambda *_, **__: asyncio.sleep(0)
     )  # the real ensure_intact could block while the replica is paused
     async with (await node.cluster[C].replica()).paused():
         answer = await node.push(node.seen, EMPTY_PACK)
@@ -213,7 +213,7 @@ async def test_unresponsive_peers_delay_a_push_by_only_one_timeout_in_total() ->
         register = await cluster.read(A)
         cluster.network.rule = lambda sender, to, message: None
         runtime = cluster[A].runtime
-        check = Revalidation(runtime.service.reads, runtime.read_repair, NAME, register)
+        check = Revalidation(runtime.service.reads, runtime.repairs.read_repair, NAME, register)
         began_at = asyncio.get_running_loop().time()
         assert not await check.moved()
         assert not await check.moved()

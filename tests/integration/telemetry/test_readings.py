@@ -53,7 +53,7 @@ async def test_a_partitioned_node_reports_how_old_its_data_may_be() -> None:
         assert 95 < alone("behind_seconds") < 102
         assert 95 < alone("access_age_seconds") < 106
         assert (alone("ready", role="read"), alone("ready", role="write"), alone("peer_up")) == (1, 0, 0)
-        assert not cluster[A].runtime.status.accepts_clients("read")
+        assert not cluster[A].runtime.readiness.accepts_clients("read")
         assert (other("behind_seconds"), other("peer_up", peer=A), other("peer_up", peer=C)) == (0, 0, 1)
         cluster.network.cut = set()
         await asyncio.sleep(10)

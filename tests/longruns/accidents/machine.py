@@ -18,7 +18,7 @@ from node.peers.epochs import SeenEpochs
 from node.ports.errors import NodeError
 from node.ports.hooks import HookEdges
 from node.protocol.messages import Ping
-from node.runtime import Runtime
+from node.runtime import Adapters, Runtime
 from node.storage.node_list import DiskFolder, load_nodes
 from node.storage.reset import reset_if_requested
 from tests.support.fakes.fakes import FakeObjects, FakePeers, FakeTransport, SeededEntropy
@@ -64,8 +64,7 @@ class Machine(Box):
         direct = FakePeers(network, self.node, epochs)
         signer.set_keys(nodes.public_keys, nodes.retired_keys)
         nodes.subscribe(lambda: signer.set_keys(nodes.public_keys, nodes.retired_keys))
-        runtime = self._runtime = Runtime(
-            config,
+        adapters = Adapters(
             clock=self.clock,
             entropy=SeededEntropy(f"{self.node} {self.pid}"),
             signer=signer,
@@ -76,12 +75,12 @@ class Machine(Box):
             direct=direct,
             identity=identity,
             show_voucher=direct.show_voucher,
-            grace_s=serve.GRACE_HEARTBEATS * config.heartbeat_s,
             epochs=epochs,
             hooks=HookEdges(lambda: (KEY,), FakeReceivers(FakeReceiver(), self.node), self.marks),
             access_stamp=self.stamp,
             probe=self._probe,
         )
+        runtime = self._runtime = Runtime(config, adapters, grace_s=serve.GRACE_HEARTBEATS * config.heartbeat_s)
         network.down.discard(self.node)
         network.attach(self.node, runtime.serving.on_question, runtime.serving.on_download, epochs)
         network.places[self.node].voucher = runtime.serving.on_voucher

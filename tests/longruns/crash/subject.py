@@ -36,7 +36,7 @@ from node.protocol.recovery.epochs import MemberState
 from node.protocol.recovery.snapshot import Snapshot
 from node.replica import applier
 from node.replica.host import ReplicaHost
-from node.runtime import Runtime
+from node.runtime import Adapters, Runtime
 from node.service.write.command import Command
 from node.storage.git.packs import repacker
 from node.storage.git.process import GitLimits
@@ -135,8 +135,7 @@ class Subject:
             await self.journal.epochs.found((self.journal.identity.journal,), 1)
         self.store = await asyncio.to_thread(DiskObjects, self.data_dir, replace(LIMITS, free_bytes_min=self.free_bytes_min))
         epochs = SeenEpochs(self.journal.epochs)
-        self.runtime = Runtime(
-            settings,
+        adapters = Adapters(
             clock=LoopClock(),
             entropy=self._entropy,
             signer=keyring(A),
@@ -147,6 +146,7 @@ class Subject:
             epochs=epochs,
             hooks=HookEdges(lambda: (b"",), HttpReceivers(), MemoryMarks()),
         )
+        self.runtime = Runtime(settings, adapters)
         # The fake peer ignores heartbeats. Bypass the circuit breaker, so that the node still asks it for history and packs.
         breakers(self.runtime).admits = lambda node: True  # type: ignore[method-assign]
         await self.runtime.start()
@@ -231,7 +231,7 @@ class Subject:
         return await reply_to(self.runtime, B, message)
 
     def commit(self, commit: Commit) -> None:
-        self.runtime.serving.on_request(B, "by-hand", commit)
+        self.runtime.messages.on_request(B, "by-hand", commit)
 
     def tell_state(self) -> None:
         state = self.runtime.service.status.state()

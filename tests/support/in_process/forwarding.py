@@ -61,7 +61,7 @@ class ForwardingSite(WebSite):
 
     def drain(self, node):
         runtime = self.cluster[node].runtime
-        runtime.status.stopping = runtime.service.routing.stopping = True
+        runtime.drain()
 
     def url(self, node):
         return self.cluster.config(node).urls[node]

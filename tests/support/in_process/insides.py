@@ -32,25 +32,25 @@ T = TypeVar("T")
 
 
 def registry(runtime: Runtime) -> Registry:
-    return runtime._registry
+    return runtime.replication.registry
 
 
 def packing(runtime: Runtime) -> PackScheduler:
-    return runtime._packing
+    return runtime.housekeeping.packing
 
 
 def packing_parts(runtime: Runtime) -> tuple[RepackJob, ObsoletePackRemoval]:
-    assert runtime._packing._removal is not None
-    return runtime._packing._repack_job, runtime._packing._removal
+    assert runtime.housekeeping.packing._removal is not None
+    return runtime.housekeeping.packing._repack_job, runtime.housekeeping.packing._removal
 
 
 def sweeping(runtime: Runtime) -> GarbageCollector:
-    return runtime._packing._collector
+    return runtime.housekeeping.packing._collector
 
 
 def loaded(runtime: Runtime) -> Sized:
     """The replicas that are in memory."""
-    return runtime._registry._replicas
+    return runtime.replication.registry._replicas
 
 
 def peers(runtime: Runtime) -> Peers:
@@ -68,12 +68,12 @@ def late_answers(runtime: Runtime) -> Sized:
 
 def followed(runtime: Runtime) -> Iterable[Any]:
     """This node's view of each peer's journal."""
-    return runtime._lag_detector._seen.values()
+    return runtime.placement.lag_detector._seen.values()
 
 
 def transfers(runtime: Runtime) -> Sized:
     """Returns the large packs currently being sent to peers."""
-    return runtime.serving._distributor._transfers
+    return runtime.replication.distributor._transfers
 
 
 def repair(runtime: Runtime) -> Repair:

@@ -31,7 +31,7 @@ from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.replica.host import ReplicaHost
-from node.runtime import Runtime
+from node.runtime import Adapters, Runtime
 from node.service.cluster.nodes import NodeUpdate
 from node.service.read.reads import Consistency
 from node.service.write.command import Command, PushRequest
@@ -179,8 +179,7 @@ class Box:
         if nodes.listed:
             signer.set_keys(nodes.public_keys, nodes.retired_keys)
         nodes.subscribe(lambda: signer.set_keys(nodes.public_keys, nodes.retired_keys))
-        runtime = self._runtime = Runtime(
-            config,
+        adapters = Adapters(
             clock=self.clock,
             entropy=self._entropy,
             signer=signer,
@@ -192,7 +191,6 @@ class Box:
             direct=direct,
             identity=identity,
             show_voucher=direct.show_voucher,
-            grace_s=cluster.grace_s,
             epochs=epochs,
             hooks=HookEdges(lambda: (KEY,), FakeReceivers(cluster.receiver, self.node), self.marks),
             access_stamp=self.stamp,
@@ -200,6 +198,7 @@ class Box:
             certificate=ServerCertificate.of(config),
             bucket=S3Bucket(config) if config.lfs_store else None,
         )
+        runtime = self._runtime = Runtime(config, adapters, grace_s=cluster.grace_s)
         cluster.epochs += 1
         cluster.network.attach(self.node, runtime.serving.on_question, runtime.serving.on_download, epochs)
         place = cluster.network.places[self.node]
@@ -216,7 +215,7 @@ class Box:
         runtime = self.release()
         self._cluster.network.down.add(self.node)
         self.journal.failure = StorageError("killed")
-        for replica in runtime._registry._replicas.values():
+        for replica in runtime.replication.registry._replicas.values():
             replica._applier._gave_up = True  # otherwise ``stop`` would write pending changes to the repository
         with contextlib.suppress(StorageError):
             await runtime.stop()

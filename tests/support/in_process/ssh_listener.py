@@ -16,7 +16,7 @@ from api.request_log import RequestLog
 from api.ssh.call import SshContext
 from api.ssh.listener import SshListener
 from node.crypto.host_keys import HostKeys, new_pair
-from node.service.cluster.status import SshState
+from node.service.cluster.readiness import SshState
 from tests.support.cluster.harness import Ran, free_port_range, git
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import WebSite, site

@@ -1,6 +1,7 @@
 """Who may add, see and remove a hook, and which events a hook may receive."""
 
 import asyncio
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -198,7 +199,8 @@ async def test_adding_a_hook_requires_hook_support_on_every_node() -> None:
     async with HookCluster() as world:
         await world[C].crash()
         await world.hook("bob/*")  # the crashed node reported its version earlier
-        world[A].runtime.hooks.exchange.versions[C] = ""
+        pongs = world[A].runtime.cluster.peers.pongs
+        pongs[C] = replace(pongs[C], version="")
         with pytest.raises(RecordRefused, match="start or upgrade node-3"):
             await world.hook("bob/*", name="next")
         with pytest.raises(RecordRefused, match="start or upgrade node-3"):

@@ -14,7 +14,7 @@ OFTEN = {"anti_entropy_interval_s": 5.0}
 
 
 def questions(cluster: InProcessCluster, node: NodeId) -> int:
-    return cluster[node].runtime.anti_entropy.questions
+    return cluster[node].runtime.repairs.anti_entropy.questions
 
 
 @simulated
@@ -86,7 +86,7 @@ async def test_building_the_hash_tree_does_not_delay_heartbeat_replies() -> None
         await box.start()
         await cluster.settle(20)
         assert C not in cluster[A].runtime.cluster.peers.suspected
-        assert box.runtime.anti_entropy.root() == ""
+        assert box.runtime.repairs.anti_entropy.root() == ""
         made.set()
         await cluster.settle(3)
-        assert box.runtime.anti_entropy.root() == cluster[A].runtime.anti_entropy.root() != ""
+        assert box.runtime.repairs.anti_entropy.root() == cluster[A].runtime.repairs.anti_entropy.root() != ""

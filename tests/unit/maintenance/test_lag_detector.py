@@ -142,17 +142,17 @@ async def test_a_node_does_not_count_as_lagging_behind_a_removed_peer() -> None:
     async with Placed() as cluster:
         await cluster.settle(2)
         lost = cluster.lose(lambda sender, to, message: isinstance(message, Summaries) and to == cluster.leaver)
-        cluster[cluster.spare].runtime.cluster.peers.heartbeats.since = lambda peer: UNSET
+        cluster[cluster.spare].runtime.cluster.peers.heartbeats.subscribe(lambda peer: UNSET)
         await cluster.push(cluster.first, 2, 1)
         await cluster.wait_for(lambda: lost)
         await cluster.settle(2)
-        assert cluster[cluster.spare].runtime.status.behind_s > 0
+        assert cluster[cluster.spare].runtime.readiness.behind_s > 0
         await cluster[cluster.leaver].crash()
         await cluster.drain(cluster.leaver, cluster.first)
         await cluster.rebalanced(cluster.first)
         await cluster[cluster.first].service.nodes.remove("operator", cluster.leaver)
         await cluster.settle(10)
-        assert cluster[cluster.spare].runtime.status.behind_s == 0
+        assert cluster[cluster.spare].runtime.readiness.behind_s == 0
 
 
 @simulated

@@ -64,10 +64,10 @@ async def test_a_pack_that_cannot_be_read_is_not_treated_as_damaged(node, denied
     pack.touch()
     denied.add(str(pack))
     with pytest.raises(ReadUnavailable, match=f"cannot be read on this node.*{pack.name}.*chown"):
-        await node.runtime.read_repair.ensure_intact(replica.register)
+        await node.runtime.repairs.read_repair.ensure_intact(replica.register)
     assert not replica.aside
     denied.clear()
-    await node.runtime.read_repair.ensure_intact(replica.register)
+    await node.runtime.repairs.read_repair.ensure_intact(replica.register)
 
 
 async def test_a_journal_of_another_user_is_reported_and_left_in_place(tmp_path, denied):

@@ -24,7 +24,7 @@ FOREIGN = "upload-pack: not our ref 1234567890123456789012345678901234567890"
 
 
 def read_repair(cluster: InProcessCluster) -> ReadRepair:
-    return cluster[B].runtime.read_repair
+    return cluster[B].runtime.repairs.read_repair
 
 
 def damaged_pack(cluster: InProcessCluster, *, noticed: bool, node: NodeId = B) -> str:
@@ -83,7 +83,7 @@ async def test_a_node_that_sends_a_corrupt_pack_to_a_peer_repairs_its_own_copy()
         await cluster[B].journal.flush()  # drops B's copies of small packs
         damaged_pack(cluster, noticed=False)
         damaged_pack(cluster, noticed=True, node=A)  # A asks B first
-        await cluster[A].runtime.read_repair.ensure_intact((await cluster[A].replica()).applied_register)
+        await cluster[A].runtime.repairs.read_repair.ensure_intact((await cluster[A].replica()).applied_register)
         await cluster.settle(1)
         assert [scrub(cluster, node).repaired for node in (A, B)] == [1, 1]
 

@@ -320,7 +320,7 @@ async def test_no_repair_runs_during_a_rejoin() -> None:
         runtime = cluster[B].runtime
         cluster[B].store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
         cluster.network.down |= {A, C}
-        runtime.rejoin("a test says so")
+        runtime.membership.lose("a test says so")
         with pytest.raises(NotAMember):
             await runtime.integrity.repair(KEY)
         await cluster.settle(5)
@@ -341,7 +341,7 @@ async def test_a_scrub_pass_stops_when_the_node_starts_rejoining() -> None:
         async def lost(register: Register) -> Sequence[Finding]:
             looked.append(register.name)
             cluster.network.down.update({A, C})
-            box.runtime.rejoin("a test says so")
+            box.runtime.membership.lose("a test says so")
             return await verify(register)
 
         box.store.checker.verify_refs = lost  # type: ignore[method-assign]

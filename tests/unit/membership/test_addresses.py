@@ -8,7 +8,7 @@ import pytest
 from node.catalog.node_edits import NodeChangeRefused
 from node.ports.errors import PeerUnreachable
 from node.protocol.messages import Ping
-from node.runtime import Runtime
+from node.runtime import Adapters
 from node.service.cluster.nodes import AddressNotRecorded, NodeUpdate
 from tests.support.in_process import runtime
 from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
@@ -67,10 +67,10 @@ class Machines:
 
 @asynccontextmanager
 async def machines(monkeypatch):
-    def with_probe(config, **parts):
-        return Runtime(config, **parts, probe=lambda node, record: made.probe(config.me, node, record))
+    def with_probe(**parts):
+        return Adapters(**parts, probe=lambda node, record: made.probe(parts["nodes"].me, node, record))
 
-    monkeypatch.setattr(runtime, "Runtime", with_probe)
+    monkeypatch.setattr(runtime, "Adapters", with_probe)
     cluster = InProcessCluster(replicas=3, heartbeat_s=1.0, suspect_after_s=2.0)
     made = Machines(cluster)
     async with cluster:

@@ -72,7 +72,7 @@ async def grown(cluster):
 
 
 async def rejoined(box):
-    await until(lambda: state(box).incarnation > 1 and box.runtime.status.passes_probe("write"), 60, 0.05)
+    await until(lambda: state(box).incarnation > 1 and box.runtime.readiness.passes_probe("write"), 60, 0.05)
 
 
 @simulated

@@ -404,7 +404,7 @@ async def test_a_journal_with_damaged_records_is_restored_while_the_node_runs() 
         await cluster.create(A)
         await pushed(cluster, 3)
         await cluster.settle(2)
-        cluster[B].runtime.rejoin("its journal is damaged")
+        cluster[B].runtime.membership.lose("its journal is damaged")
         assert cluster[B].service.status.state().standing == "rejoining"
         await until(lambda: standing(cluster, B) == "member", 20.0)
         await cluster.settle(3)
@@ -436,7 +436,7 @@ def test_a_bug_in_any_step_restarts_the_rejoin(broken: str, monkeypatch: pytest.
                 "restore": (Restoring, "restore"),
             }.get(broken, (cluster[B].journal.epochs, broken))
             monkeypatch.setattr(holder, name, failing(getattr(holder, name)))
-            runtime.rejoin("its journal is damaged")
+            runtime.membership.lose("its journal is damaged")
             await until(lambda: standing(cluster, B) == "member", 60.0)
             assert left[0] < 0
 
@@ -497,7 +497,7 @@ async def test_a_rejoin_restores_a_change_that_a_set_aside_replica_accepted() ->
 @simulated
 async def test_a_node_that_is_not_a_member_refuses_enrolment() -> None:
     async with InProcessCluster() as cluster:
-        cluster[B].runtime.rejoin("its journal is damaged")
+        cluster[B].runtime.membership.lose("its journal is damaged")
         with pytest.raises(NotAMember):
             await cluster[B].runtime.serving.on_question(C, Enrol(2, "life"))
 
@@ -532,7 +532,7 @@ async def test_a_queued_push_is_answered_when_a_rejoin_begins() -> None:
         await cluster.settle(0.1)
         second = asyncio.create_task(cluster.push(B, 3, 1))
         await cluster.settle(0.1)
-        cluster[B].runtime.rejoin("its journal is damaged")
+        cluster[B].runtime.membership.lose("its journal is damaged")
         cluster.network.rule = lambda sender, to, message: 0.001
         assert (await asyncio.wait_for(first, 5)).kind is OutcomeKind.UNKNOWN
         refused = await asyncio.wait_for(second, 5)

@@ -72,7 +72,7 @@ async def test_repositories_that_a_dead_peer_does_not_store_are_restored_without
             await cluster[C].replica(shared)
         state = cluster[C].service.status.state()
         assert (state.ready, state.unrestored) == (True, 1)
-        assert not cluster[C].runtime.status.passes_probe("read")
+        assert not cluster[C].runtime.readiness.passes_probe("read")
         assert not state.history_whole
         assert "1 repository to be restored (no usable answer from node-1)" in state.problem
 

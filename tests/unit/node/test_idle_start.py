@@ -31,7 +31,7 @@ async def running(data_dir: Path) -> AsyncIterator[Subject]:
     node = Subject(data_dir, (A,), lambda kind, **facts: None, None, [], "idle")
     await node.start()
     try:
-        await until(lambda: not node.journal.sequence or bool(node.runtime.anti_entropy.root()), every_s=0.01)
+        await until(lambda: not node.journal.sequence or bool(node.runtime.repairs.anti_entropy.root()), every_s=0.01)
         yield node
     finally:
         await node.stop()

@@ -1,9 +1,9 @@
 """Packages must call each other directly. A stored callback would hide a dependency from the import contract."""
 
 import asyncio
-import inspect
 from collections.abc import Iterator
 from functools import partial
+from types import FunctionType, MethodType
 
 from tests.support.in_process.runtime import A, InProcessCluster, simulated
 
@@ -13,7 +13,7 @@ def room(module: str) -> str:
 
 
 def kept(thing: object, seen: set[int]) -> Iterator[str]:
-    """Searches ``thing`` recursively, and yields each attribute that stores a function from another package."""
+    """Searches ``thing`` recursively, and yields each attribute that stores functions from another package."""
     module = type(thing).__module__
     if id(thing) in seen or module.startswith("tests.support.fakes"):
         return
@@ -25,9 +25,9 @@ def kept(thing: object, seen: set[int]) -> Iterator[str]:
         for name in (*getattr(thing, "__dict__", ()), *getattr(thing, "__slots__", ())):
             value = getattr(thing, name, None)
             value = value.func if isinstance(value, partial) else value
-            if not (inspect.isfunction(value) or inspect.ismethod(value)):
-                yield from kept(value, seen)
-            elif room(value.__module__) != room(module):
+            yield from kept(value, seen)
+            stored = value if isinstance(value, list | tuple) else [value]
+            if any(isinstance(each, FunctionType | MethodType) and room(each.__module__) != room(module) for each in stored):
                 yield f"{type(thing).__name__}.{name}"
 
 
@@ -37,16 +37,17 @@ async def test_packages_store_only_the_expected_callbacks_into_other_packages() 
         await cluster.create(A)
         await asyncio.sleep(1)
         assert sorted(kept(cluster[A].runtime, set())) == [
+            "Adapters.show_voucher",  # calls an adapter
             "AddressFinder._probe",  # calls an adapter
-            "Catalog._on_change",
-            "Catalog._source",
-            "Heartbeats.since",
+            "Catalog._subscribers",
+            "Heartbeats._since",
             "HookEdges.keys",  # calls an adapter
             "IncomingCopies._copy_marks",  # stays within one layer, shared by webhooks and maintenance
-            "Locator.answer",  # the same function answers local and remote queries
+            "Locator._answer",  # the same function answers local and remote queries
             "NodeService._probe",  # calls an adapter
             "Nodes._save",  # calls an adapter
-            "Peers.on_change",
-            "Peers.on_pong",
+            "Nodes._subscribers",
+            "Peers._on_pongs",
+            "Peers._on_suspicion",
             "Vouchers._show",  # calls an adapter
         ]

@@ -78,9 +78,9 @@ async def test_two_clocks_that_are_wrong_in_turn_do_not_form_a_majority():
     async with InProcessCluster() as cluster:
         clock, true = clock_of(cluster[A]), cluster[A].clock
         cluster[C].clock.ahead_ms = 500 * DAY_MS
-        await clock.ping(C, 1)
+        await cluster[A].runtime.cluster.peers.answers_ping(C, 1)
         cluster[C].clock.ahead_ms, cluster[B].clock.ahead_ms = 0, 500 * DAY_MS
-        await clock.ping(B, 1)
+        await cluster[A].runtime.cluster.peers.answers_ping(B, 1)
         assert clock.bounds().earliest_ms > true.wall_ms()
         assert (await clock.confirmed()).earliest_ms <= true.wall_ms()
         await cluster[B].crash()

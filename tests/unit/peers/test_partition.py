@@ -125,9 +125,8 @@ async def test_a_partition_drops_votes_in_both_directions() -> None:
         await cluster.create(A)
         runtime, replica = cluster[B].runtime, await cluster[B].replica()
         theirs = peers(runtime)
-        transport = theirs.transport = GatedTransport(theirs.transport, gate)
-        theirs.router._transport = transport
-        await theirs.outbox.start(runtime.serving)
+        theirs.router.transport = theirs.transport = GatedTransport(theirs.transport, gate)
+        await theirs.outbox.start(runtime.messages)
         gate.begin(30)
         claim = Claim(NAME.key, replica.register.voters.digest, Ballot(9, B, 0), 1.0)
         theirs.outbox.send(A, claim, 1.0)

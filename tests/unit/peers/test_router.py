@@ -105,7 +105,7 @@ async def test_nodes_start_without_the_broker_and_report_its_absence():
     cluster.network.without_broker(*NODES)
     async with cluster:
         assert (await cluster.create(A)).confirmed == 3
-        state = cluster[A].runtime.status.state()
+        state = cluster[A].runtime.service.status.state()
         assert (state.write_ready, state.transport_up, state.on_fallback) == (True, False, (B, C))
         assert state.problem.endswith("no broker; messages go over HTTP")
 

@@ -53,7 +53,7 @@ async def hand_over(cluster):
     for box in cluster.boxes.values():
         place = box.runtime.nodes.place
         box.runtime.nodes.place = lambda key, place=place: nodes if key == NAME.key else place(key)
-    await runtime.rebalancer.handovers.hand_over(NAME.key, old, old.successor(nodes, runtime.nodes.version))
+    await runtime.placement.rebalancer.handovers.hand_over(NAME.key, old, old.successor(nodes, runtime.nodes.version))
 
 
 @simulated
@@ -181,7 +181,7 @@ async def test_a_read_that_waits_for_a_handover_asks_the_new_voters():
 
         cluster.lose(hidden)
         for node in stale:
-            cluster[node].runtime.cluster.peers.heartbeats.since = lambda peer: UNSET
+            cluster[node].runtime.cluster.peers.heartbeats.subscribe(lambda peer: UNSET)
         await hand_over(cluster)
         assert (await cluster.push(cluster.first, 2, 1)).kind is OutcomeKind.COMMITTED
         replica, read = await cluster[cluster.second].replica(), asyncio.create_task(cluster.main(cluster.second))

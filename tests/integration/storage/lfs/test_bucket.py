@@ -56,7 +56,7 @@ async def test_an_upload_is_refused_if_the_bucket_did_not_store_it(
     if fault == "slow":
         monkeypatch.setattr(s3, "SILENCE_S", 0.5)
         server.slow_s = 60.0
-    await (bucket := cluster[A].runtime._bucket).close()
+    await (bucket := cluster[A].runtime.adapters.bucket).close()
     bucket._session, server.fault = None, fault
     with pytest.raises(BucketFailed):
         await upload(cluster, A, LOGO)

@@ -69,7 +69,7 @@ class Node:
         env = SimpleNamespace(clock=clock, config=SimpleNamespace(scrub_interval_s=3600))
         storage = SimpleNamespace(journal=self.journal, damage_signs=DamageSigns())
         self.follower = ListFollower(env, storage, self, SqliteIndexFolder(self.folder), None)
-        self.catalog = Catalog(None, None, lambda _: None)
+        self.catalog = Catalog(None)
         await self.load()
 
     async def stop(self):
@@ -344,7 +344,7 @@ async def test_a_damaged_index_is_built_again(tmp_path, damage):
 
 
 async def test_paging_by_offset_skips_no_id_while_ids_are_added():
-    catalog, blob = Catalog(None, None, lambda _: None), msgspec.json.encode(Entry(Listing(MEMBERS.nodes)))
+    catalog, blob = Catalog(None), msgspec.json.encode(Entry(Listing(MEMBERS.nodes)))
 
     def add(*keys):
         tags = dict.fromkeys(map(entry_tag, keys), blob)

@@ -1,0 +1,77 @@
+"""Answers the heartbeats of peers (``peers/heartbeats.py``) with this node's state."""
+
+from dataclasses import dataclass
+
+from node.common.platform.system import VERSION
+from node.crypto.host_keys import HostKeys
+from node.maintenance.repair.anti_entropy import AntiEntropy
+from node.membership.membership import Membership
+from node.ports.journal import Journal
+from node.protocol.messages import Ping, Pong
+from node.protocol.model.ids import NodeId
+from node.protocol.unset import UNSET
+from node.replica.parts import ClusterView
+from node.replica.registry import Registry
+from node.replica.transfer.moves import Transfers
+from node.service.access.authorizer import Access
+from node.service.cluster.readiness import NodeReadiness
+from node.service.disk import Disk
+
+
+@dataclass(frozen=True, slots=True)
+class PeerHeartbeats:
+    journal: Journal
+    cluster: ClusterView
+    transfers: Transfers
+    disk: Disk
+    registry: Registry
+    membership: Membership
+    anti_entropy: AntiEntropy
+    access: Access
+    readiness: NodeReadiness
+    host_keys: HostKeys | None
+
+    async def pong(self, sender: NodeId, message: Ping) -> Pong:
+        """Build the reply to a heartbeat. The node answers in any state, and the reply reports that state."""
+        peers = self.cluster.peers
+        if await peers.observe(sender, message):
+            return self._pong_to_stranger(sender)
+        if message.unreached:
+            await self.membership.query_on_behalf(sender, message.unreached)
+        mine = peers.heartbeats.ping(sender)
+        self.membership.on_heartbeat(sender, message)
+        peers.heartbeats.on_ping(sender, message)
+        identity = self.journal.identity
+        return Pong(
+            identity.journal,
+            identity.incarnation,
+            self.journal.sequence,
+            peers.transport.up,
+            mine.life,
+            mine.seen,
+            mine.member_record,
+            root=self.anti_entropy.root(sender) if self.registry.open else "",
+            granted=mine.granted,
+            others=self.membership.seen_of_others(message),
+            levels=mine.levels,
+            members=mine.members,
+            nodes_version=mine.nodes_version,
+            nodes=self.cluster.nodes.encoded if message.life is None else mine.nodes,  # a probe always gets the list
+            progress=self.transfers.progress if mine.nodes_version else None,
+            unheard=tuple(sorted(peers.others.difference(peers.heartbeats.heard))),
+            outposts=self.cluster.outposts.outgoing_reports or UNSET,
+            at_ms=peers.clock.own_ms(),
+            time=peers.clock.shared(mine.levels.active),
+            version=VERSION,
+            http_fallback=peers.router.has_fallback,
+            free_bytes=self.disk.free_bytes,
+            behind_s=self.readiness.behind_s if len(self.cluster.nodes.regions) > 1 else UNSET,
+            host_keys=self.host_keys.fingerprints if self.host_keys else (),
+            voucher=self.membership.vouchers.issue(sender),
+            access=self.access.confirmation if mine.nodes_version and peers.heartbeats.large else UNSET,
+        )
+
+    def _pong_to_stranger(self, sender: NodeId) -> Pong:
+        """Build a heartbeat reply for a node of another cluster. The reply only identifies this cluster (I1)."""
+        mine, identity = self.cluster.peers.heartbeats.ping(sender), self.journal.identity
+        return Pong(identity.journal, identity.incarnation, 0, False, mine.life, member_record=mine.member_record)

@@ -1,0 +1,91 @@
+"""Fetches the packs and large files that a peer asks this node to stage, and sends those that a peer downloads."""
+
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from hashlib import sha256
+
+from node.config import Config
+from node.maintenance.housekeeping.pack_scheduler import PackScheduler
+from node.peers.nodes import Nodes
+from node.ports.errors import StorageError
+from node.ports.large_files import truncated_on_error
+from node.protocol.messages import AnyDownload, Download, DownloadFile, Stage, Staged, StageFile, UploadPage
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.register import Register
+from node.protocol.repack import size_of
+from node.replica.parts import Storage
+from node.replica.registry import Registry
+from node.replica.transfer.distribute import Distributor
+from node.replica.transfer.file_copies import FileCopies
+from node.replica.transfer.relay import Relays
+from node.service.disk import Disk
+from node.service.lfs import in_bucket
+
+
+@dataclass(frozen=True, slots=True)
+class PeerTransfers:
+    config: Config
+    storage: Storage
+    nodes: Nodes
+    files: FileCopies
+    disk: Disk
+    registry: Registry
+    distributor: Distributor
+    relays: Relays
+    packing: PackScheduler
+
+    async def stage(self, sender: NodeId, message: Stage) -> Staged:
+        packs, wanted = (await self.registry.get(message.repository)).packs, message.packs
+        if message.parent:
+            await (await self.registry.get(RepoId(message.parent))).write_out()
+            wanted = await packs.link(wanted, RepoId(message.parent))
+        problem = await packs.stage(wanted, (*message.holders, sender))
+        if message.replaces and not problem:
+            problem = await self.packing.check(sender, message)
+        return Staged(message.repository, not problem, problem, sum(map(size_of, wanted)) if message.parent else 0)
+
+    async def stage_file(self, sender: NodeId, message: StageFile) -> Staged:
+        self.registry.check()
+        problem = self.disk.failed or await self.files.follow(sender, message)
+        return Staged(message.repository, not problem, problem)
+
+    async def uploads(self, prefix: str) -> UploadPage:
+        return await in_bucket.named(self.config, self.storage, self.nodes, prefix)
+
+    async def download(self, sender: NodeId, message: AnyDownload) -> AsyncIterator[bytes] | None:
+        """Stream a large file, or a pack from memory, the journal, the stage or the repository."""
+        if isinstance(message, DownloadFile):
+            pieces = await self.relays.serve(sender, message)
+            return pieces and truncated_on_error(pieces)
+        replica = await self.registry.get(message.repository)
+        store, journal = self.storage.store, self.storage.journal
+        inline = next(iter(store.inline([message.pack])), None) or await journal.inline_pack(message.pack)
+        if inline is not None:
+            return _once((inline.index if message.index else inline.pack)[message.offset :])
+        stream = await store.reader.open_pack(replica.register.name, message.pack, message.index, message.offset)
+        return None if stream is None else self._watched(stream, sender, message, replica.applied_register)
+
+    async def _watched(
+        self, stream: AsyncIterator[bytes], sender: NodeId, message: Download, register: Register
+    ) -> AsyncIterator[bytes]:
+        """Stream a pack, and report progress to any push waiting for it (O3). If no push is waiting, the pack is old and may be
+        corrupt, so this node verifies its hash while sending. A peer that receives a corrupt pack tries another node."""
+        pack, sent, old = message.pack, sha256(), message.offset == 0
+        try:
+            async for chunk in stream:
+                old = not self.distributor.moved(sender, pack.sha256) and old
+                if old:
+                    sent.update(chunk)
+                yield chunk
+            if old and sent.hexdigest() != (pack.index_sha256 if message.index else pack.sha256):
+                self.storage.damage_signs.add(register, f"{pack.name} is corrupt")
+        except StorageError as error:
+            self.storage.damage_signs.add(register, f"{pack.name} cannot be read: {error}")
+            raise
+        finally:
+            if (close := getattr(stream, "aclose", None)) is not None:
+                await close()
+
+
+async def _once(data: bytes) -> AsyncIterator[bytes]:
+    yield data

@@ -1,0 +1,75 @@
+"""Describes in one line what is wrong with this node, for /health and ``gitquorum status``."""
+
+from dataclasses import dataclass
+
+from node.access.records import REGISTER
+from node.common.tasks import Supervisor
+from node.crypto.tls import ServerCertificate
+from node.membership.membership import Membership
+from node.ports.large_files import Bucket
+from node.replica.parts import ClusterView, NodeActivity, Storage
+from node.service.access.authorizer import Access
+from node.service.cluster.readiness import NodeReadiness
+from node.service.disk import Disk
+
+
+@dataclass(frozen=True, slots=True)
+class NodeProblems:
+    storage: Storage
+    cluster: ClusterView
+    activity: NodeActivity
+    disk: Disk
+    membership: Membership
+    access: Access
+    readiness: NodeReadiness
+    supervisor: Supervisor
+    certificate: ServerCertificate | None
+    bucket: Bucket | None
+
+    def summary(self, write_ready: bool) -> str:
+        return "; ".join(filter(None, (self._problem(write_ready), self._identity_problem(), self.supervisor.problem)))
+
+    def _identity_problem(self) -> str:
+        identity = self.cluster.peers.identity
+        conflicts = identity.conflicts(self.cluster.peers.clock.now())
+        others = ", ".join(f"{peer} to {other}" for peer, other in conflicts.items())
+        return f"two clusters were founded: this node belongs to {identity.id}, but {others}" if others else identity.problem
+
+    def _problem(self, write_ready: bool) -> str:
+        """Returns the most serious problem. Any others are caused by it, or are less urgent."""
+        refusal = self.storage.fence.refusal
+        transport = self.cluster.peers.transport
+        if self.storage.journal.gone:
+            return refusal
+        if self.disk.problem:
+            return self.disk.problem
+        if self.readiness.stopping:
+            return "this node is stopping"
+        if not self.readiness.started:
+            return "starting: replaying the journal"
+        if refusal:
+            return refusal
+        broker = "" if transport.up else f"{transport.name} is unreachable: {transport.detail}"
+        if not write_ready:
+            of = f"of the voters of {REGISTER}" if self.readiness.partial else "nodes"
+            quorum = f"a write needs {self.readiness.quorum} {of}, {self.readiness.in_reach} are reachable"
+            return f"{quorum}; {broker}" if broker else quorum
+        if self.storage.fence.restoring:
+            return f"this node has rejoined, and waits for {self.membership.view().waits_for}"
+        if broker and self.cluster.peers.on_fallback:
+            broker += "; messages go over HTTP"
+        if self.readiness.partial and (count := self.activity.transfers.progress.without_quorum):
+            return (
+                self.activity.alarms.last(self.cluster.catalog.lists)
+                or f"no quorum is reachable for {count} of this node's repositories"
+            )
+        certificate = self.certificate.problem if self.certificate else ""
+        bucket = f"lfs_store is not used: {self.bucket.problem}" if self.bucket and self.bucket.problem else ""
+        return (
+            self.activity.alarms.last(self.cluster.catalog.lists)
+            or self.access.problem
+            or self.readiness.ssh.problem
+            or certificate
+            or bucket
+            or broker
+        )

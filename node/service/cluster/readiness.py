@@ -1,0 +1,82 @@
+"""Decides whether this node is ready for reads and for writes."""
+
+from dataclasses import dataclass
+from typing import Literal
+
+from node.access.records import REGISTER
+from node.config import Config
+from node.maintenance.repair.lag_detector import LagDetector
+from node.peers.fencing import Fence
+from node.protocol.model.quorum import VoterSet
+from node.replica.parts import ClusterView
+from node.replica.transfer.moves import Transfers
+from node.service.access.authorizer import Access
+from node.service.disk import Disk
+
+
+@dataclass(frozen=True, slots=True)
+class SshState:
+    word: Literal["off", "open", "closed"] = "off"
+    problem: str = ""
+    """A problem that an operator has to fix."""
+
+
+class NodeReadiness:
+    """``started`` is set once the journal has been replayed and all components are running."""
+
+    def __init__(
+        self,
+        config: Config,
+        fence: Fence,
+        cluster: ClusterView,
+        transfers: Transfers,
+        disk: Disk,
+        access: Access,
+        lag: LagDetector,
+    ) -> None:
+        self.started = self.stopping = False
+        self.ssh = SshState()
+        self._config, self._fence, self._cluster, self._transfers = config, fence, cluster, transfers
+        self._disk, self._access, self._lag_detector = disk, access, lag
+
+    def on_ssh_changed(self, state: SshState) -> None:
+        self.ssh = state
+
+    def ready(self, role: str) -> bool:
+        """For role ``read``, whether this node is serving. For role ``write``, a quorum must also be reachable."""
+        serves = self.started and not self._fence.refusal and not self._disk.failed
+        return serves and (role == "read" or (self.in_reach >= self.quorum and not self._disk.short))
+
+    def accepts_clients(self, role: str) -> bool:
+        """Like ``ready``, but also requires up-to-date access records. Without them, the node refuses every client."""
+        return self.ready(role) and self._access.known
+
+    def passes_probe(self, role: str) -> bool:
+        """Whether /readyz succeeds. It fails until all repositories are restored, so nodes can safely be replaced in turn."""
+        return self.accepts_clients(role) and not self._fence.restoring and not self.stopping
+
+    @property
+    def behind_s(self) -> float:
+        """An upper bound on the age of this node's data, in seconds. It is 0 while the node keeps up with its peers."""
+        behind_s = self._lag_detector.stale_s(self._transfers.followed_regions) if self.ready("read") else 0
+        return round(behind_s, 3) if behind_s >= self._config.suspect_after_s else 0
+
+    @property
+    def in_reach(self) -> int:
+        peers = self._cluster.peers
+        return len(((peers.others - peers.suspected) | {self._config.me}).intersection(self.voters.nodes))
+
+    @property
+    def partial(self) -> bool:
+        return self._cluster.nodes.copies < len(self._cluster.nodes.members)
+
+    @property
+    def voters(self) -> VoterSet:
+        """The voters that determine readiness. If there are more nodes than copies, no single quorum covers all repositories.
+        Readiness therefore uses the voters of the access records, because every request needs those records."""
+        nodes = self._cluster.nodes
+        return (self._access.voters or VoterSet.of(nodes.place(REGISTER.key))) if self.partial else VoterSet.of(nodes.members)
+
+    @property
+    def quorum(self) -> int:
+        return self.voters.majority if self.partial else self.voters.quorum(self._config.quorum)
