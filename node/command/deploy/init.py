@@ -1,7 +1,8 @@
 """``gitquorum init``: checks the options, and writes the files for a local cluster, Compose, Helm or several machines."""
 
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
@@ -12,104 +13,110 @@ from node.command.local.down import purge_question
 from node.command.local.home import Home
 from node.command.local.init import init as init_local
 from node.command.observability.programs import init_observability
-from node.command.observability.receiver import receiver_of
-from node.command.options import Access, Confirm
+from node.command.observability.receiver import Receiver, receiver_of
+from node.command.options import Access, Confirm, From
 from node.command.output import CommandError, Exit, Output
 
 
-def init(
-    context: typer.Context,
-    home: Home,
-    output: Output,
-    confirm: Confirm,
-    nodes: Annotated[int, typer.Option(help="Number of nodes.")] = 3,
-    base_port: Annotated[int, typer.Option(help="Port of node-1. The other nodes use the next ports.")] = 3001,
-    cluster: Annotated[str, typer.Option(help="Name of the cluster. It is part of every signature.")] = "gitquorum",
+@dataclass(frozen=True, slots=True)
+class InitOptions:
+    nodes: Annotated[int, typer.Option(help="Number of nodes.")] = 3
+    base_port: Annotated[int, typer.Option(help="Port of node-1. The other nodes use the next ports.")] = 3001
+    cluster: Annotated[str, typer.Option(help="Name of the cluster. It is part of every signature.")] = "gitquorum"
     force: Annotated[
         bool, typer.Option("--force", help="Replace an existing cluster and [bold]delete its repositories[/].")
-    ] = False,
+    ] = False
     compose: Annotated[
         bool, typer.Option("--compose", help="Write .env, keys and passwords for compose.yaml instead. Overwrites nothing.")
-    ] = False,
+    ] = False
     broker_cluster: Annotated[
         bool, typer.Option("--broker-cluster", help="With --compose: use three RabbitMQ brokers with quorum queues.")
-    ] = False,
-    management_port: Annotated[int, typer.Option(help="With --compose: port of RabbitMQ's management UI.")] = 15672,
+    ] = False
+    management_port: Annotated[int, typer.Option(help="With --compose: port of RabbitMQ's management UI.")] = 15672
     url: Annotated[
         list[str] | None,
         typer.Option(
             help="For a cluster on several machines: the https:// URL of one. Repeat it for each. Makes a folder for each."
         ),
-    ] = None,
+    ] = None
     helm: Annotated[
         str | None,
         typer.Option(metavar="NAMESPACE/RELEASE", help="Write keys and values for the Helm chart. --url is then for clients."),
-    ] = None,
+    ] = None
     removed: Annotated[
         list[str] | None,
         typer.Option(metavar="NODE", help="With --helm: a node that you have removed. Its pod gets a new node name and key."),
-    ] = None,
+    ] = None
     observability: Annotated[
         bool,
         typer.Option(
             "--observability",
             help="Configure Prometheus, Alertmanager and Grafana: with --compose, or for an existing cluster.",
         ),
-    ] = False,
+    ] = False
     alert_to: Annotated[
         str | None, typer.Option(metavar="URL|ADDRESS", help="With --observability: the webhook or e-mail address for alerts.")
-    ] = None,
+    ] = None
     smtp: Annotated[
         str | None,
         typer.Option(
             metavar="[USER@]HOST:PORT", help="The mail server for --alert-to. A password is read from GITQUORUM_SMTP_PASSWORD."
         ),
-    ] = None,
-    smtp_password: Annotated[str | None, typer.Option(envvar="GITQUORUM_SMTP_PASSWORD", hidden=True)] = None,
-    base_image: Annotated[str | None, typer.Option(envvar="BASE_IMAGE", hidden=True)] = None,
-    rabbitmq_image: Annotated[str | None, typer.Option(envvar="RABBITMQ_IMAGE", hidden=True)] = None,
-    access: Access = "tokens",
+    ] = None
+    smtp_password: Annotated[str | None, typer.Option(envvar="GITQUORUM_SMTP_PASSWORD", hidden=True)] = None
+    base_image: Annotated[str | None, typer.Option(envvar="BASE_IMAGE", hidden=True)] = None
+    rabbitmq_image: Annotated[str | None, typer.Option(envvar="RABBITMQ_IMAGE", hidden=True)] = None
+    access: Access = "tokens"
+
+
+def init(
+    context: typer.Context, home: Home, output: Output, confirm: Confirm, given: Annotated[InitOptions, From(InitOptions)]
 ) -> None:
     """Create keys, configurations and data directories for a local cluster. Starts nothing."""
-    receiver = receiver_of(alert_to, smtp, smtp_password)
-    if receiver and not observability:
+    made: object
+    receiver = receiver_of(given.alert_to, given.smtp, given.smtp_password)
+    if receiver and not given.observability:
         raise CommandError("--alert-to needs --observability", Exit.USAGE)
-    if removed and helm is None:
+    if given.removed and given.helm is None:
         raise CommandError("--removed needs --helm", Exit.USAGE)
-    if helm is not None:
-        if compose or force or observability or broker_cluster:
+    if given.helm is not None:
+        if given.compose or given.force or given.observability or given.broker_cluster:
             raise CommandError("--helm takes only --nodes, --url, --cluster and --removed", Exit.USAGE)
-        output.result(init_helm(Path.cwd(), helm, nodes, url or [], cluster, output, removed or []))
-        return
-    if compose:
-        if force:
-            raise CommandError("--force cannot be used with --compose, which never overwrites files", Exit.USAGE)
-        # Ignore GITQUORUM_HOME: that variable points to a local cluster, not to the folder of compose.yaml.
-        source = context.parent and context.parent.get_parameter_source("directory")
-        if source and source.name == "COMMANDLINE":
-            raise CommandError("--compose writes to the current folder: omit --directory", Exit.USAGE)
-        images = {"BASE_IMAGE": base_image, "RABBITMQ_IMAGE": rabbitmq_image}
-        given = {name: image for name, image in images.items() if image}
-        options = ComposeOptions(
-            nodes, base_port, management_port, cluster, broker_cluster, given, access, observability, receiver
-        )
-        output.result(init_compose(Path.cwd(), options, output))
-        return
-    if broker_cluster:
+        made = init_helm(Path.cwd(), given.helm, given.nodes, given.url or [], given.cluster, output, given.removed or [])
+    elif given.compose:
+        made = init_compose(Path.cwd(), _compose_options(context, given, receiver), output)
+    elif given.broker_cluster:
         raise CommandError("--broker-cluster needs --compose", Exit.USAGE)
-    if observability:
-        if url or force or (nodes, base_port, cluster) != (3, 3001, "gitquorum"):
+    elif given.observability:
+        if given.url or given.force or (given.nodes, given.base_port, given.cluster) != (3, 3001, "gitquorum"):
             raise CommandError("make the cluster first, then run: gitquorum init --observability", Exit.USAGE)
-        output.result(init_observability(home, receiver, output))
-        return
-    if url:
-        output.result(init_machines(Path.cwd(), url, cluster, output))
-        return
-    if force and (question := purge_question(home)):
-        confirm(question)
+        made = init_observability(home, receiver, output)
+    elif given.url:
+        made = init_machines(Path.cwd(), given.url, given.cluster, output)
+    else:
+        if given.force and (question := purge_question(home)):
+            confirm(question)
+        made = _init_local(home, given, output)
+    output.result(made)
+
+
+def _compose_options(context: typer.Context, given: InitOptions, receiver: Receiver | None) -> ComposeOptions:
+    if given.force:
+        raise CommandError("--force cannot be used with --compose, which never overwrites files", Exit.USAGE)
+    # Ignore GITQUORUM_HOME: that variable points to a local cluster, not to the folder of compose.yaml.
+    source = context.parent and context.parent.get_parameter_source("directory")
+    if source and source.name == "COMMANDLINE":
+        raise CommandError("--compose writes to the current folder: omit --directory", Exit.USAGE)
+    named = {"BASE_IMAGE": given.base_image, "RABBITMQ_IMAGE": given.rabbitmq_image}
+    images = {name: image for name, image in named.items() if image}
+    numbers = given.nodes, given.base_port, given.management_port
+    return ComposeOptions(*numbers, given.cluster, given.broker_cluster, images, given.access, given.observability, receiver)
+
+
+def _init_local(home: Home, given: InitOptions, output: Output) -> dict[str, Any]:
     with home.locked(make=True):
-        made = init_local(home, nodes=nodes, base_port=base_port, name=cluster, force=force, access=access)
-    output.progress(f"made {home.folder}: {nodes} nodes; start them with: gitquorum up")
-    output.result(
-        {"directory": str(home.folder), "nodes": [{"id": n.id, "url": n.url, "config": str(n.config)} for n in made.nodes]}
-    )
+        made = init_local(
+            home, nodes=given.nodes, base_port=given.base_port, name=given.cluster, force=given.force, access=given.access
+        )
+    output.progress(f"made {home.folder}: {given.nodes} nodes; start them with: gitquorum up")
+    return {"directory": str(home.folder), "nodes": [{"id": n.id, "url": n.url, "config": str(n.config)} for n in made.nodes]}
