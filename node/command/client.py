@@ -16,8 +16,8 @@ from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection, IncompleteRead
 from socket import socket
 from ssl import SSLCertVerificationError, SSLError
-from typing import Any, Protocol, TypeVar
-from urllib.parse import urlsplit
+from typing import Any, Protocol, TypeVar, cast
+from urllib.parse import quote, urlsplit
 
 from node.command.output import CommandError, Exit
 from node.command.remote import trust
@@ -99,6 +99,12 @@ class NodeAnswer:
             if said:
                 return str(said)
         return f"HTTP {self.status}"
+
+    def require(self, what: str) -> dict[str, Any]:
+        """Returns the body of a successful answer. Otherwise, raises a ``CommandError`` that starts with ``what``."""
+        if not self.ok:
+            raise refuse(self, what)
+        return cast("dict[str, Any]", self.body)
 
 
 def request(
@@ -242,6 +248,13 @@ def _plain(error: Exception) -> str:
 def get(base_url: str, path: str, timeout_s: float = TIMEOUT_S, *, local: bool = False) -> NodeAnswer:
     """Sends a GET. With ``local``, the node answers without consulting a majority, so the result may be stale."""
     return request(base_url, "GET", path, headers=LOCAL if local else None, timeout_s=timeout_s)
+
+
+def get_pages(base_url: str, path: str, what: str, cursor_query: str = "&cursor=") -> Iterator[dict[str, Any]]:
+    """Yields the pages of a listing. Each later page is requested with ``cursor_query`` and the cursor after ``path``."""
+    yield (page := get(base_url, path).require(what))
+    while page["next"] is not None:
+        yield (page := get(base_url, path + cursor_query + quote(page["next"])).require(what))
 
 
 def get_even_if_incomplete(base_url: str, path: str, *, local: bool = False) -> NodeAnswer:

@@ -9,9 +9,9 @@ from urllib.parse import quote
 
 import typer
 
-from node.command.client import Connection, NodeAnswer, NodeSilent, authorization, get, refuse, request
+from node.command.client import Connection, NodeAnswer, NodeSilent, authorization, get, request
 from node.command.options import NodeUrl, RepoName
-from node.command.output import CommandError, Exit, Output, table
+from node.command.output import CommandError, Exit, Output, Progress, table
 from node.command.repo.repositories import counted, repository_name
 
 SILENCE_S = 60.0
@@ -28,13 +28,11 @@ def unlock(
 ) -> None:
     """Remove any user's lock. Requires a token with the admin role on the repository."""
     locks, failed = f"/{repository_name(name)}.git/info/lfs/locks", f"{path} was not unlocked"
-    if not (found := get(url, f"{locks}?path={quote(path, errors='replace')}")).ok:
-        raise refuse(found, failed)
-    lock: dict[str, Any] | None = next((each for each in found.body["locks"] if each["path"] == path), None)
+    found = get(url, f"{locks}?path={quote(path, errors='replace')}").require(failed)
+    lock: dict[str, Any] | None = next((each for each in found["locks"] if each["path"] == path), None)
     if lock is None:
         raise CommandError(f"{name} has no lock on {path}; see: git lfs locks", Exit.NOT_FOUND)
-    if not (answer := request(url, "POST", f"{locks}/{lock['id']}/unlock", body={"force": True}, headers=_JSON)).ok:
-        raise refuse(answer, failed)
+    request(url, "POST", f"{locks}/{lock['id']}/unlock", body={"force": True}, headers=_JSON).require(failed)
     output.result(lock, f"unlocked {path}; {lock['owner']['name']} had locked it at {lock['locked_at']}")
 
 
@@ -44,9 +42,8 @@ def prune(url: NodeUrl, output: Output, *, delete: Annotated[bool, typer.Option(
     with output.waiting("comparing the bucket with all nodes …"):
         for prefix in range(256):
             answer = request(url, "DELETE" if delete else "GET", f"/-/bucket/unneeded/{prefix:02x}", timeout_s=PRUNE_S)
-            if not answer.ok:
-                raise refuse(answer, f"stopped after {counted(len(files), 'file')}" if files else "the bucket was not pruned")
-            files += answer.body["files"]
+            failed = f"stopped after {counted(len(files), 'file')}" if files else "the bucket was not pruned"
+            files += answer.require(failed)["files"]
     what = f"{counted(len(files), 'file')}, {sum(file['size_bytes'] for file in files) / 1e6:,.1f} MB"
     if files and not delete and not output.as_json:
         output.result(files, table(("file", "bytes", "upload"), [tuple(file.values()) for file in files]))
@@ -59,11 +56,9 @@ def upload_all(
 ) -> None:
     """Uploads ``files`` (keyed by SHA-256). After each upload, calls ``reached`` with the repository's new version.
     Raises ``CommandError`` and ``NodeSilent``."""
-    reported_at = time.monotonic()
+    progress = Progress(output, PROGRESS_S)
     for done, (sha256, path) in enumerate(files.items()):
-        if time.monotonic() - reported_at > PROGRESS_S:
-            output.progress(f"{name}: {done:,} of {len(files):,} large files uploaded")
-            reported_at = time.monotonic()
+        progress.report(f"{name}: {done:,} of {len(files):,} large files uploaded")
         for pause_s in PAUSES_S:
             try:
                 answer, version = _put(url, f"/{name}.git/info/lfs/objects/{sha256}", path)
@@ -74,8 +69,7 @@ def upload_all(
                 if answer.status not in (429, 503):
                     break
             time.sleep(pause_s)
-        if not answer.ok:
-            raise refuse(answer, f"large file {sha256} was not uploaded")
+        answer.require(f"large file {sha256} was not uploaded")
         reached(version)
 
 

@@ -5,11 +5,11 @@ from typing import Annotated, Any, Literal
 import typer
 
 from node.access.hooks import hook_name
-from node.command.client import get, refuse, request
+from node.command.client import get, request
 from node.command.options import At, Confirm, NodeUrl, url_of
 from node.command.output import CommandError, Exit, Output, table
+from node.command.repo.repositories import parsed_name
 from node.command.writes import settled, write
-from node.protocol.model.names import NameRefused
 
 LIST_COMMAND = "gitquorum hook list"
 TEST_S = 20.0
@@ -47,20 +47,14 @@ def add(url: NodeUrl, name: Name, receiver: Url, repos: Repos, output: Output, f
 
 def show_list(url: NodeUrl, output: Output) -> None:
     """List your webhooks and their delivery status. Cluster admins see all webhooks."""
-    answer = get(url, "/hooks")
-    if not answer.ok:
-        raise refuse(answer, "hooks cannot be listed")
-    found: list[dict[str, Any]] = answer.body["hooks"]
+    found: list[dict[str, Any]] = get(url, "/hooks").require("hooks cannot be listed")["hooks"]
     rows = [(each["name"], _target(each), " ".join(each["repos"]), each["by"], _state(each)) for each in found]
     output.result(found, table(("hook", "target", "repositories", "by", "state"), rows) if found else "you have no hooks")
 
 
 def test(url: NodeUrl, name: Name, output: Output) -> None:
     """Send a test event, and show the receiver's response."""
-    answer = request(url, "POST", f"/hooks/{_checked(name)}/test", timeout_s=TEST_S)
-    if not answer.ok:
-        raise refuse(answer, f"the hook {name} was not tested")
-    tested: dict[str, Any] = answer.body
+    tested = request(url, "POST", f"/hooks/{_checked(name)}/test", timeout_s=TEST_S).require(f"the hook {name} was not tested")
     output.result(tested, f"{name}: {tested['detail']}" if tested["ok"] else None)
     if not tested["ok"]:
         raise CommandError(f"{name}: {tested['detail']}")
@@ -75,10 +69,7 @@ def remove(context: typer.Context, name: Name, output: Output, confirm: Confirm,
 
 
 def _checked(name: str) -> str:
-    try:
-        hook_name(name)
-    except NameRefused as error:
-        raise CommandError(f"{name!r}: {error}", Exit.USAGE) from error
+    parsed_name(hook_name, name)
     return name
 
 

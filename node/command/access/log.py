@@ -9,7 +9,7 @@ import typer
 from node.access.ssh_keys import fingerprint_of_line
 from node.command.access.records import Record, owner_name
 from node.command.access.tokens import expiry_of, scope_of
-from node.command.client import get, refuse
+from node.command.client import get
 from node.command.options import NodeUrl
 from node.command.output import Output, table
 from node.command.repo.repositories import next_page
@@ -28,9 +28,7 @@ def show(
     found: list[dict[str, Any]] = []
     while path is not None:
         answer = get(url, path)
-        if not answer.ok:
-            raise refuse(answer, "cannot read the access log")
-        found += answer.body["changes"]
+        found += answer.require("cannot read the access log")["changes"]
         path = next_page(answer.link)
     rows = [
         (each["at"][:19].replace("T", " "), each["actor"], each["record"], what)

@@ -9,7 +9,7 @@ import typer
 from rich.table import Table
 
 from node.command.access.records import Record, change, owner_name, records, repository_key
-from node.command.client import get, refuse
+from node.command.client import get
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output, table
 from node.common.text.sizes import size_text
@@ -56,10 +56,8 @@ def _bytes_of(size: str) -> int | None:
 
 
 def _usage(url: str, key: str) -> Record:
-    answer = get(url, f"/repos/{key}/quota" if "/" in key else f"/-/quotas/{key}")
-    if not answer.ok:
-        raise refuse(answer, f"cannot show the storage usage of {key}")
-    return dict(answer.body)
+    path = f"/repos/{key}/quota" if "/" in key else f"/-/quotas/{key}"
+    return get(url, path).require(f"cannot show the storage usage of {key}")
 
 
 def _table(found: Sequence[Record]) -> Table:

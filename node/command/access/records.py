@@ -3,16 +3,15 @@
 import json
 from collections.abc import Iterator, Mapping
 from typing import Any
-from urllib.parse import quote
 
 from node.access.edit import CHANGED_MAX
 from node.access.log import holder_of
-from node.command.client import NodeSilent, get, refuse
+from node.command.client import NodeSilent, get, get_pages
 from node.command.output import CommandError, Exit
-from node.command.repo.repositories import each_listed, repository_name
+from node.command.repo.repositories import each_listed, parsed_name, repository_name
 from node.command.writes import settled, write
 from node.protocol.model.ids import OwnerId, RepoId
-from node.protocol.model.names import BadRepositoryName, check_owner
+from node.protocol.model.names import check_owner
 
 PAGE = 1000
 REQUEST_BYTES_MAX = 48 * 1024
@@ -23,10 +22,7 @@ Record = dict[str, Any]
 
 def owner_name(text: str) -> OwnerId:
     """Parses the name of an account or a group. Raises ``CommandError`` (USAGE)."""
-    try:
-        return check_owner(text)
-    except BadRepositoryName as error:
-        raise CommandError(f"{text!r}: {error}", Exit.USAGE) from error
+    return parsed_name(check_owner, text)
 
 
 def repository_key(text: str) -> RepoId:
@@ -36,16 +32,8 @@ def repository_key(text: str) -> RepoId:
 
 def records(url: str) -> dict[str, Record]:
     """Returns all records that the caller may edit, by name."""
-    found: dict[str, Record] = {}
-    cursor = None
-    while True:
-        answer = get(url, f"/access?limit={PAGE}" + (f"&cursor={quote(cursor)}" if cursor else ""))
-        if not answer.ok:
-            raise refuse(answer, "access records cannot be read")
-        found |= answer.body["records"]
-        cursor = answer.body["next"]
-        if cursor is None:
-            return found
+    found = get_pages(url, f"/access?limit={PAGE}", "access records cannot be read")
+    return {name: each for page in found for name, each in page["records"].items()}
 
 
 def record(url: str, name: str) -> Record:
@@ -60,10 +48,8 @@ def record(url: str, name: str) -> Record:
                 f"the token {who['name']} may only revoke itself; this command requires a token created with --may all"
             )
         raise CommandError(f"{name} does not exist, or you need an admin's token to see it", Exit.NOT_FOUND)
-    answer = get(url, f"/repos/{name}/access")  # the repository may have no record
-    if not answer.ok:
-        raise refuse(answer, name)
-    present = answer.body.get("repo_id", name).lower()
+    answer = get(url, f"/repos/{name}/access").require(name)  # the repository may have no record
+    present = answer.get("repo_id", name).lower()
     return {} if present == name else records(url).get(present, {})
 
 

@@ -8,7 +8,7 @@ import typer
 from node.access.protect import ALWAYS, full_pattern
 from node.access.ref_patterns import overlap
 from node.command.access.records import change, owner_name, record, repository_key
-from node.command.client import NodeSilent, get, refuse
+from node.command.client import NodeSilent, get
 from node.command.options import At, NodeUrl, RepoName, url_of
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo import outposts
@@ -41,12 +41,10 @@ def grant(url: NodeUrl, name: RepoName, who: Who, role: Role, output: Output) ->
 
 def show(url: NodeUrl, name: RepoName, output: Output) -> None:
     """Show the permissions on a repository and where each comes from."""
-    answer = get(url, f"{path_of(repository_name(name))}/access")
-    if not answer.ok:
-        raise refuse(answer, name)
-    found: list[dict[str, Any]] = answer.body["access"]
+    answer = get(url, f"{path_of(repository_name(name))}/access").require(name)
+    found: list[dict[str, Any]] = answer["access"]
     rows = [(each["who"], each["may"], each["because"]) for each in found]
-    output.result(answer.body, table(("who", "role", "reason"), rows))
+    output.result(answer, table(("who", "role", "reason"), rows))
 
 
 def edit_command(

@@ -14,7 +14,7 @@ import typer
 
 from node.access.protect import full_pattern
 from node.command.access.records import Record, change, made_by, owner_name, portions, record, records, repository_key
-from node.command.client import NodeSilent, authorization, refuse, request
+from node.command.client import NodeSilent, authorization, request
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
 from node.command.options import At, Confirm, From, NodeUrl, Question, always_ask, url_of
@@ -65,15 +65,13 @@ def whose(url: str, user: str | None, repository: str | None, what: str = "token
         return Holder(owner_name(user))
     if repository is not None:
         return Holder(repository_key(repository))
-    answer = request(url, "GET", "/whoami", headers=authorization(url, own=True))
-    if not answer.ok:
-        raise refuse(answer, "cannot identify your account")
-    if not answer.body.get("account"):
+    answer = request(url, "GET", "/whoami", headers=authorization(url, own=True)).require("cannot identify your account")
+    if not answer.get("account"):
         raise CommandError(
             f"cannot determine the {what}'s owner, because you are not signed in: add --user NAME, or --repo OWNER/REPO",
             Exit.USAGE,
         )
-    return Holder(answer.body["account"], given=False)
+    return Holder(answer["account"], given=False)
 
 
 def _holder(url: NodeUrl, user: User, repo: Repo) -> Holder:
@@ -225,16 +223,14 @@ def revoke_all(url: str, holder: Holder, output: Output) -> None:
 
 def revoke_everybodys(url: str, output: Output, confirm: Question) -> None:
     """Revokes the tokens of all accounts and repositories. The caller's tokens are revoked last, as this command uses them."""
-    who = request(url, "GET", "/whoami")
-    if not who.ok:
-        raise refuse(who, "nothing was done")
-    if not who.body.get("cluster_admin"):
+    who = request(url, "GET", "/whoami").require("nothing was done")
+    if not who.get("cluster_admin"):
         raise CommandError("only a cluster admin can revoke everybody's tokens")
     before = records(url)
     holders = [name for name, each in before.items() if each.get("tokens")]
     if not confirm(f"Revoke all tokens of {len(holders)} accounts and repositories? All users and CI jobs will need new ones."):
         raise CommandError("no token was revoked")
-    holders.sort(key=lambda name: name == who.body.get("account"))
+    holders.sort(key=lambda name: name == who.get("account"))
     done = 0
     for portion in portions({name: {"tokens": None} for name in holders}, before):
         failed = f"the tokens of {done} holders are revoked, but those of {len(holders) - done} still work; run it again"
@@ -243,7 +239,7 @@ def revoke_everybodys(url: str, output: Output, confirm: Question) -> None:
     try:
         after = records(url)
     except CommandError:
-        if who.body.get("account") not in holders:
+        if who.get("account") not in holders:
             raise
         after = {}
         output.warning(

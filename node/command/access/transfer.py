@@ -17,7 +17,7 @@ from node.access.hooks import PREFIX
 from node.access.records import RecordRefused, decode, encode, tag_of
 from node.access.snapshot import Snapshot
 from node.command.access.records import Record, change, portions, records
-from node.command.client import get, refuse
+from node.command.client import get
 from node.command.options import Apply, NodeUrl
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import each_listed
@@ -171,11 +171,9 @@ def _read(file: Path) -> dict[str, Record]:
 
 def _check_admin(url: str) -> None:
     """Requires a cluster admin. Other callers see only some records, so their export or import would be incomplete."""
-    answer = get(url, "/whoami")
-    if not answer.ok:
-        raise refuse(answer, "access records cannot be read")
-    if not answer.body.get("cluster_admin"):
-        raise CommandError(f"{answer.body.get('name', 'anonymous')} cannot see all records: this requires a cluster admin")
+    answer = get(url, "/whoami").require("access records cannot be read")
+    if not answer.get("cluster_admin"):
+        raise CommandError(f"{answer.get('name', 'anonymous')} cannot see all records: this requires a cluster admin")
 
 
 def _leaves(name: str, patch: Any, path: str = "") -> Iterator[tuple[str, Any]]:

@@ -33,14 +33,13 @@ from node.command.backup.identity import is_from
 from node.command.backup.losses import LOST, Losses
 from node.command.backup.names import lists_in
 from node.command.backup.pointers import reached_files, unlisted_pointers
-from node.command.backup.progress import Progress, megabytes
 from node.command.backup.proof import saved_value
 from node.command.backup.prune import Pruned, notices, remove_old
 from node.command.backup.retention import Protected
 from node.command.backup.source import Source
 from node.command.disk_map import DiskMap, TemporaryFileFailed, disk_set
 from node.command.options import BackupFolder, NodeUrl
-from node.command.output import CommandError, Exit, Output
+from node.command.output import CommandError, Exit, Output, Progress, megabytes
 from node.protocol.model.ids import Digest, RepoId
 from node.protocol.model.register import Register
 from node.service.read.incomplete import unfinished_command

@@ -13,12 +13,11 @@ import typer
 
 from node.command.backup.folder import Damaged, Folder, backup_file, file_of, needed_by, reading
 from node.command.backup.notes import Notes
-from node.command.backup.progress import SHOWN_MAX, megabytes, some
 from node.command.backup.proof import value_of
 from node.command.backup.retention import Protected, protected
 from node.command.disk_map import DiskMap, disk_set
 from node.command.options import BackupFolder
-from node.command.output import CommandError, Exit, Output
+from node.command.output import SHOWN_MAX, CommandError, Exit, Output, megabytes, some
 from node.command.repo.repositories import counted
 from node.storage.files import fsync
 

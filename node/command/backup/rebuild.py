@@ -25,7 +25,6 @@ from node.command.backup.identity import CONTINUING, Identity, Origin, Relation
 from node.command.backup.names import lists_in
 from node.command.backup.objects import objects_of
 from node.command.backup.omissions import relations
-from node.command.backup.progress import Progress, megabytes
 from node.command.backup.proof import value_of
 from node.command.backup.remainder import Remainder, remainder, temporary, wanted_of
 from node.command.backup.report import Order, Report
@@ -35,7 +34,7 @@ from node.command.backup.source import Source
 from node.command.client import NodeAnswer, request
 from node.command.disk_map import DiskMap
 from node.command.lfs import upload_all
-from node.command.output import CommandError, Exit, Output
+from node.command.output import CommandError, Exit, Output, Progress, megabytes
 from node.command.repo.importing.pieces import Sender
 from node.command.repo.repositories import counted, format_field
 from node.command.writes import settled

@@ -26,12 +26,11 @@ from node.command.backup.identity import Identity, Relation, is_from
 from node.command.backup.notes import Notes
 from node.command.backup.objects import objects_of
 from node.command.backup.omissions import omissions
-from node.command.backup.progress import some
 from node.command.backup.proof import value_of
 from node.command.backup.protection import Protections
 from node.command.backup.source import Source
 from node.command.client import get
-from node.command.output import CommandError, Exit
+from node.command.output import CommandError, Exit, some
 from node.protocol.model.ids import RepoId
 
 

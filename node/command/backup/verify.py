@@ -8,11 +8,10 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from node.command.backup.folder import Backup, Damaged, Folder, needed_by, reading
-from node.command.backup.progress import Progress, megabytes
 from node.command.backup.proof import saved_value
 from node.command.disk_map import DiskMap, disk_set
 from node.command.options import BackupFolder
-from node.command.output import CommandError, Output
+from node.command.output import CommandError, Output, Progress, megabytes
 from node.protocol.model.ids import RepoId
 
 

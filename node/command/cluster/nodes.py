@@ -11,7 +11,7 @@ import typer
 from rich.console import Group
 from rich.filesize import decimal
 
-from node.command.client import NodeSilent, first_alive, refuse, request
+from node.command.client import NodeSilent, first_alive, request
 from node.command.cluster.stored import HEALTHY_PAGES_MAX, in_order, stranded_pages
 from node.command.options import At, Confirm, From, NodeName, NodeUrl, home_of, url_of
 from node.command.output import CommandError, Exit, Output, table
@@ -310,6 +310,4 @@ def call(url: str, method: str, path: str, what: str, body: Mapping[str, Any] | 
         raise CommandError(f"{what}: {url} runs a version that is too old; upgrade the cluster first (docs/run/upgrading.md)")
     if answer.body.get("type", "").endswith("/address-not-recorded"):
         raise CommandError(answer.reason, Exit.UNKNOWN)
-    if not answer.ok:
-        raise refuse(answer, what)
-    return dict(answer.body)
+    return answer.require(what)

@@ -8,7 +8,7 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from node.command.client import get, refuse
+from node.command.client import get
 from node.command.output import CommandError, Exit
 from node.command.repo.repositories import repository_name
 from node.recovery.reports import Stored, StoredPage
@@ -25,8 +25,7 @@ def stored(url: str, repository: str) -> Stored:
         raise CommandError(
             f"no repository has the ID {repository}; to select a repository by name, leave out --id", Exit.NOT_FOUND
         )
-    if not answer.ok:
-        raise refuse(answer, f"--id {repository}")
+    answer.require(f"--id {repository}")
     return msgspec.convert(answer.body, Stored)
 
 
@@ -39,9 +38,8 @@ def stranded_pages(url: str, voter: str = "") -> Iterator[StoredPage]:
     after: str | None = ""
     while after is not None:
         answer = get(url, f"/-/stranded?{urlencode({'after': after, 'voter': voter})}", TIMEOUT_S)
-        if not answer.ok:
-            raise refuse(answer, "cannot list the repositories that have lost their majority")
-        yield (page := msgspec.convert(answer.body, StoredPage))
+        body = answer.require("cannot list the repositories that have lost their majority")
+        yield (page := msgspec.convert(body, StoredPage))
         after = page.next
 
 

@@ -12,7 +12,7 @@ from rich.console import Group
 from rich.table import Table
 from rich.text import Text
 
-from node.command.client import get, refuse
+from node.command.client import get
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output, facts, table
 from node.common import timeline
@@ -45,10 +45,7 @@ def show(
             "--repo and --base must be used together; you can find their values in the transaction's URL", Exit.USAGE
         )
     query = "" if repo is None else "?" + urlencode({"repo": repo, "base": base}, safe="/")
-    answer = get(url, f"/transactions/{quote(txn, safe='')}{query}")
-    if not answer.ok:
-        raise refuse(answer, f"transaction {txn}")
-    body: dict[str, Any] = answer.body
+    body = get(url, f"/transactions/{quote(txn, safe='')}{query}").require(f"transaction {txn}")
     output.result(body, None if output.as_json else _human(body))
     return body
 

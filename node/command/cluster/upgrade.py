@@ -55,8 +55,7 @@ def finalize(urls: Annotated[Sequence[str], From(_urls)], output: Output, confir
     except NodeSilent as error:
         code = Exit.UNKNOWN if error.sent else Exit.UNAVAILABLE
         raise CommandError(f"{error}; it is safe to run this command again", code) from error
-    if not answer.ok:
-        raise refuse(answer, "cannot finalize the upgrade")
+    answer.require("cannot finalize the upgrade")
     _show(answer.body, output)
     if answer.body["state"] != "finalized":
         raise CommandError("the upgrade has not finished yet; follow it with: gitquorum upgrade status", Exit.UNKNOWN)

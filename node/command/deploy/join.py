@@ -113,9 +113,7 @@ def _post(url: str, request: JoinRequest) -> bytes:
     """Sends the request without verifying the certificate. The request has no secret, and the answer is signed and sealed."""
     try:
         answer = client.request(url, "POST", "/-/join", body=msgspec.to_builtins(request), timeout_s=TIMEOUT_S, verify=False)
-        if not answer.ok:
-            raise client.refuse(answer, "cannot join")
-        return b64decode(answer.body["sealed"])
+        return b64decode(answer.require("cannot join")["sealed"])
     except client.NodeSilent as error:
         raise CommandError(f"{error}; it is safe to run this command again", Exit.UNAVAILABLE) from error
     except (KeyError, TypeError, ValueError) as error:

@@ -4,7 +4,7 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from node.command.client import refuse, request
+from node.command.client import request
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.repositories import counted, repository_name
 
@@ -19,11 +19,9 @@ def recovered(url: str, name: str, output: Output, *, accept_loss: bool, by_id: 
     shown = f"--id {name}" if by_id else name
 
     def step() -> dict[str, Any]:
-        answer = request(url, "POST", "/-/recover", body=body, timeout_s=REQUEST_S)
-        if not answer.ok:
-            raise refuse(answer, f"cannot recover {shown}")
+        answer = request(url, "POST", "/-/recover", body=body, timeout_s=REQUEST_S).require(f"cannot recover {shown}")
         of_release_030 = {"reference": name, "old_state": "live", "kept_in": name, "old_copies": [], "unusable_copies": []}
-        return of_release_030 | dict(answer.body)
+        return of_release_030 | answer
 
     report, give_up_at = step(), time.monotonic() + COPY_S
     if report["state"] == "copying":

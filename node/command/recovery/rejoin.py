@@ -9,7 +9,7 @@ from typing import Annotated
 
 import typer
 
-from node.command.client import refuse, request
+from node.command.client import request
 from node.command.cluster.availability import Availability
 from node.command.cluster.waiting import DOCTOR, wait_serving
 from node.command.local.home import Home
@@ -47,8 +47,7 @@ def rejoin(
     answer = request(node.url, "POST", "/rejoin", body=wanted)
     if answer.status == 409:
         raise CommandError(f"{node.id}: {answer.reason}", Exit.FAILED)
-    if not answer.ok:
-        raise refuse(answer, f"{node.id} did not accept the request to rejoin")
+    answer.require(f"{node.id} did not accept the request to rejoin")
     result = {"node": node.id, "from": chosen, "begun": bool(answer.body.get("begun")), "plan": answer.body.get("plan", "")}
     if not yes:
         output.result(result, f"{node.id}: {result['plan']}\nnothing was changed; to do it, add --yes")

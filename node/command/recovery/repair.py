@@ -37,22 +37,17 @@ def repair(
     if holders and node.id not in holders and repository_name(name).key != REGISTER.key:
         raise CommandError(f"{node.id} does not store {name}: use --node with one of {', '.join(holders)}", Exit.NOT_FOUND)
     if not yes:
-        answer = get(node.url, path, TIMEOUT_S)
-        if not answer.ok:
-            raise refuse(answer, f"{name} on {node.id}")
-        found, would = answer.body["found"], answer.body["would"]
+        answer = get(node.url, path, TIMEOUT_S).require(f"{name} on {node.id}")
+        found, would = answer["found"], answer["would"]
         lines = [
             f"{name} on {node.id}: {would}",
             *(f"  {each}" for each in found),
             *(["to repair it, add --yes"] if found else []),
         ]
         plan = "\n".join(lines) if would else f"{name} on {node.id} is not damaged"
-        output.result({**answer.body, "node": node.id, "done": False}, plan)
+        output.result({**answer, "node": node.id, "done": False}, plan)
         return
-    answer = request(node.url, "POST", path, timeout_s=TIMEOUT_S)
-    if not answer.ok:
-        raise refuse(answer, f"{name} on {node.id}")
-    report = answer.body
+    report = request(node.url, "POST", path, timeout_s=TIMEOUT_S).require(f"{name} on {node.id}")
     words = "; ".join(report["actions"]) if report["found"] else _untouched(get(node.url, path, TIMEOUT_S))
     output.result({**report, "node": node.id, "done": True}, f"{name} on {node.id}: {words}")
     if report["problem"]:

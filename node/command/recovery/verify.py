@@ -14,11 +14,11 @@ from urllib.parse import quote
 import typer
 from rich.console import Group
 
-from node.command.client import NodeSilent, at_once, first_alive, get, refuse, request
+from node.command.client import NodeSilent, at_once, first_alive, get, request
 from node.command.cluster.stored import stored
 from node.command.local.home import ClusterNode
 from node.command.options import ById, WholeCluster
-from node.command.output import CommandError, Exit, Output, table
+from node.command.output import CommandError, Exit, Output, Progress, table
 from node.command.repo.repositories import LONG_PAGE, each_listed, repository_name
 
 POLL_S = 0.2
@@ -75,14 +75,12 @@ def _scrub(node: ClusterNode, path: str, output: Output) -> dict[str, Any]:
         begun = request(node.url, "POST", path)
         if not begun.ok or not before.ok:
             return {**result, "problem": (before if begun.ok else begun).reason}
-        shown_at = time.monotonic()
+        progress = Progress(output, SHOWN_S)
         while True:
             state = get(node.url, "/scrub").body
             if state["run"] >= begun.body["run"] and not state["running"]:
                 break
-            if time.monotonic() - shown_at > SHOWN_S:
-                shown_at = time.monotonic()
-                output.progress(f"{node.id}: {state['repositories']} repositories, now {state['repository'] or '…'}")
+            progress.report(f"{node.id}: {state['repositories']} repositories, now {state['repository'] or '…'}")
             time.sleep(POLL_S)
     except NodeSilent as error:
         return {**result, "problem": str(error)}
@@ -127,9 +125,7 @@ def _replicas(url: str, repo: str) -> list[dict[str, Any]]:
     if answer.status == 404:
         with suppress(CommandError):  # the argument may be a repository ID rather than a name
             return _stored_replicas(url, repo)
-    if not answer.ok:
-        raise refuse(answer, repo)
-    return list(answer.body["replicas"])
+    return list(answer.require(repo)["replicas"])
 
 
 def _stored_replicas(url: str, repository: str) -> list[dict[str, Any]]:

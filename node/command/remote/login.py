@@ -12,7 +12,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.command.client import authorization, not_a_node, refuse, request
+from node.command.client import authorization, not_a_node, request
 from node.command.credential_store import TOKEN_VARIABLE, clean_token
 from node.command.options import From, NodeUrl, home_of
 from node.command.output import CommandError, Exit, Output
@@ -56,8 +56,7 @@ def login(
             answer = request(url, "GET", "/whoami", headers={"Authorization": f"Bearer {token}"} if token else {}, unknown=True)
             if answer.status == 401:
                 raise CommandError(f"{url} rejected the token: {answer.reason}")
-            if not answer.ok:
-                raise refuse(answer, f"cannot sign in to {url}")
+            answer.require(f"cannot sign in to {url}")
     store.save(store.Login(urls), answer.body["account"] or "token", token, ca)
     lines = [f"signed in to {', '.join(urls)} as {_describe(answer.body)}"]
     if problem := store.configure_git():
@@ -73,8 +72,7 @@ def whoami(url: NodeUrl, output: Output) -> None:
     """Show your account and token, and the cluster that commands use."""
     own, used = authorization(url, own=True), authorization(url)
     answer = request(url, "GET", "/whoami", headers=own)
-    if not answer.ok:
-        raise refuse(answer, url)
+    answer.require(url)
     if "name" not in answer.body:
         raise not_a_node(url, answer)
     if not own and not used and answer.body["access"] != "open":

@@ -12,7 +12,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.command.client import LOCAL, authorization, get, refuse
+from node.command.client import LOCAL, authorization, get
 from node.command.options import ById, NodeUrl, RepoName
 from node.command.output import CommandError, Output
 from node.command.remote import trust
@@ -59,9 +59,7 @@ def mirror(
         if (found := get(url, path_of(repository), local=local)).ok:
             _follow_format(copy, format_in(found.body))
         source.fetch(copy.path, ["+refs/*:refs/*"])
-    if not (found := get(url, path_of(repository), local=local)).ok:
-        raise refuse(found, f"{target} may lack large files")
-    _follow(copy, url, found.body)
+    _follow(copy, url, get(url, path_of(repository), local=local).require(f"{target} may lack large files"))
     storage = copy.path / "lfs"
     wanted = [each for each in pointers_in(copy, copy.refs().values()) if not each.is_in(storage)]
     lacking = download_all(url, str(repository), headers, wanted, storage, output)

@@ -11,7 +11,7 @@ from typing import Any
 
 from node.command.client import BLOCK_BYTES, Connection, refuse
 from node.command.lfs import PAUSES_S, PROGRESS_S, SILENCE_S
-from node.command.output import CommandError, Output
+from node.command.output import CommandError, Output, Progress
 from node.command.repo.importing.pointers import Pointer
 from node.command.repo.repositories import counted
 
@@ -24,16 +24,14 @@ def download_all(
     url: str, name: str, headers: Mapping[str, str], wanted: Sequence[Pointer], storage: Path, output: Output
 ) -> dict[str, str]:
     """Downloads the available files, and returns an error for each missing file. Raises ``CommandError``, ``NodeSilent``."""
-    lacking, reported_at = {}, time.monotonic()
+    lacking, progress = {}, Progress(output, PROGRESS_S)
     with ThreadPoolExecutor(DOWNLOADS_MAX) as pool:
         reasons = pool.map(lambda pointer: _download(url, name, headers, pointer, storage), wanted)
         try:
             for done, (pointer, reason) in enumerate(zip(wanted, reasons, strict=True), 1):
                 if reason:
                     lacking[str(pointer)] = reason
-                if time.monotonic() - reported_at > PROGRESS_S:
-                    output.progress(f"{name}: {done:,} of {len(wanted):,} large files read")
-                    reported_at = time.monotonic()
+                progress.report(f"{name}: {done:,} of {len(wanted):,} large files read")
         finally:
             pool.shutdown(cancel_futures=True)
     return lacking

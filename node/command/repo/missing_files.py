@@ -6,7 +6,7 @@ from typing import Annotated, Any
 import typer
 
 from node.command.access.records import change
-from node.command.client import get, refuse
+from node.command.client import get
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import UPLOAD_ADVICE, counted, each_listed, path_of, repository_name
@@ -97,10 +97,9 @@ def _searched(url: str, name: str, query: str = "limit=1") -> dict[str, Any]:
     """Repeats the request until the node has searched the whole repository. Raises ``CommandError`` and ``NodeSilent``."""
     deadline_at = time.monotonic() + SEARCH_S
     while time.monotonic() < deadline_at:
-        if not (answer := get(url, f"{path_of(repository_name(name))}/missing-files?{query}")).ok:
-            raise refuse(answer, name)
-        if answer.body["complete"]:
-            return dict(answer.body)
+        answer = get(url, f"{path_of(repository_name(name))}/missing-files?{query}").require(name)
+        if answer["complete"]:
+            return answer
         time.sleep(PAUSE_S)
     raise CommandError(f"the search of {name} has not finished; try again, and see: gitquorum doctor", Exit.UNAVAILABLE)
 

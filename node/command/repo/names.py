@@ -5,7 +5,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.command.client import get, refuse
+from node.command.client import get_pages
 from node.command.options import ById, NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import clone_url, counted, each_listed, path_of, repository_name
@@ -52,8 +52,8 @@ def trash(
         output.result(settled(answer, "the trash was not configured"), f"from now on, {_policy(days)}")
         return
     if output.as_json:
-        pages = list(_trash_pages(url))
-        output.result({"days": pages[-1]["days"], "repositories": [each for page in pages for each in page["repositories"]]})
+        found = list(_trash_pages(url))
+        output.result({"days": found[-1]["days"], "repositories": [each for page in found for each in page["repositories"]]})
         return
     is_empty = True
     for page in _trash_pages(url):
@@ -117,15 +117,7 @@ def _find(url: str, name: str, *, by_id: bool) -> dict[str, Any]:
 
 
 def _trash_pages(url: str) -> Iterator[dict[str, Any]]:
-    cursor = ""
-    while True:
-        answer = get(url, f"{TRASH}?limit={PAGE}{cursor}")
-        if not answer.ok:
-            raise refuse(answer, "the trash cannot be listed")
-        yield dict(answer.body)
-        if answer.body["next"] is None:
-            return
-        cursor = f"&cursor={answer.body['next']}"
+    return get_pages(url, f"{TRASH}?limit={PAGE}", "the trash cannot be listed")
 
 
 def _trash_row(each: dict[str, Any]) -> tuple[str, ...]:

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 from rich.table import Table
 
-from node.command.client import NodeSilent, get, refuse
+from node.command.client import NodeSilent, get, get_pages
 from node.command.options import NodeUrl, RepoName
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import counted, path_of, repository_name
@@ -127,15 +127,7 @@ def _wait(url: str, name: str, region: str, body: Shown, done: Callable[[Shown |
 
 
 def pages(url: str, path: str, field: str, failed: str) -> list[Shown]:
-    found: list[Shown] = []
-    query = ""
-    while True:
-        if not (answer := get(url, path + query)).ok:
-            raise refuse(answer, failed)
-        found += answer.body[field]
-        if answer.body["next"] is None:
-            return found
-        query = f"?limit=1000&cursor={answer.body['next']}"
+    return [each for page in get_pages(url, path, failed, "?limit=1000&cursor=") for each in page[field]]
 
 
 def _path(name: str) -> str:

@@ -2,19 +2,19 @@
 
 import re
 from base64 import urlsafe_b64encode
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
-from typing import Annotated, Any
+from typing import Annotated, Any, TypeVar
 from urllib.parse import quote, urlencode
 
 import typer
 from rich.console import Group
 
-from node.command.client import get, refuse
+from node.command.client import get
 from node.command.options import NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output, facts, table
 from node.command.writes import settled, write
-from node.protocol.model.names import BadRepositoryName, NameRefused, RepositoryName, check_owner
+from node.protocol.model.names import NameRefused, RepositoryName, check_owner
 from node.protocol.model.object_format import ObjectFormat
 
 PAGE, LONG_PAGE = 100, 1000
@@ -24,6 +24,8 @@ UPLOAD_ADVICE = (
 )
 FORK_S = 3600.0
 """The timeout of a fork. It is long because each node reads all packs once."""
+
+Name = TypeVar("Name")
 
 
 def create(
@@ -100,12 +102,10 @@ def delete(
 ) -> dict[str, Any]:
     """Delete a repository, into the trash if the cluster has one. Asks for confirmation."""
     repository = repository_name(name)
-    found = get(url, path_of(repository))
-    if not found.ok:
-        raise refuse(found, name)
-    if (present := found.body.get("repo_id", name)).lower() != repository.key:
+    found = get(url, path_of(repository)).require(name)
+    if (present := found.get("repo_id", name)).lower() != repository.key:
         raise CommandError(f"{name} was renamed to {present}, and can be deleted only by that name", Exit.NOT_FOUND)
-    if not confirm(f"Delete {name} (version {found.body.get('version')}) on every node?"):
+    if not confirm(f"Delete {name} (version {found.get('version')}) on every node?"):
         raise CommandError(f"{name} was not deleted")
     answer = write(url, "DELETE", path_of(repository) + "?permanent=true" * permanent, check_with=f"gitquorum repo show {name}")
     body = settled(answer, f"{name} was not deleted")
@@ -118,16 +118,14 @@ def delete(
 def show(url: NodeUrl, name: RepoName, output: Output) -> None:
     """Show a repository and the state of each replica."""
     repository = repository_name(name)
-    found = get(url, path_of(repository))
-    if not found.ok:
-        raise refuse(found, name)
+    found = get(url, path_of(repository)).require(name)
     replicas = get(url, path_of(repository) + "/replicas", local=True)
-    body = {**found.body, "replicas": replicas.body.get("replicas", []) if replicas.ok else []}
+    body = {**found, "replicas": replicas.body.get("replicas", []) if replicas.ok else []}
     rows = [
         (each.get("node_id"), each.get("state"), each.get("version"), each.get("applied"), each.get("digest"))
         for each in body["replicas"]
     ]
-    plain = {key: value for key, value in found.body.items() if not isinstance(value, dict | list)}
+    plain = {key: value for key, value in found.items() if not isinstance(value, dict | list)}
     if (missing := get(url, path_of(repository) + "/missing-files?limit=1")).ok:  # nodes up to 0.3.0 lack this route
         count, complete = missing.body["count"], missing.body["complete"]
         body |= {"large_files_missing": count if complete else None, "large_files_lost": missing.body["accepted"]}
@@ -147,10 +145,7 @@ def show_list(
     after: Annotated[str | None, typer.Option(metavar="OWNER/REPO", help="Continue the list after this name.")] = None,
 ) -> None:
     """List the repositories that you may read."""
-    try:
-        owner = "" if owner is None else check_owner(owner.lower())
-    except NameRefused as error:
-        raise CommandError(f"{owner!r}: {error}", Exit.USAGE) from error
+    owner = "" if owner is None else parsed_name(lambda typed: check_owner(typed.lower()), owner)
     if owner or after is not None:
         cursor = "" if after is None else urlsafe_b64encode(repository_name(after).key.encode()).decode().rstrip("=")
         found = list(islice(each_listed(url, "/repos", owner, cursor), LIST_MAX + 1))
@@ -169,9 +164,8 @@ def each_listed(url: str, path: str = "/repos", owner: str = "", cursor: str = "
         answer = get(url, f"{path}?{urlencode(query | ({'cursor': cursor} if cursor else {}))}")
         if answer.status == 422 and query.pop("owner", None):  # releases before 0.4.0 cannot filter by owner
             continue
-        if not answer.ok:
-            raise refuse(answer, "repositories cannot be listed" if path == "/repos" else "the trash cannot be listed")
-        page = answer.body.get("repositories", [])
+        failed = "repositories cannot be listed" if path == "/repos" else "the trash cannot be listed"
+        page = answer.require(failed).get("repositories", [])
         yield from (each for each in page if each["repo_id"].lower().startswith(owner and f"{owner}/"))
         if not (cursor := answer.body.get("next")):
             return
@@ -188,9 +182,7 @@ def list_repos(url: str, count_max: int) -> tuple[list[dict[str, Any]], bool]:
     path: str | None = f"/repos?limit={min(PAGE, count_max)}"
     while path is not None and len(found) < count_max:
         answer = get(url, path)
-        if not answer.ok:
-            raise refuse(answer, "repositories cannot be listed")
-        found += answer.body.get("repositories", [])
+        found += answer.require("repositories cannot be listed").get("repositories", [])
         following = next_page(answer.link)  # use only the query: behind a proxy, the path would repeat the prefix in ``url``
         path = following and f"/repos?{following.partition('?')[2]}"
     return found[:count_max], path is not None or len(found) > count_max
@@ -210,9 +202,14 @@ def clone_url(url: str, name: str) -> str:
 
 def repository_name(text: str) -> RepositoryName:
     """Parses a repository name. Raises ``CommandError`` (USAGE)."""
+    return parsed_name(RepositoryName.parse, text)
+
+
+def parsed_name(parse: Callable[[str], Name], text: str) -> Name:
+    """Reports a name that ``parse`` refuses as a usage error."""
     try:
-        return RepositoryName.parse(text)
-    except BadRepositoryName as error:
+        return parse(text)
+    except NameRefused as error:
         raise CommandError(f"{text!r}: {error}", Exit.USAGE) from error
 
 

@@ -1,11 +1,11 @@
 """``gitquorum repo search``: ``git grep`` without a clone."""
 
-from typing import Annotated, Any
+from typing import Annotated
 from urllib.parse import urlencode
 
 import typer
 
-from node.command.client import refuse, request
+from node.command.client import request
 from node.command.options import NodeUrl, RepoName
 from node.command.output import Output
 from node.command.repo.repositories import path_of, repository_name
@@ -30,9 +30,7 @@ def search(
     options = {"q": text, "rev": rev, "path": path, "regex": regex, "ignore_case": ignore_case, "limit": limit}
     query = urlencode(options, errors="surrogateescape")
     answer = request(url, "GET", f"{path_of(repository_name(name))}/search?{query}", timeout_s=SEARCH_S)
-    if not answer.ok:
-        raise refuse(answer, f"{name} was not searched")
-    found: dict[str, Any] = answer.body
+    found = answer.require(f"{name} was not searched")
     lines = [printable(f"{each['path']}:{each['line']}:{each['text'].expandtabs(4)}") for each in found["matches"]]
     output.result(found, "\n".join(lines) or None)
     if not found["complete"]:

@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 
 import typer
 
-from node.command.client import get, refuse
+from node.command.client import get
 from node.command.options import Confirm, NodeUrl, RepoName
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import path_of, repository_name
@@ -89,11 +89,9 @@ def _latest(url: str, name: str, ref: str) -> Entry:
 def _entries(url: str, name: str, ref: str, until: int | None = None) -> Iterator[Entry]:
     while True:
         query = urlencode({"ref": ref, **({"until": until} if until else {})}, errors="replace")
-        answer = get(url, f"{path_of(repository_name(name))}/reflog?{query}")
-        if not answer.ok:
-            raise refuse(answer, f"cannot read the reflog of {name}")
-        yield from answer.body["entries"]
-        if (until := answer.body["next"]) is None:
+        answer = get(url, f"{path_of(repository_name(name))}/reflog?{query}").require(f"cannot read the reflog of {name}")
+        yield from answer["entries"]
+        if (until := answer["next"]) is None:
             return
 
 

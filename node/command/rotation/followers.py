@@ -7,7 +7,7 @@ from typing import Any
 
 from node.access.hooks import Hook, hook_name
 from node.command.access.records import records
-from node.command.client import NodeSilent, first_alive, get, refuse
+from node.command.client import NodeSilent, first_alive, get
 from node.command.output import CommandError
 from node.command.rotation.holders import Survey
 from node.crypto.shared_keys import Kind, SharedKey
@@ -68,12 +68,10 @@ def _clients(url: str, field: str) -> list[str]:
 
 def _hooks(url: str, key: bytes) -> list[dict[str, str]]:
     """Derives hook secrets locally, so that no node has to send them. Skips Slack hooks and hooks with a custom secret."""
-    answer = get(url, "/hooks")
-    if not answer.ok:
-        raise refuse(answer, "hooks cannot be listed")
+    answer = get(url, "/hooks").require("hooks cannot be listed")
     return [
         {**{field: each[field] for field in ("name", "target", "format", "by")}, "secret": _secret(each, key)}
-        for each in answer.body["hooks"]
+        for each in answer["hooks"]
         if each["format"] != "slack" and not each.get("chosen_secret")
     ]
 

@@ -35,9 +35,8 @@ class Sender:
     ) -> None:
         """The repository must exist. If ``live`` is set, the repository is already complete and is never marked incomplete."""
         path = path_of(repository_name(name))
-        if not (found := get(url, path)).ok:
-            raise refuse(found, name)
-        self.limits: Mapping[str, int] = found.body.get("limits", {})
+        found = get(url, path).require(name)
+        self.limits: Mapping[str, int] = found.get("limits", {})
         self.refs = refs_of(url, name)
         """The repository's refs, including the changes that this sender has made."""
         self.changes = 0

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.command.access.records import change, record
-from node.command.client import NodeSilent, authorization, get, refuse, request
+from node.command.client import NodeSilent, authorization, get, request
 from node.command.lfs import upload_all
 from node.command.output import CommandError, Exit, Output
 from node.command.remote import trust
@@ -117,17 +117,14 @@ class _Import:
         head = next((ref for ref in (self._job.head, branch_in(listing)) if ref in selected.refs), None)
         if not (self._job.update and get(self._url, self._path).ok):
             self._create(head, selected.object_format)
-        if not (found := get(self._url, self._path)).ok:
-            raise refuse(found, self._name)
-        if (present := found.body.get("repo_id", self._name)).lower() != self._repository.key:
+        found = get(self._url, self._path).require(self._name)
+        if (present := found.get("repo_id", self._name)).lower() != self._repository.key:
             raise CommandError(f"{self._name} was renamed to {present}; use that name", Exit.NOT_FOUND)
-        self._limits = found.body.get("limits", {})
+        self._limits = found.get("limits", {})
         selection = select(listing, self._limits.get("level", LOWEST), skip_invalid=self._job.skip_invalid_refs)
-        self._format = selection.object_format or format_in(found.body)
-        if self._format is not format_in(found.body) and found.body.get("object_format_fixed", True):
-            formats = (
-                f"{self._name} has the object format {format_in(found.body).value}, and the source has {self._format.value}"
-            )
+        self._format = selection.object_format or format_in(found)
+        if self._format is not format_in(found) and found.get("object_format_fixed", True):
+            formats = f"{self._name} has the object format {format_in(found).value}, and the source has {self._format.value}"
             raise CommandError(f"{formats}; import into a new name")
         here = {} if self._created_version is not None else self._existing_refs(selection, head)
         self._folder.keep = was_kept

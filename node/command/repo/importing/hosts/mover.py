@@ -56,9 +56,9 @@ class Mover:
             move.result, move.problem, move.code = "differs", report.problem, Exit.FAILED
 
     def _is_public(self, move: Move) -> bool:
-        if not (roles := get(self._url, f"{path_of(repository_name(move.name))}/access")).ok:
-            raise refuse(roles, "the repository exists already, and its settings cannot be read")
-        return any(role["who"] == "everybody" for role in roles.body["access"])
+        answer = get(self._url, f"{path_of(repository_name(move.name))}/access")
+        roles = answer.require("the repository exists already, and its settings cannot be read")["access"]
+        return any(role["who"] == "everybody" for role in roles)
 
     def _visibility(self, move: Move, *, exists: bool, was_public: bool) -> bool | None:
         """Returns whether the repository must be public, or ``None`` to leave its visibility as it is."""
@@ -71,12 +71,9 @@ class Mover:
     def compare(self, move: Move) -> None:
         """Compares the refs of the source and the cluster again. The large files were already checked during the import."""
         assert move.report is not None
-        if not (found := get(self._url, path_of(repository_name(move.name)))).ok:
-            raise refuse(found, "the repository cannot be compared with its source")
+        found = get(self._url, path_of(repository_name(move.name))).require("the repository cannot be compared with its source")
         listing = Remote(move.source, self._wanted.git_settings, quiet=True).listing()
-        selected = select(
-            listing, found.body.get("limits", {}).get("level", LOWEST), skip_invalid=self._wanted.skip_invalid_refs
-        )
+        selected = select(listing, found.get("limits", {}).get("level", LOWEST), skip_invalid=self._wanted.skip_invalid_refs)
         there, here = {str(recovered_ref(ref)): oid for ref, oid in selected.refs.items()}, refs_of(self._url, move.name)
         differing = sorted(ref for ref, oid in there.items() if here.get(ref) != oid)
         only_here, files, missing = sorted(here.keys() - there.keys()), move.report.large_files, move.report.missing_files

@@ -17,7 +17,7 @@ from typing import Any
 
 from rich.console import Group
 
-from node.command.client import NodeSilent, get, refuse
+from node.command.client import NodeSilent, get
 from node.command.credential_store import clean_token
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.importing.hosts.api import TOKEN_VARIABLE, SourceApi
@@ -35,8 +35,7 @@ def import_all(url: str, wanted: Job, output: Output, *, jobs: int) -> dict[str,
     hosts, stopping = hosts_for(wanted.source), threading.Event()
     if wanted.name:
         _check_owner(wanted.name)
-    if not (caller := get(url, "/whoami")).ok:
-        raise refuse(caller, "nothing was imported")
+    caller = get(url, "/whoami").require("nothing was imported")
     api = SourceApi(clean_token(os.environ.get(TOKEN_VARIABLE, ""), TOKEN_VARIABLE), output, stopping)
     if not api.token:
         output.warning(f"{TOKEN_VARIABLE} is not set, so private repositories are not listed")
@@ -45,7 +44,7 @@ def import_all(url: str, wanted: Job, output: Output, *, jobs: int) -> dict[str,
         problem = f"{host.product} lists no repositories of {host.owner}"
         raise CommandError(f"{problem}; private repositories require a token in {TOKEN_VARIABLE}", Exit.NOT_FOUND)
     owner = _check_owner(wanted.name or host.owner.rpartition("/")[2])
-    if is_open := caller.body.get("access") == "open":
+    if is_open := caller.get("access") == "open":
         output.warning("the cluster has no access control: anyone can read these repositories, and their settings are left out")
     output.progress(f"{host.product} lists {counted(len(repositories), 'repository', 'repositories')} of {host.owner}")
 
