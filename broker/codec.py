@@ -26,7 +26,7 @@ from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
 from re import compile as pattern
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 import structlog
@@ -61,15 +61,21 @@ _log = logging.getLogger(__name__)
 log = structlog.get_logger()
 
 
+Fault = Literal[
+    "bad body", "bad signature", "malformed", "not UTF-8", "outdated", "oversize", "unknown kind", "unknown sender",
+    "wrong cluster", "wrong path", "wrong receiver", "wrong version",
+]  # fmt: skip
+
+
 class EnvelopeRefused(NodeError):
     """An envelope or a message was refused, or could not be encoded. ``Codec.refused`` counts refusals by ``reason``."""
 
-    def __init__(self, reason: str, detail: str = "") -> None:
+    def __init__(self, reason: Fault, detail: str = "") -> None:
         super().__init__(f"{reason}: {detail}" if detail else reason)
         self.reason = reason
 
 
-OUTDATED = "outdated"
+OUTDATED: Fault = "outdated"
 """The reason for rejecting a message from an older epoch of its sender (R4). This is normal after a restart."""
 
 
@@ -320,7 +326,7 @@ def _body_decoder(kind: Kind) -> msgspec.json.Decoder[Message]:
     return msgspec.json.Decoder(kind.message)
 
 
-def _decode(decoder: msgspec.json.Decoder[Any], data: bytes | msgspec.Raw, reason: str) -> Any:
+def _decode(decoder: msgspec.json.Decoder[Any], data: bytes | msgspec.Raw, reason: Fault) -> Any:
     """Turns msgspec's three kinds of failure (malformed data, too much nesting, invalid UTF-8) into ``EnvelopeRefused``."""
     try:
         return decoder.decode(data)

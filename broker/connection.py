@@ -49,6 +49,11 @@ logging.getLogger("pika").setLevel(logging.CRITICAL)
 class LinkLost(Exception):
     """The connection or its channel is gone, or could not be made; the message says why."""
 
+    def __init__(self, message: str, reply_code: int = 0) -> None:
+        super().__init__(message)
+        self.reply_code = reply_code
+        """The AMQP code with which the broker closed the channel of a call, or 0."""
+
 
 def guarded(callback: Callable[..., None], count: Callable[[], None]) -> Callable[..., None]:
     """Makes a callback safe for pika: an exception is logged and counted, and does not abort the connection."""
@@ -150,14 +155,14 @@ class Session:
         """Runs one AMQP method by calling ``method(callback)``. If ``channel`` is given, the call fails when it closes."""
         answer: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         if channel is not None:
-            channel.add_on_close_callback(self.guard(lambda _, reason: _resolve(answer, LinkLost(_describe(reason)))))
+            channel.add_on_close_callback(self.guard(lambda _, reason: _resolve(answer, reason)))
         try:
             method(self.guard(lambda frame: _resolve(answer, frame)))
         except AMQPError as error:
             raise LinkLost(f"{what}: {_describe(error)}") from error
         result = await self._first(answer, timeout_s, what)
-        if isinstance(result, LinkLost):
-            raise LinkLost(f"{what}: {result}")
+        if isinstance(result, BaseException):
+            raise LinkLost(f"{what}: {_describe(result)}", getattr(result, "reply_code", 0))
         return result
 
     async def _first(self, wanted: "asyncio.Future[Any]", timeout_s: float, what: str) -> Any:

@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any
 
 from pika.exceptions import AMQPError, ChannelWrongStateError
+from pika.spec import ACCESS_REFUSED, NOT_FOUND, PRECONDITION_FAILED
 
 from broker.connection import Link, LinkLost, Session
 from broker.topology import INSPECT_QUEUE, Exchange, Queue, Topology, inbox, replies
@@ -130,7 +131,7 @@ class Consumer:
         try:
             await declare(session, await session.channel(spare=True), part, spare=True)
         except LinkLost as error:
-            if "PRECONDITION_FAILED" not in str(error):
+            if error.reply_code != PRECONDITION_FAILED:
                 raise
             # The existing queue has a different length limit. Recreating it is safe, because it holds only copies.
             _log.info("making %s again with new bounds", INSPECT_QUEUE)
@@ -177,9 +178,9 @@ async def _make_missing(session: Session, act: Callable[[Any, Any, bool], None],
         channel = await session.channel(spare=True)
         await session.call(lambda done: act(channel, done, True), what=f"looking for {what}", channel=channel)
     except LinkLost as error:
-        if not session.lost.done() and "ACCESS_REFUSED" in str(error):
+        if not session.lost.done() and error.reply_code == ACCESS_REFUSED:
             return
-        if session.lost.done() or "NOT_FOUND" not in str(error):
+        if session.lost.done() or error.reply_code != NOT_FOUND:
             raise
         channel = await session.channel(spare=True)
         await session.call(lambda done: act(channel, done, False), what=f"declaring {what}", channel=channel)

@@ -187,7 +187,8 @@ class HttpPeers:
             return await self._post_once(sealed, word, answer_bytes_max)
         except (Dropped, PeerUnreachable) as error:
             # Even though the retry failed, the peer may have received the first request.
-            raise NoAnswer(f"{sealed.receiver} closed the connection, and the retry failed: {error}") from error
+            said = f"{sealed.receiver} closed the connection, and the retry failed: {error}"
+            raise NoAnswer(said, wrong_version=isinstance(error, PeerUnreachable) and error.wrong_version) from error
 
     async def _post_once(self, sealed: Sealed, word: str, answer_bytes_max: int) -> bytes:
         pool = (self._bulk if word in _BULK else self._files if word == "stage-file" else self._quick).get(sealed.receiver)
@@ -208,7 +209,9 @@ class HttpPeers:
         try:
             opened = self.codec.open(data)
         except EnvelopeRefused as refusal:
-            raise NoAnswer(f"the answer of {sealed.receiver} was refused: {refusal}") from refusal
+            raise NoAnswer(
+                f"the answer of {sealed.receiver} was refused: {refusal}", wrong_version=refusal.reason == "wrong version"
+            ) from refusal
         if wrong := _mismatch(sealed, opened):
             self.codec.refused["wrong answer"] += 1
             raise NoAnswer(f"the answer of {sealed.receiver} was refused: {wrong}")
@@ -369,7 +372,8 @@ def _refusal(sealed: Sealed, word: str, status: int, body: bytes) -> PeerUnreach
     """Converts an HTTP status to an error. 4xx and 503 are definite refusals. Other statuses leave the outcome uncertain."""
     said = f"{sealed.receiver} refused a {word}: {status} {body.decode(errors='replace')[:300]}"
     certain = 400 <= status < 500 or status == 503
-    return PeerUnreachable(said) if certain else NoAnswer(said)
+    wrong_version = b'"detail":"wrong version: ' in body  # no release sends a code, and JSON escapes any quoted text
+    return (PeerUnreachable if certain else NoAnswer)(said, wrong_version=wrong_version)
 
 
 def _mapped(to: NodeId, error: Exception) -> PeerUnreachable | NoAnswer:

@@ -603,7 +603,7 @@ class Config(BaseSettings):
             )
         unprotected = [what for what, tls in (*elsewhere, *self._brokers_elsewhere(), *self._receiver_elsewhere()) if not tls]
         if unprotected and not self.plaintext:
-            raise ValueError(
+            raise TlsMissing(
                 f"{unprotected[0]} sends traffic over the network without TLS: use tls_certificate, https:// and amqps://, "
                 "or set plaintext = true if the network is private"
             )
@@ -710,6 +710,10 @@ def _broker_identity(url: str, number: int) -> tuple[str | None, str | None, str
     if parts.scheme not in ("amqp", "amqps") or not parts.hostname or not port:
         raise ValueError(f"URL {number} in amqp_url is not amqp://user:password@host:port/vhost, nor amqps://…")
     return parts.username, parts.password, parts.path
+
+
+class TlsMissing(ValueError):
+    """The settings would send traffic over the network without TLS."""
 
 
 def plain(error: Exception) -> str:

@@ -27,11 +27,11 @@ from node.access.rules import Credential, Ruling
 from node.config import Config
 from node.facade import Service
 from node.ports.errors import (
-    PACK_TOO_LARGE,
     AccessRefused,
     DiskRefused,
     NodeError,
     PackRefused,
+    PackTooLarge,
     PreReceiveFailed,
     RepositoryAbsent,
 )
@@ -213,7 +213,7 @@ async def _push(
         )
         outcome = await service.writes.repeats.once(arrival, partial(service.pushes.push, push, by))
     except PackRefused as error:
-        return (PackRefused(f"{error}; {USE_IMPORT}") if PACK_TOO_LARGE in str(error) else error), {}
+        return (PackRefused(f"{error}; {USE_IMPORT}") if isinstance(error, PackTooLarge) else error), {}
     except (DiskRefused, PreReceiveFailed) as error:
         return error, {}
     except NodeError as error:

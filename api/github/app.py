@@ -14,7 +14,7 @@ from api.authorization import ANYBODY, EVERYBODY, Authorizer, Needs, On
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, freshness_of
 from api.github import contents, graphql, refs, releases, repositories, root, statuses
 from api.github.pushes import UNKNOWN
-from api.github.request import NOT_OFFERED, PREFIX, ApiRequest, Backend, from_terraform
+from api.github.request import PREFIX, ApiRequest, Backend, from_terraform
 from api.github.settings import routes as settings
 from api.hosts import check_host
 from api.problems import DETAIL_LENGTH_MAX, Problem, problem, shortened
@@ -152,7 +152,7 @@ class GitHubApi:
             if route.method == method and (found := route.pattern.match(scope["path"])):
                 break
         else:
-            raise problem("no-such-path", NOT_OFFERED)
+            raise root.not_offered(scope["path"])
         request = Request({**scope, "method": method, "route": route, "path_params": found.groupdict()}, receive)
         await self._authorizer(request)
         if method == "POST" and "origin" in request.headers:  # require JSON: other types can bypass the CORS preflight
@@ -180,8 +180,6 @@ def _explain(error: Exception, scope: Scope) -> Response:
     body = {"message": detail, "documentation_url": kind.type, "status": str(kind.status), **what.fields}
     if kind.slug == "repository-absent":
         body["message"] = "Not Found"
-    elif detail == NOT_OFFERED:
-        body["message"] = root.not_offered(scope["path"])
     elif kind.slug == "unauthenticated":
         shown = any(name == b"authorization" for name, _ in scope["headers"])
         body |= {"message": "Bad credentials" if shown else "Requires authentication", "detail": detail}

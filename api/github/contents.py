@@ -8,7 +8,8 @@ from starlette.responses import RedirectResponse, Response
 from starlette.types import ASGIApp
 
 from api.github.pushes import branch_ref, store, write_ref
-from api.github.request import JSON, NO_REV, NOT_OFFERED, ApiRequest
+from api.github.request import JSON, NO_REV, ApiRequest
+from api.github.root import not_offered
 from api.problems import problem
 from api.web.contents import run_page
 from api.web.downloads import ARCHIVES, TEXT, Blob, download, download_archive
@@ -109,7 +110,7 @@ async def commit(req: ApiRequest) -> Response:
     paging, rev = req.paging(COMMIT_FILES), await req.revision(req.parts["rev"])
     if not rev.oid:
         if _BELOW_COMMIT.fullmatch(rev.word):
-            raise problem("no-such-path", NOT_OFFERED)
+            raise not_offered(req.request.scope["path"])
         req.require_refs()
     result = await req.run("commit", rev, page=paging.page, per_page=paging.size)
     req.link(paging, result.total)

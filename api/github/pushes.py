@@ -17,6 +17,7 @@ from node.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.names import check_writable_ref
+from node.protocol.model.reasons import Reason
 from node.service.write.command import Command, PushRequest
 from node.service.write.lfs_pointers import OPTION as MISSING_FILES_OPTION
 from node.workers.objects.calls import CallResult
@@ -29,7 +30,7 @@ CHUNK_BYTES = 256 * 1024
 UNKNOWN = ProblemType("outcome-unknown", 504, "Outcome unknown", "The write may have happened: see transaction_url.")
 """Replaces the native API's 202 for an unknown outcome, because GitHub's clients would treat a 202 as success."""
 
-_STALE = ("fetch first", "reference already exists", "reference does not exist", "it has just become the default branch")
+_STALE = (Reason.REF_MOVED, Reason.REF_EXISTS, Reason.REF_ABSENT, Reason.HEAD_MOVED)
 
 Build = Callable[[RefName, str], Awaitable[CallResult]]
 """Takes a ref and its current value, which is empty for a missing ref. Returns the new value in ``CallResult.oid``."""
@@ -105,7 +106,7 @@ async def _push(req: ApiRequest, commands: Sequence[Command], result: CallResult
         name, txn = await req.target(), take_txn(req.request.scope)
         request = PushRequest(name, commands, pack, say=output.add, key=key, stores=stores, txn=txn)
         outcome = await req.service.pushes.push(request, req.by)
-    if outcome.kind is OutcomeKind.REJECTED and not _first_rejection(outcome)[1].startswith(_STALE):
+    if outcome.kind is OutcomeKind.REJECTED and Reason.of(_first_rejection(outcome)[1]) not in _STALE:
         raise problem("push-refused", output.explain(outcome))
     return outcome
 

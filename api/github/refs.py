@@ -8,7 +8,8 @@ from msgspec import Raw, Struct
 from starlette.responses import Response
 
 from api.github.pushes import write_ref
-from api.github.request import NO_REV, NOT_OFFERED, ApiRequest, Paging, inflated
+from api.github.request import NO_REV, ApiRequest, Paging, inflated
+from api.github.root import not_offered
 from api.problems import problem
 from api.rest.ref_pages import REFS_INLINE_MAX
 from api.web.revisions import Rev
@@ -52,7 +53,7 @@ async def branches(req: ApiRequest) -> Response:
 async def branch(req: ApiRequest) -> Response:
     name = req.parts["ref"]
     if not (found := req.register.refs.get(ref := RefName(f"refs/heads/{name}"))):
-        raise problem("no-such-path", NOT_OFFERED) if "/protection" in name else problem("content-absent", "Branch not found")
+        raise not_offered(req.request.scope["path"]) if "/protection" in name else problem("content-absent", "Branch not found")
     result = await req.run("summary", Rev(name, found.oid))
     url, protected = f"{req.api_url}/branches/{escaped(name)}", _protection(req)(ref)
     shown = {

@@ -42,8 +42,6 @@ from node.workers.pool import Workers
 
 PREFIX = "/api/v3"
 JSON = "application/json; charset=utf-8"
-NOT_OFFERED = "Not Found: gitquorum offers only a part of GitHub's API, and not this endpoint."
-EMPTY = "Git Repository is empty."
 BODY_BYTES_MAX = 8 * 1024**2
 NUMBERS_MAX = 10_000
 BODY_COPIES = 3
@@ -207,7 +205,7 @@ class ApiRequest(PageRequest):
 
     def require_refs(self) -> None:
         if self.is_empty:
-            raise problem("conflict", EMPTY)
+            raise problem("conflict", "Git Repository is empty.")
 
     def choice(self, name: str, *allowed: str) -> str:
         """Returns a query parameter that must have one of these values. The first value is the default."""

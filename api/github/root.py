@@ -4,9 +4,11 @@ import re
 
 from starlette.responses import Response
 
-from api.github.request import NOT_OFFERED, PREFIX, ApiRequest
+from api.github.request import PREFIX, ApiRequest
+from api.problems import Problem, problem
 
 EXCLUDED = "Pull requests, issues and OAuth applications are not part of gitquorum."
+NOT_OFFERED = "gitquorum offers only a part of GitHub's API, and not this endpoint."
 OAUTH_PATHS = frozenset(("/login/device/code", "/login/oauth/authorize", "/login/oauth/access_token"))
 UNLIMITED = 1_000_000
 """The hourly quota that is reported if no rate limit applies."""
@@ -57,6 +59,6 @@ async def rate_limit(req: ApiRequest) -> Response:
     return req.answer({"resources": dict.fromkeys(("core", "search", "graphql", "integration_manifest"), rate), "rate": rate})
 
 
-def not_offered(path: str) -> str:
-    """Returns the message for a path that has no route."""
-    return f"Not Found: {EXCLUDED}" if _EXCLUDED_PATH.fullmatch(path) else NOT_OFFERED
+def not_offered(path: str) -> Problem:
+    """Returns the error for a path that has no route."""
+    return problem("no-such-path", f"Not Found: {EXCLUDED if _EXCLUDED_PATH.fullmatch(path) else NOT_OFFERED}")

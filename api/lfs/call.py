@@ -20,6 +20,7 @@ from node.facade import Service
 from node.ports.errors import RepositoryAbsent
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 
 MEDIA_TYPE = b"application/vnd.git-lfs+json"
@@ -71,7 +72,7 @@ class Call:
         self.exchange.log_entry.transaction = outcome.txn
         self.exchange.position = outcome.position or self.exchange.position
         match outcome.kind:
-            case OutcomeKind.REJECTED if "does not exist" in outcome.reason:
+            case OutcomeKind.REJECTED if outcome.code is Reason.REPOSITORY_ABSENT:
                 raise RepositoryAbsent(f"repository {self.name} does not exist")
             case OutcomeKind.REJECTED:
                 raise lfs_problem("not-taken", outcome.reason)

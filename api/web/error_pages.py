@@ -6,7 +6,7 @@ from api.request_log import log_entry_of
 from api.server.middleware import noted
 from api.web.page_request import NotFound, Page, PageRequest
 from node.access.rules import Ruling
-from node.ports.errors import AccessRefused, Busy, ReadUnavailable, RepositoryAbsent
+from node.ports.errors import AccessRefused, BeingRepaired, Busy, RepositoryAbsent
 from node.workers.html.formatting import number
 
 NOTHING = "This page does not exist, or you do not have access to it."
@@ -36,7 +36,7 @@ def page(req: PageRequest, error: Exception) -> Page:
                 "Sign in",
                 "Sign in to see this page." if req.from_browser and not req.by.sha256 else refusal(error.decision).detail,
             )
-        case ReadUnavailable() if "set aside" in str(error) or "repair" in str(error):
+        case BeingRepaired():
             title, message = "Being repaired", "This replica is being repaired. Try another node."
         case Busy():
             message = "This node is busy. Try again in a second."

@@ -24,7 +24,6 @@ ALL = "*"
 URL_LENGTH_MAX = 2048
 PATTERNS_MAX = 20
 SECRET_BYTES_MAX = 1024
-SECRET_UNREADABLE = "hook.key cannot decrypt the hook's secret: restore the old hook.key, or set the secret again"
 
 _URL = re.compile(
     r"(?P<scheme>https?)://(?P<host>[A-Za-z0-9_-]+(?:\.[A-Za-z0-9_-]+)*|\[[0-9A-Fa-f:.]+\])(?::(?P<port>[1-9][0-9]{0,4}))?"

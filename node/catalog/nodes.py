@@ -9,9 +9,6 @@ from node.access.records import RecordRefused
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import check_node_id
 
-CONTINUE_ADVICE = "repeat the request at once to check the others"
-"""The advice shown when a node cannot be removed yet, because only some of the many repositories have been checked."""
-
 NODES_KEY = "nodes"
 LIST_BYTES_MAX = 60 * 1024
 """Enough for about 300 nodes, including removed ones. The list has to fit into a heartbeat."""

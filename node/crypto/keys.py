@@ -32,6 +32,10 @@ HOOK_KEY_BYTES_MIN = 32
 class KeyRefused(ValueError):
     """A key file or a public key cannot be used. The message names the key and the reason."""
 
+    def __init__(self, message: str, fix: str = "") -> None:
+        super().__init__(f"{message}; run: {fix}" if fix else message)
+        self.fix = fix
+
 
 class Keyring:
     """Signs with this node's private key, and verifies signatures with the public key of any node."""
@@ -137,7 +141,7 @@ def read_secret(path: Path, advice: str) -> bytes:
     except OSError as error:
         raise KeyRefused(f"{path} cannot be read: {error.strerror}") from error
     if mode & 0o077:
-        raise KeyRefused(f"{path} can be read by other users; run: chmod 600 {path}")
+        raise KeyRefused(f"{path} can be read by other users", fix=f"chmod 600 {path}")
     return content
 
 

@@ -15,7 +15,7 @@ from urllib.parse import urlencode
 import msgspec
 
 from node.access import rules
-from node.access.hooks import PREFIX, SECRET_UNREADABLE, Hook, patterns_of, split_url
+from node.access.hooks import PREFIX, Hook, patterns_of, split_url
 from node.access.rules import Credential, Right, Ruling
 from node.access.snapshot import Snapshot
 from node.common.bounded_dict import BoundedDict
@@ -28,6 +28,7 @@ from node.ports.errors import ReadUnavailable
 from node.ports.hooks import HookEdges, Reception
 from node.protocol.model.ids import ZERO_OID, RepoId
 from node.protocol.model.metadata_refs import count_without_metadata
+from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.reads import Reader
@@ -100,7 +101,7 @@ class Delivery:
     def obstacle(self, hook: Hook) -> str:
         """Returns why this node cannot send events to this hook, or an empty string."""
         unreadable = hook.secret and decrypt_secret(hook.secret, self._edges.keys()) is None
-        return self.unlisted(hook) or (SECRET_UNREADABLE if unreadable else "")
+        return self.unlisted(hook) or (Reason.SECRET_UNREADABLE.sentence() if unreadable else "")
 
     def unlisted(self, hook: Hook) -> str:
         """Returns an error message if ``hook_targets`` does not allow the hook's URL, or an empty string."""

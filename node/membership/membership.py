@@ -33,6 +33,7 @@ from node.ports.identity import ShowVoucher
 from node.protocol.features import Feature
 from node.protocol.messages import Ping, Pong, Seen
 from node.protocol.model.ids import NodeId
+from node.protocol.model.reasons import Reason
 from node.protocol.recovery.epochs import MemberRecord, MemberState
 from node.protocol.recovery.founding import Found, Lost, foreign, founding, has_been_member
 from node.protocol.unset import UNSET, Unset
@@ -54,8 +55,6 @@ MARK_PAUSE_S = 1.0
 MARK_WAIT_S = 0.1
 """After a voucher reveals a rollback, the reply is delayed this long so that the rejoin mark can be written."""
 CLUSTER_POLL_S = 0.1
-JOINING = "it has been added to the cluster"
-"""The reason stored in a new node's rejoin mark. A new node gets its incarnation by rejoining, as if it had lost its disk."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,7 +139,9 @@ class Membership:
             return View("rejoining", self._losing, waits_for="its own disk, to record that")
         if record.state is MemberState.REJOINING:
             waits_for = self._obstacle or (self._rejoining.waits_for if self._rejoining else "the rejoin to begin")
-            return View("new" if record.reason == JOINING else "rejoining", record.reason, record.since_ms, waits_for)
+            return View(
+                "new" if Reason.of(record.reason) is Reason.ADDED else "rejoining", record.reason, record.since_ms, waits_for
+            )
         if not self._peers_queried:
             return View("starting", "it is asking its peers for the last state that they saw of it")
         if record.state is MemberState.NEW and self._cluster.nodes.joined:
@@ -257,7 +258,7 @@ class Membership:
             self._deciding = True
             self._tasks.spawn(self._found(verdict))
         elif isinstance(verdict, Lost):
-            self.lose(JOINING if nodes.state(self._env.config.me) == "joining" else verdict.reason)
+            self.lose(Reason.ADDED.sentence() if nodes.state(self._env.config.me) == "joining" else verdict.reason)
 
     async def _found(self, verdict: Found) -> None:
         try:
@@ -329,7 +330,7 @@ class Membership:
         if rejoins or self._losing or self._stopped or self._storage.journal.gone:
             return
         self._losing, self._before_learning = reason, first is not None
-        if reason != JOINING:
+        if Reason.of(reason) is not Reason.ADDED:
             log.error("this node must rejoin", reason=reason)
         self._tasks.spawn(self._mark(reason, first))
 
@@ -435,7 +436,7 @@ class Membership:
         self._task = asyncio.create_task(self._run(sources))
 
     async def _run(self, sources: frozenset[NodeId] | None) -> None:
-        joining = self._epochs.member_record.reason == JOINING
+        joining = Reason.of(self._epochs.member_record.reason) is Reason.ADDED
         while not self._identity.founders:
             self._obstacle = "a heartbeat from a node of its cluster"
             await asyncio.sleep(CLUSTER_POLL_S)

@@ -14,8 +14,9 @@ from node.peers.identity import ClusterIdentity
 from node.peers.nodes import Nodes
 from node.ports.epochs import Epochs
 from node.ports.identity import FoundingRecord, NodeFolder
+from node.protocol.model.reasons import Reason
 from node.protocol.recovery.epochs import JournalEpoch, MemberState
-from node.protocol.recovery.founding import EMPTIED, RESET, cluster_id, foreign
+from node.protocol.recovery.founding import cluster_id, foreign
 
 log = structlog.get_logger()
 
@@ -38,7 +39,7 @@ async def recall(
     founders = own or (key_record.founders if key_record else ())
     known, state = _merged(record, key_record), epochs.member_record.state
     if state is MemberState.NEW and not epochs.member_record.founders and (record or key_record):
-        await epochs.mark_rejoining(f"{EMPTIED} {cluster_id(founders)}" if founders else RESET, now_ms)
+        await epochs.mark_rejoining((Reason.EMPTIED if founders else Reason.RESET).sentence(cluster_id(founders)), now_ms)
     elif state is MemberState.MEMBER and _lacks_growth(config, epochs.epoch, known.grown_at, nodes, key_nodes):
         log.error("this node must rejoin", reason=OLDER_THAN_GROWTH)
         await epochs.mark_rejoining(OLDER_THAN_GROWTH, now_ms)

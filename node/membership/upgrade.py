@@ -120,8 +120,8 @@ class Upgrade:
         try:
             pong = await peers.request(peer, peers.heartbeats.ping(peer), timeout_s=ANSWER_S)
         except TransportError as error:
-            outdated = "wrong version" in str(error)  # all releases reply with this text when they cannot read an envelope
-            return MemberLevels(peer, "", None, "its version is too old: upgrade it" if outdated else f"no answer ({error})")
+            obstacle = "its version is too old: upgrade it" if error.wrong_version else f"no answer ({error})"
+            return MemberLevels(peer, "", None, obstacle)
         self.observe(peer, pong.levels)
         obstacle = ""
         if pong.levels.supported < HIGHEST:

@@ -33,8 +33,9 @@ from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
 from node.protocol.model.names import CONFLICTS_PREFIX, RepositoryName
 from node.protocol.model.outpost_refs import conflict_of, is_receipt, is_unsent, receipt_ref, subject_of
+from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
-from node.protocol.outpost_reports import HOME_UNREACHABLE, OutpostReport
+from node.protocol.outpost_reports import OutpostReport
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.registry import Registry
 from node.service.access.authorizer import Access
@@ -188,7 +189,7 @@ class Reconciler:
         """Fails fast if the home repository has no reachable majority, because waiting would delay other outposts."""
         voters = self._cluster.catalog.wanted(self._home.key)
         if 2 * len(self._cluster.peers.heartbeats.unanswering.intersection(voters)) >= len(voters):
-            raise CutOff(HOME_UNREACHABLE)
+            raise CutOff(Reason.HOME_UNREACHABLE.sentence())
 
     async def _local(self, name: RepositoryName, outcome: Outcome | None = None) -> Register:
         version = outcome.position.version if outcome and outcome.position else 0

@@ -20,7 +20,8 @@ from node.outposts.reconciler import CutOff, Reconciler, ReconcilerServices
 from node.ports.errors import NodeError, ReadUnavailable
 from node.protocol.messages import SUMMARY_PAGE
 from node.protocol.model.ids import RefName, RepoId
-from node.protocol.outpost_reports import HOME_UNREACHABLE, PROBLEM_LENGTH_MAX, VOTERS_UNREACHABLE, OutpostReport
+from node.protocol.model.reasons import Reason
+from node.protocol.outpost_reports import PROBLEM_LENGTH_MAX, OutpostReport
 from node.replica.parts import ClusterView, Environment, Storage
 
 TICK_S = 0.1
@@ -171,7 +172,7 @@ class Scheduler:
         wanted = self._cluster.catalog.wanted(outpost)
         reports = wanted and self._cluster.locator.first(outpost, wanted) == self._env.config.me
         if reports and not await self._cluster.locator.find_all((outpost,)):
-            raise ReadUnavailable(VOTERS_UNREACHABLE)
+            raise ReadUnavailable(Reason.VOTERS_UNREACHABLE.sentence())
 
     def _failed(self, outpost: RepoId, error: Exception) -> None:
         problem = _problem(error)
@@ -192,13 +193,9 @@ class Scheduler:
         """Updates the outpost's report. Resets ``failing_since_ms`` when a partition gives way to another kind of failure."""
         own, problem = self._cluster.outposts.own, _problem(error) if error else ""
         before = own.pop(outpost, OutpostReport(outpost))
-        continues = before.problem and (before.problem == HOME_UNREACHABLE) == (problem == HOME_UNREACHABLE)
-        since_ms = before.failing_since_ms if continues else self._env.clock.wall_ms()
-        report = replace(
-            before,
-            problem=problem[:PROBLEM_LENGTH_MAX],
-            failing_since_ms=since_ms if problem else 0,
-        )
+        was_cut_off, is_cut_off = (Reason.of(each) is Reason.HOME_UNREACHABLE for each in (before.problem, problem))
+        since_ms = before.failing_since_ms if before.problem and was_cut_off == is_cut_off else self._env.clock.wall_ms()
+        report = replace(before, problem=problem[:PROBLEM_LENGTH_MAX], failing_since_ms=since_ms if problem else 0)
         if report != OutpostReport(outpost) and outpost in self._here:
             own[outpost] = report
 

@@ -12,10 +12,11 @@ from typing import Protocol
 
 from node.ports.errors import NotAMember
 from node.protocol.model.ids import RepoId
+from node.protocol.model.reasons import Reason
 
 RESTORE_WAIT_S = 5.0
 """How long a request waits for its repository to be restored."""
-UNRESTORED = "this node has rejoined, and has not restored the repository yet; try again, or ask another node"
+UNRESTORED = Reason.UNRESTORED.sentence()
 
 
 class Decider(Protocol):

@@ -10,7 +10,8 @@ from node.config import Config
 from node.peers.catalog import Catalog
 from node.peers.peers import Peers
 from node.protocol.model.ids import NodeId, RepoId
-from node.protocol.outpost_reports import REPORTS_MAX, VOTERS_UNREACHABLE, OutpostReport
+from node.protocol.model.reasons import Reason
+from node.protocol.outpost_reports import REPORTS_MAX, OutpostReport
 
 SLACK_MS = 1000
 """A margin, because the nodes of a region notice at slightly different times that the home region is reachable again."""
@@ -42,7 +43,7 @@ class OutpostView:
         pongs = filter(None, map(self._peers.pongs.get, live))
         heard = (each for pong in pongs for each in pong.outposts or () if each.outpost == outpost)
         if found := self.own.get(outpost) or next(heard, None):
-            return None if found.problem == VOTERS_UNREACHABLE else found
+            return None if Reason.of(found.problem) is Reason.VOTERS_UNREACHABLE else found
         return None if {self._config.me, *live}.isdisjoint(self._catalog.wanted(outpost)) else OutpostReport(outpost)
 
     def check_cut_off(self) -> frozenset[NodeId]:

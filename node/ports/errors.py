@@ -20,6 +20,7 @@ NodeError
 │       ├── PermissionDenied    a file has the wrong owner or mode
 │       └── WrongKind           the disk works, but a folder is where a file should be, or the other way round
 ├── PackRefused                 the client's objects are invalid; the message is git's own
+│   └── PackTooLarge            it exceeds ``pack_bytes_max``
 ├── FileRefused                 bytes that do not match the large file's checksum
 │   └── FileTooLarge            a limit on large files was reached
 ├── PreReceiveFailed             the operator's program did not validate a push
@@ -33,6 +34,7 @@ NodeError
 └── ReadRefused                 a repository cannot be read; includes this node's position, if it is known
     ├── RepositoryAbsent        never existed, or was deleted
     └── ReadUnavailable         no majority answered in time, or this replica is set aside
+        ├── BeingRepaired       this replica is damaged or set aside
         ├── RepositoryIncomplete  its restore or import has not finished
         ├── VersionNotReached   this node did not catch up in time to a version that the reader has seen
         └── NotAMember          this node may not serve any repository now
@@ -53,6 +55,11 @@ class NodeError(Exception):
 
 class TransportError(NodeError):
     """A request to a peer received no reply."""
+
+    def __init__(self, message: str, *, wrong_version: bool = False) -> None:
+        super().__init__(message)
+        self.wrong_version = wrong_version
+        """Whether an envelope was refused because its sender and its receiver run incompatible versions."""
 
 
 class PeerUnreachable(TransportError):
@@ -157,12 +164,12 @@ class WrongKind(DiskRefused):
     """Another program removed a path or changed its type (folder, file or symbolic link). No synced data is lost."""
 
 
-PACK_TOO_LARGE = "pack exceeds maximum allowed size"
-"""Git's error message for a pack larger than ``pack_bytes_max``. The node uses the same message."""
-
-
 class PackRefused(NodeError):
     """The objects of a push were refused. The message is git's own, and is ready for the ``unpack`` line of a report-status."""
+
+
+class PackTooLarge(PackRefused):
+    """The pack is larger than ``pack_bytes_max``."""
 
 
 class BucketFailed(StorageError):
@@ -252,6 +259,10 @@ class RepositoryAbsent(ReadRefused):
 class ReadUnavailable(ReadRefused):
     """Either a linearizable read found no majority in time, or this replica is set aside and serves no reads. In the first
     case, a read with ``local`` consistency would succeed, possibly with stale data."""
+
+
+class BeingRepaired(ReadUnavailable):
+    """This node's replica is damaged or set aside. Another node can serve the read."""
 
 
 class RepositoryIncomplete(ReadUnavailable):

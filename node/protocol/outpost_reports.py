@@ -7,9 +7,6 @@ from node.protocol.model.ids import RepoId
 REPORTS_MAX = 64
 PROBLEM_LENGTH_MAX = 200
 
-HOME_UNREACHABLE, VOTERS_UNREACHABLE = "home is not reachable", "none of its voters answers"
-"""Problems that other nodes and commands recognize."""
-
 
 @dataclass(frozen=True, slots=True)
 class OutpostReport:

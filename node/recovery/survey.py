@@ -15,12 +15,12 @@ from node.catalog.recovery_edits import successor_prefix
 from node.catalog.references import reference_in
 from node.config import Config
 from node.membership.rejoin_source import RejoinSource
-from node.peers.fencing import UNRESTORED
 from node.ports.errors import NodeError, RepositoryAbsent
 from node.protocol.location_queries import Locate, Locations
 from node.protocol.messages import Query, Status
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
+from node.protocol.model.reasons import Reason
 from node.recovery.reports import Stored, StoredCopy, StoredPage
 from node.replica.parts import ClusterView, Storage
 from node.replica.registry import Registry
@@ -123,7 +123,7 @@ class Survey:
             reference=reference_in(lists, repository),
             voters=voters.nodes,
             answering=answering,
-            unrestored=tuple(node for node, status in answers.items() if status.set_aside == UNRESTORED),
+            unrestored=tuple(node for node, status in answers.items() if Reason.of(status.set_aside) is Reason.UNRESTORED),
             has_majority=len(answering) >= voters.majority,
             copies=copies,
             source=best.node if best else None,

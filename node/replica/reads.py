@@ -20,7 +20,7 @@ from collections.abc import Mapping
 from node.access.records import REGISTER
 from node.common.backoff import Backoff
 from node.peers.majority import VotersChanged
-from node.ports.errors import NotAVoter, ReadUnavailable, VersionNotReached
+from node.ports.errors import BeingRepaired, NotAVoter, ReadUnavailable, VersionNotReached
 from node.protocol.messages import Status
 from node.protocol.model.ids import NodeId
 from node.protocol.model.register import Register
@@ -230,4 +230,4 @@ def refuse_if_set_aside(replica: ReplicaHost) -> None:
     if replica.voter.abstains and not replica.has_copy and replica.repository != REGISTER.key:
         raise NotAVoter(replica.voters)
     if replica.aside:
-        raise ReadUnavailable(f"this replica is set aside ({replica.aside}); another node can serve the read")
+        raise BeingRepaired(f"this replica is set aside ({replica.aside}); another node can serve the read")

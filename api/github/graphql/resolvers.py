@@ -16,8 +16,8 @@ import msgspec
 from api.github import listing
 from api.github.internal import call
 from api.github.repositories import owner_of, summary
-from api.github.request import EMPTY, ApiRequest
-from api.problems import problem
+from api.github.request import ApiRequest
+from api.problems import KINDS, problem
 from node.access.reach import PUBLIC
 from node.hooks.github import number_of
 from node.protocol.model.ids import RepoId
@@ -48,6 +48,7 @@ _QUALIFIERS = ("is:public", "is:private", "is:internal", "archived:true", "archi
 class RestFailed(Exception):
     status: int
     message: str
+    problem_type: str = ""
 
 
 class Query:
@@ -89,7 +90,8 @@ class Query:
         self.spend(0, len(answer.body))
         content = msgspec.json.decode(answer.body)
         if answer.status_code >= 400:
-            raise RestFailed(answer.status_code, f"{content['message']} {content.get('transaction_url', '')}".strip())
+            message = f"{content['message']} {content.get('transaction_url', '')}".strip()
+            raise RestFailed(answer.status_code, message, content.get("documentation_url", ""))
         return content
 
     async def _get(self, path: str, **query: Any) -> Any:
@@ -99,7 +101,7 @@ class Query:
         try:
             return await asyncio.shield(self._reads[key])
         except RestFailed as failed:
-            if failed.status != 404 and failed.message != EMPTY:
+            if failed.status != 404 and failed.problem_type != KINDS["conflict"].type:  # only emptiness conflicts with a read
                 raise
             return None
 

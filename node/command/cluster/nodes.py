@@ -16,6 +16,7 @@ from node.command.cluster.stored import HEALTHY_PAGES_MAX, in_order, stranded_pa
 from node.command.options import At, Confirm, From, NodeName, NodeUrl, home_of, url_of
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import counted
+from node.protocol.model.reasons import Reason
 
 PATH = "/-/nodes"
 TIMEOUT_S = 600.0
@@ -300,6 +301,10 @@ def _copies(listed: Listed) -> int:
     return active if listed["replicas"] == "all" else min(active, int(listed["replicas"]))
 
 
+class PartlyChecked(CommandError):
+    """The node has checked only some of many repositories. It continues when the request is repeated."""
+
+
 def call(url: str, method: str, path: str, what: str, body: Mapping[str, Any] | None = None) -> dict[str, Any]:
     try:
         answer = request(url, method, path, body=body, timeout_s=SURVEY_TIMEOUT_S if method == "GET" else TIMEOUT_S)
@@ -310,4 +315,6 @@ def call(url: str, method: str, path: str, what: str, body: Mapping[str, Any] | 
         raise CommandError(f"{what}: {url} runs a version that is too old; upgrade the cluster first (docs/run/upgrading.md)")
     if answer.body.get("type", "").endswith("/address-not-recorded"):
         raise CommandError(answer.reason, Exit.UNKNOWN)
+    if Reason.of(answer.reason) is Reason.PARTLY_CHECKED:
+        raise PartlyChecked(answer.reason)
     return answer.require(what)

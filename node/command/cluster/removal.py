@@ -1,13 +1,13 @@
 """``gitquorum node remove``: removes a node for good, and tells the operator which secrets its machine still holds."""
 
+from contextlib import suppress
 from urllib.parse import quote
 
-from node.catalog.nodes import CONTINUE_ADVICE
-from node.command.cluster.nodes import PATH, Listed, OtherNodeUrl, call, resolve, show, survey
+from node.command.cluster.nodes import PATH, Listed, OtherNodeUrl, PartlyChecked, call, resolve, show, survey
 from node.command.local.grow import forget
 from node.command.local.home import Home
 from node.command.options import Confirm, NodeName
-from node.command.output import CommandError, Output
+from node.command.output import Output
 
 
 def remove(url: OtherNodeUrl, name: NodeName, home: Home, output: Output, confirm: Confirm) -> None:
@@ -27,11 +27,8 @@ def remove(url: OtherNodeUrl, name: NodeName, home: Home, output: Output, confir
 def _removed(url: str, name: str, output: Output) -> Listed:
     """Repeats the request until the node has checked every repository."""
     while True:
-        try:
+        with suppress(PartlyChecked):
             return call(url, "DELETE", f"{PATH}/{quote(name, safe='')}", f"cannot remove {name}")
-        except CommandError as error:
-            if CONTINUE_ADVICE not in str(error):
-                raise
         output.progress(f"still checking that {name} votes on no repository …")
 
 

@@ -7,6 +7,7 @@ from node.command.client import NodeSilent, get, request
 from node.command.cluster.status import REQUEST_TIMEOUT_S
 from node.command.doctor.check import Check, Statuses
 from node.command.doctor.clocks import details_withheld
+from node.command.doctor.symptoms import Symptom
 from node.command.local.home import Home
 from node.command.remote import trust
 from node.common.text.files import read_toml
@@ -23,7 +24,7 @@ def peers_connected(statuses: Statuses) -> list[Check]:
         if peer["state"] == "alive" or name in unlisted or (target := serving.get(peer["node_id"])) is None:
             continue
         standing = (statuses[target]["health"] or {}).get("standing", "member")
-        if standing == "stopped" or (standing != "member" and peer["reason"].startswith("it is ")):
+        if standing == "stopped" or (standing != "member" and Symptom.PEER_IS_NO_MEMBER.shown_by(peer["reason"])):
             continue  # not a network fault; the readiness check reports this node
         fix = f"check the firewall, DNS and certificates between them, and the log of {target.id}"
         commands: tuple[str, ...] = ()
@@ -31,7 +32,7 @@ def peers_connected(statuses: Statuses) -> list[Check]:
             fix, commands = f"if it has moved to {target.url}, tell {name}", (_update(target.id, target.url, name),)
         elif target.address:
             fix += f"; {if_moved(target.id)}"
-        if standing == "member" and "this node is rejoining" in peer["reason"]:
+        if standing == "member" and Symptom.PEER_REFUSES_WHILE_REJOINING.shown_by(peer["reason"]):
             fix, commands = f"{target.id} has only just rejoined: run doctor again in a few seconds", ()
         detail = f"{name} cannot reach {target.id} at {peer['url']}: {peer['reason']}"
         checks.append(Check("peers", "problem", detail, fix, commands))
@@ -73,7 +74,7 @@ def key_accepted(home: Home, statuses: Statuses) -> list[Check]:
     if own is None or not peers or any("node_id" in (statuses[node]["health"] or {}) for node in peers):
         return []
     with suppress(NodeSilent):
-        if all(f"not made with a key that {own.id} has" in get(node.url, "/whoami").reason for node in peers):
+        if all(Symptom.KEY_UNKNOWN.shown_by(get(node.url, "/whoami").reason) for node in peers):
             detail = f"the other nodes refuse the key of {own.id}: it was removed or never added, or its key was replaced"
             fix = "if it was removed, stop it and erase its disk; it can return only under a new name (docs/run/scaling.md)"
             return [Check("removed", "problem", detail, fix)]

@@ -6,6 +6,7 @@ from typing import Any
 
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.doctor.network import if_moved
+from node.command.doctor.symptoms import Symptom
 from node.command.local.home import ClusterNode
 
 
@@ -19,13 +20,13 @@ def nodes_reachable(statuses: Statuses) -> list[Check]:
             found.append(Check("nodes", "note", f"{node.id} was not checked: {state['reason']}", "run doctor on its machine"))
         elif not state["serving"]:
             fix = " && ".join(_restart(node))
-            expired = "certificate has expired" in state["reason"]
+            expired = Symptom.CERTIFICATE_EXPIRED.shown_by(state["reason"])
             elsewhere = "check its certificate" if state["running"] else f"start it on its machine, or {if_moved(node.id)}"
             elsewhere = "put a new TLS certificate there" if expired else elsewhere
             found.append(Check("nodes", "problem", state["reason"], fix or elsewhere, _restart(node)))
         elif not state["ready"]:
             found.append(_not_ready(node, state))
-        elif "permission denied" in (state["reason"] or ""):
+        elif Symptom.PERMISSION_DENIED.shown_by(state["reason"]):
             found.append(Check("nodes", "problem", f"{node.id}: {state['reason']}", "give the file back to the node's user"))
         elif state["reason"]:
             found.append(Check("nodes", "note", f"{node.id} is ready to write, but: {state['reason']}"))
@@ -44,7 +45,7 @@ def history(statuses: Statuses) -> list[Check]:
 
 
 def is_full(state: Mapping[str, Any]) -> bool:
-    return bool(state["serving"]) and "disk full" in (state["reason"] or "").lower()
+    return bool(state["serving"]) and Symptom.DISK_FULL.shown_by(state["reason"])
 
 
 def removed(node: ClusterNode, *, healthy: bool) -> Check:
@@ -56,14 +57,14 @@ def removed(node: ClusterNode, *, healthy: bool) -> Check:
 
 def _not_ready(node: ClusterNode, state: Mapping[str, Any]) -> Check:
     """Reports a node that is serving requests but refuses writes."""
-    said, standing = state["reason"].lower(), (state["health"] or {}).get("standing")
+    standing = (state["health"] or {}).get("standing")
     problem = partial(Check, "nodes", "problem", f"{node.id} cannot write: {state['reason']}")
     restart = " && ".join(_restart(node)) or f"restart {node.id}"
-    if "disk failed" in said:
+    if Symptom.DISK_FAILED.shown_by(state["reason"]):
         return problem(f"dmesg | tail; if the disk is good again: {restart}", _restart(node))
     if standing == "stopped":
         return problem(f"stop any other process of {node.id}, then: {restart}", _restart(node))
-    if standing in ("new", "rejoining") or "has rejoined" in said:
+    if standing in ("new", "rejoining") or Symptom.RESTORING.shown_by(state["reason"]):
         return problem("wait for it, unless another finding says that it needs help")
     return problem("bring back the other nodes, or the network between them")
 

@@ -19,6 +19,7 @@ from node.command.access.records import record
 from node.command.client import NodeSilent
 from node.command.cluster.availability import Availability, some
 from node.command.doctor.check import Check, Loss
+from node.command.doctor.symptoms import Symptom
 from node.command.local.folders import is_lost
 from node.command.local.home import ClusterNode
 from node.command.output import CommandError
@@ -111,7 +112,7 @@ def _moves(cluster: Availability) -> list[Check]:
     """Reports individual moves and joins that fail even though all nodes answer."""
     found = [_not_added(cluster.by_id[name]) for name in cluster.unlisted]
     for name, each in cluster.members.items():
-        if each["state"] == "joining" and "reach" in each["problem"]:
+        if each["state"] == "joining" and Symptom.UNREACHABLE.shown_by(each["problem"]):
             fix = "check the network between the nodes, or cancel the join"
             commands = _node(cluster, f"remove {name} --yes")
             found.append(Check("nodes", "problem", f"{name} cannot join: {each['problem']}", fix, commands))

@@ -20,7 +20,7 @@ def node_configuration(node: ClusterNode) -> Check:
         read_private(config.private_key)
         certificate = ServerCertificate.of(config)
     except KeyRefused as error:
-        return Check("configuration", "problem", str(error), str(error).partition("; run: ")[2] or "restore the key file")
+        return Check("configuration", "problem", str(error), error.fix or "restore the key file")
     except (ValueError, OSError) as error:
         return Check("configuration", "problem", f"{node.config}: {plain(error)}", f"${{EDITOR:-vi}} {node.config}")
     try:

@@ -2,7 +2,6 @@
 
 from contextlib import suppress
 
-from node.access.hooks import SECRET_UNREADABLE
 from node.command.client import NodeSilent, get
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.output import CommandError
@@ -10,6 +9,7 @@ from node.common.text.files import decode
 from node.config import Config
 from node.crypto.hook_keys import fingerprint
 from node.crypto.keys import read_hook_key
+from node.protocol.model.reasons import Reason
 
 _COPY = "find a node that receivers accept (gitquorum hook test NAME --node N), and run: gitquorum hook rotate --copy-from N"
 
@@ -46,7 +46,8 @@ def secrets_readable(statuses: Statuses) -> list[Check]:
     url = next((node.url for node, state in statuses.items() if state["ready"] and (state["health"] or {}).get("hook_key")), "")
     with suppress(NodeSilent, CommandError):  # other checks report a node that does not answer
         hooks = answer.body["hooks"] if url and (answer := get(url, "/hooks")).ok else []
-        if names := [f"{each['name']} ({' '.join(each['repos'])})" for each in hooks if each["problem"] == SECRET_UNREADABLE]:
+        unreadable = [each for each in hooks if Reason.of(each["problem"]) is Reason.SECRET_UNREADABLE]
+        if names := [f"{each['name']} ({' '.join(each['repos'])})" for each in unreadable]:
             fix = "put the old hook.key on every node, or set each secret again through GitHub's API (docs/use/webhooks.md)"
             return [Check("webhooks", "problem", f"hook.key cannot decrypt the secrets of {', '.join(names)}", fix)]
     return []

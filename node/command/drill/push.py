@@ -5,8 +5,8 @@ transaction id. A process per push would also measure the machine instead of the
 of a drill (``proof.py``).
 """
 
-import re
 import time
+from collections import defaultdict
 from dataclasses import dataclass
 from enum import Enum
 from io import BytesIO
@@ -17,11 +17,12 @@ from dulwich.pack import write_pack_objects
 
 from api.git.pkt import FLUSH_PKT, pkt
 from node.command.client import Connection, NodeSilent, authorization
+from node.command.output import Exit
+from node.command.push_report import FATAL, REMARKS, PushFailed, read_report, transaction_in
 
 ZERO = "0" * 40
 CAPABILITIES = "report-status side-band-64k object-format=sha1 agent=gitquorum-drill"
 ANSWER_BYTES_MAX = 1024 * 1024
-_TXN = re.compile(r"\b(?:tx|transaction) ([0-9A-Za-z][0-9A-Za-z._-]*)")
 _WHO = b"gitquorum <drill@gitquorum.invalid>"
 
 
@@ -88,9 +89,7 @@ class Client:
         """Sends one push. Node and network errors are reported in the result rather than raised."""
         began_at = time.monotonic()
         fate, said = self._push(ref, old, new, pack)
-        found = _TXN.search(said)
-        txn = found.group(1) if found else ""
-        return Pushed(self.node, ref, old, new, began_at, time.monotonic(), fate, txn, said)
+        return Pushed(self.node, ref, old, new, began_at, time.monotonic(), fate, transaction_in(said), said)
 
     def close(self) -> None:
         if self._connection is not None:
@@ -118,29 +117,10 @@ class Client:
 
 def meaning(body: bytes) -> tuple[Fate, str]:
     """Interprets the side-band report-status for the one pushed ref. An incomplete report counts as no report."""
-    bands = {1: b"", 2: b"", 3: b""}
-    for packet in _packets(body):
-        bands[packet[0]] = bands.get(packet[0], b"") + packet[1:]
-    lines = [line.decode("utf-8", "replace").rstrip("\n") for line in _packets(bands[1])]
-    remarks = bands[2].decode("utf-8", "replace").strip()
-    status = next((line for line in lines if line.startswith(("ok ", "ng "))), None)
-    if status is None:
-        return Fate.UNKNOWN, bands[3].decode("utf-8", "replace").strip() or "the answer was cut short"
-    if status.startswith("ok "):
-        return Fate.ACKNOWLEDGED, remarks
-    reason = status.split(" ", 2)[2] if status.count(" ") > 1 else "no reason given"
-    return (Fate.UNKNOWN if "outcome unknown" in reason else Fate.REFUSED), reason
-
-
-def _packets(data: bytes) -> list[bytes]:
-    found = []
-    while len(data) >= 4:
-        try:
-            size = int(data[:4], 16)
-        except ValueError:
-            break
-        if not 4 < size <= len(data):
-            break
-        found.append(data[4:size])
-        data = data[size:]
-    return found
+    bands = defaultdict[int, bytearray](bytearray)
+    try:
+        written = read_report(BytesIO(body).read, lambda band, said: bands[band].extend(said))
+    except PushFailed as failed:
+        return Fate.UNKNOWN if failed.code is Exit.UNKNOWN else Fate.REFUSED, failed.reason
+    said = bands[REMARKS if written else FATAL].decode("utf-8", "replace").strip()
+    return (Fate.ACKNOWLEDGED, said) if written else (Fate.UNKNOWN, said or "the answer was cut short")

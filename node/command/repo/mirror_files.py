@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from node.command.client import BLOCK_BYTES, Connection, refuse
 from node.command.lfs import PAUSES_S, PROGRESS_S, SILENCE_S
@@ -16,13 +16,22 @@ from node.command.repo.importing.pointers import Pointer
 from node.command.repo.repositories import counted
 
 DOWNLOADS_MAX = 4
-NEVER_UPLOADED = "the cluster does not have it"
-"""The error for a file that was never uploaded. The repository lacks that file too, so the mirror is still exact."""
+
+
+class Lack(NamedTuple):
+    """Why the mirror lacks a large file."""
+
+    reason: str
+    uploaded: bool = True
+
+
+NEVER_UPLOADED = Lack("the cluster does not have it", uploaded=False)
+"""The repository lacks such a file too, so the mirror is still exact."""
 
 
 def download_all(
     url: str, name: str, headers: Mapping[str, str], wanted: Sequence[Pointer], storage: Path, output: Output
-) -> dict[str, str]:
+) -> dict[str, Lack]:
     """Downloads the available files, and returns an error for each missing file. Raises ``CommandError``, ``NodeSilent``."""
     lacking, progress = {}, Progress(output, PROGRESS_S)
     with ThreadPoolExecutor(DOWNLOADS_MAX) as pool:
@@ -37,19 +46,19 @@ def download_all(
     return lacking
 
 
-def report(result: Mapping[str, Any], summary: str, lacking: Mapping[str, str], output: Output, *, accepted: bool) -> None:
+def report(result: Mapping[str, Any], summary: str, lacking: Mapping[str, Lack], output: Output, *, accepted: bool) -> None:
     """Prints the result. Raises ``CommandError`` if an uploaded file could not be downloaded and ``accepted`` is false."""
-    lines = ["it lacks these large files:", *(f"  {file}: {reason}" for file, reason in lacking.items())] if lacking else []
+    lines = ["it lacks these large files:", *(f"  {file}: {lack.reason}" for file, lack in lacking.items())] if lacking else []
     output.result({**result, "missing_files": list(lacking)}, "\n".join([summary, *lines]))
-    if not accepted and (failed := sum(reason != NEVER_UPLOADED for reason in lacking.values())):
+    if not accepted and (failed := sum(lack.uploaded for lack in lacking.values())):
         raise CommandError(
             f"{result['folder']} is complete except for {counted(failed, 'large file')} that no node could send; "
             "to accept that, add --missing-files"
         )
 
 
-def _download(url: str, name: str, headers: Mapping[str, str], pointer: Pointer, storage: Path) -> str:
-    """Downloads one large file. Returns an error message, or an empty string on success."""
+def _download(url: str, name: str, headers: Mapping[str, str], pointer: Pointer, storage: Path) -> Lack | None:
+    """Downloads one large file. Returns ``None`` on success."""
     path = f"/{name}.git/info/lfs/objects/{pointer.sha256}"
     for pause_s in PAUSES_S:
         with closing(Connection(url, SILENCE_S)) as connection, connection.request("GET", path, headers) as response:
@@ -61,10 +70,10 @@ def _download(url: str, name: str, headers: Mapping[str, str], pointer: Pointer,
         time.sleep(pause_s)
     if answer.status in (401, 403, 409, 429):
         raise refuse(answer, f"large file {pointer.sha256} was not downloaded")
-    return NEVER_UPLOADED if answer.status == 404 else answer.reason
+    return NEVER_UPLOADED if answer.status == 404 else Lack(answer.reason)
 
 
-def _save(blocks: Iterable[bytes], file: Path) -> str:
+def _save(blocks: Iterable[bytes], file: Path) -> Lack | None:
     """Verifies the file before renaming it into place, so that an interrupted download never counts as saved."""
     file.parent.mkdir(parents=True, exist_ok=True)
     partial, digest = file.with_suffix(".partial"), hashlib.sha256()
@@ -76,8 +85,8 @@ def _save(blocks: Iterable[bytes], file: Path) -> str:
             saved.flush()
             os.fsync(saved.fileno())
         if digest.hexdigest() != file.name:
-            return "the download was damaged or cut short"
+            return Lack("the download was damaged or cut short")
         partial.replace(file)
     finally:
         partial.unlink(missing_ok=True)
-    return ""
+    return None

@@ -14,7 +14,7 @@ from node.command.backup.source import Source
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.importing.local import LocalRepository
 from node.command.repo.importing.pointers import pointers_in
-from node.command.repo.mirror_files import NEVER_UPLOADED, report
+from node.command.repo.mirror_files import NEVER_UPLOADED, Lack, report
 from node.command.repo.repositories import repository_name
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
@@ -38,7 +38,7 @@ def mirror_id(url: str, repository: str, folder: Path | None, output: Output, *,
         _save_large_files(source, register, files, target)
     copy = LocalRepository(target)
     lacking = {
-        str(each): "no node has sent it" if each.sha256 in register.files else NEVER_UPLOADED
+        str(each): Lack("no node has sent it") if each.sha256 in register.files else NEVER_UPLOADED
         for each in pointers_in(copy, copy.refs().values())
         if not each.file_in(target / "lfs").exists()
     }

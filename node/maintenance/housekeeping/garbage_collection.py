@@ -29,7 +29,8 @@ from node.protocol.features import Feature
 from node.protocol.messages import Stage
 from node.protocol.model.change import ChangeKind, PackRef
 from node.protocol.model.ids import Oid
-from node.protocol.model.register import MARKED_MEANWHILE, Register
+from node.protocol.model.reasons import Reason
+from node.protocol.model.register import Register
 from node.protocol.repack import in_groups, is_empty, size_of
 from node.protocol.unset import UNSET
 from node.replica.parts import Environment, Storage
@@ -140,7 +141,7 @@ class GarbageCollector:
 
     async def check(self, on_disk: Register, message: Stage) -> None:
         if on_disk.marked != message.marked:
-            raise NotReplaced(MARKED_MEANWHILE)
+            raise NotReplaced(Reason.GC_BEGAN.sentence())
         repacker, roots = self._replacing.repacker, await self._roots(on_disk)
         if message.part:
             beside = on_disk.needs(0).packs if message.part == "piece" else _stored(on_disk)

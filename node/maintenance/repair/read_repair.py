@@ -15,10 +15,9 @@ A request waits for ``HEAL_S`` at most. The repair continues without it.
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Callable, Collection, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import Any
 from weakref import WeakValueDictionary
 
 import structlog
@@ -28,7 +27,7 @@ from node.common.bounded_dict import BoundedDict
 from node.common.tasks import cancel_all
 from node.maintenance.repair.replica_check import ReplicaChecker
 from node.maintenance.repair.scrub import Scrub
-from node.ports.errors import NodeError, PermissionDenied, ReadUnavailable
+from node.ports.errors import BeingRepaired, NodeError, PermissionDenied, ReadUnavailable
 from node.ports.object_checker import Suspicion
 from node.ports.system import Clock
 from node.protocol.model.ids import RepoId
@@ -62,6 +61,10 @@ CHECKS_MAX = 64
 
 REPOSITORIES_MAX = 4096
 """The maximum number of repositories in the cache of recent checks."""
+
+Examined = tuple[str, bool]
+"""Why the repository is unusable, and whether any damage was found."""
+Check = Callable[[], Awaitable[Examined]]
 
 _PACK = re.compile(f"pack-{OID_PATTERN}")
 _DISK = re.compile(
@@ -117,7 +120,7 @@ class ReadRepair:
         self._registry = registry
         self._checker = checker
         self._scrub = scrub
-        self._checks: dict[tuple[RepoId, Pauses | None], asyncio.Task[str | None]] = {}
+        self._checks: dict[tuple[RepoId, Pauses | None], asyncio.Task[Examined | None]] = {}
         """The running checks. Each repository has at most one check of changed files (key ``None``). It also has at most one
         full check per kind of symptom, so disk errors never wait behind checks caused by clients. Each task returns a
         description of the damage, an empty string if there is no damage, or ``None`` if the check could not run."""
@@ -165,7 +168,7 @@ class ReadRepair:
                 return True
             pauses = self._pauses(said)
             if pauses is self._disk and self._worth_it(repository, pauses):
-                await self._joined((repository, pauses), lambda: self._everything(register, said, pauses))
+                await asyncio.shield(self._running((repository, pauses), partial(self._everything, register, said, pauses)))
             elif _ABSENT.search(said):  # usually the object never existed, so the client does not wait for a full check
                 self.doubt(register, said)
                 await self.settled(repository)
@@ -176,8 +179,8 @@ class ReadRepair:
         """Starts a background check. Call this if a client may have received broken data, or if a read or write failed."""
         repository, sign = register.repository, _REPEATED.sub("", sign)
         pauses = self._pauses(sign)
-        if self._worth_it(repository, pauses) and (repository, pauses) not in self._checks:
-            self._begin((repository, pauses), lambda: self._everything(register, sign, pauses))
+        if self._worth_it(repository, pauses):
+            self._running((repository, pauses), partial(self._everything, register, sign, pauses))
 
     async def settled(self, repository: RepoId) -> None:
         """Waits briefly for a check started by ``doubt``, so that a client does not get the same broken response again."""
@@ -219,17 +222,16 @@ class ReadRepair:
                 return
             if self.repair_number(repository) != before:
                 continue  # a repair ran meanwhile, and may have fixed the suspect files
-            key = repository, None
-            check = self._checks.get(key) or self._begin(key, partial(self._touched, register, suspicion))
+            check = self._running((repository, None), partial(self._touched, register, suspicion))
             if not suspicion.files:
                 await asyncio.wait([check], timeout=ROUTINE_S)
                 if not (check.done() or self._scrub.repairing(repository)):
                     return
-            problem = await asyncio.shield(check)
-            if problem is None:
+            if (examined := await asyncio.shield(check)) is None:
                 return  # the check had no result; git will report any damage
+            problem, damaged = examined
             if problem:
-                raise ReadUnavailable(f"{register.name} {problem}")
+                raise (BeingRepaired if damaged else ReadUnavailable)(f"{register.name} {problem}")
 
     async def _compared(self, register: Register) -> Suspicion:
         """Returns the result of a comparison that began after this call. Concurrent requests share one comparison."""
@@ -242,17 +244,17 @@ class ReadRepair:
                 comparisons.ended = comparisons.begun
             return comparisons.last
 
-    async def _touched(self, register: Register, suspicion: Suspicion) -> str:
+    async def _touched(self, register: Register, suspicion: Suspicion) -> Examined:
         """Checks files that were modified by another program, and marks the undamaged ones as trusted."""
         if suspicion.files:
             files = sorted(suspicion.files)
             log.warning("files changed by others", repository=register.repository, files=files[:5], count=len(files))
-        problem, _ = await self._examined(register, suspicion.packs, lengths=suspicion.first)
+        problem, damaged = await self._examined(register, suspicion.packs, lengths=suspicion.first)
         if not problem:
             await self._storage.store.checker.trust(register.name, suspicion)
-        return problem
+        return problem, damaged
 
-    async def _everything(self, register: Register, sign: str, pauses: Pauses) -> str:
+    async def _everything(self, register: Register, sign: str, pauses: Pauses) -> Examined:
         """Runs the quick checks, and verifies the packs named in the error text. If they are intact, verifies all packs."""
         repository, found = register.repository, False
         log.info("looking for damage", repository=repository, sign=sign[:200])
@@ -263,10 +265,10 @@ class ReadRepair:
                     problem, found = await self._examined(register, None)
         finally:
             pauses.record_check(repository, found=found)
-        return problem
+        return problem, found
 
-    async def _examined(self, register: Register, packs: Collection[str] | None, *, lengths: bool = True) -> tuple[str, bool]:
-        """Returns why the repository is unusable, and whether any damage was found. See ``ReplicaChecker.quick_check``."""
+    async def _examined(self, register: Register, packs: Collection[str] | None, *, lengths: bool = True) -> Examined:
+        """Checks the packs, and has any damage repaired. See ``ReplicaChecker.quick_check``."""
         repository = register.repository
         try:
             findings = await self._checker.quick_check(repository, packs, lengths=lengths)
@@ -282,22 +284,18 @@ class ReadRepair:
         report = await self._scrub.repair_findings(repository, findings)
         return report.problem and f"is damaged on this node, and not repaired yet: {report.problem}", True
 
-    async def _joined(self, key: tuple[RepoId, Pauses | None], check: Callable[[], Coroutine[Any, Any, str]]) -> str | None:
-        """Returns the result of the running check, or starts a new check if none is running."""
-        return await asyncio.shield(self._checks.get(key) or self._begin(key, check))
-
-    def _begin(
-        self, key: tuple[RepoId, Pauses | None], check: Callable[[], Coroutine[Any, Any, str]]
-    ) -> asyncio.Task[str | None]:
-        task = self._checks[key] = asyncio.create_task(_logging_errors(key[0], check()))
-        task.add_done_callback(lambda _: self._checks.pop(key, None))
-        return task
+    def _running(self, key: tuple[RepoId, Pauses | None], check: Check) -> asyncio.Task[Examined | None]:
+        """Returns the running check, or starts a new check if none is running."""
+        if key not in self._checks:
+            self._checks[key] = asyncio.create_task(_logging_errors(key[0], check))
+            self._checks[key].add_done_callback(lambda _: self._checks.pop(key, None))
+        return self._checks[key]
 
 
-async def _logging_errors(repository: RepoId, check: Coroutine[Any, Any, str]) -> str | None:
+async def _logging_errors(repository: RepoId, check: Check) -> Examined | None:
     """Runs the check and logs its errors, because the request may have ended. No error of the check fails the request."""
     try:
-        return await check
+        return await check()
     except Exception as error:
         ours = not isinstance(error, NodeError | OSError)
         log.warning("not examined", repository=repository, reason=repr(error) if ours else str(error), exc_info=ours)
@@ -310,4 +308,4 @@ async def _patience(repository: RepoId) -> AsyncIterator[None]:
         async with asyncio.timeout(HEAL_S):
             yield
     except TimeoutError as error:
-        raise ReadUnavailable(f"{repository} is being repaired on this node; try again in a moment") from error
+        raise BeingRepaired(f"{repository} is being repaired on this node; try again in a moment") from error

@@ -20,8 +20,9 @@ from node.protocol.model.change import (
     Request,
 )
 from node.protocol.model.ids import RefName, TxnId
+from node.protocol.model.reasons import Reason
 from node.protocol.model.refs import Draft
-from node.protocol.model.register import LABELED_MEANWHILE, MARKED_MEANWHILE, Register
+from node.protocol.model.register import Register
 
 CHANGE_BYTES_MAX = 6 * 1024 * 1024
 """The approximate limit on the JSON size of a batch's ref updates, so that a prepare or promise fits in one envelope."""
@@ -86,7 +87,7 @@ def form(register: Register, queue: Sequence[Pending]) -> Batch:
     for n, pending in enumerate(queue):
         asked = pending.submitted
         if asked.listed is not None and asked.listed < register.labeled:
-            batch.rejected.append((pending, LABELED_MEANWHILE))
+            batch.rejected.append((pending, Reason.RELABELED.sentence()))
             continue
         if asked.kind not in _SHARED or pending.alone:
             if requests:
@@ -129,13 +130,13 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
     if asked.kind in _SHARED:
         request = _fit(register, draft, pending, batch)
     elif creates and register.exists:
-        batch.rejected.append((pending, f"{register.name} exists"))
+        batch.rejected.append((pending, Reason.REPOSITORY_EXISTS.sentence(register.name)))
         return
     elif (creates or asked.kind is ChangeKind.DELETE) and asked.after not in (None, register.deleted_at_version):
         batch.rejected.append((pending, "a repository of this name was deleted a moment ago, try again"))
         return
     elif not creates and not register.exists and asked.kind not in ADMINISTRATIVE:
-        batch.rejected.append((pending, "repository does not exist"))
+        batch.rejected.append((pending, Reason.REPOSITORY_ABSENT.sentence()))
         return
     if request is None:
         return
@@ -151,7 +152,7 @@ def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Re
     """Applies the acceptable part of a push to the draft, and returns it. Adds a rejected push to ``batch.rejected``."""
     asked = pending.submitted
     if not register.exists:
-        batch.rejected.append((pending, "repository does not exist"))
+        batch.rejected.append((pending, Reason.REPOSITORY_ABSENT.sentence()))
         return None
     if asked.after not in (None, register.deleted_at_version):
         batch.rejected.append((pending, "the repository was deleted and created again meanwhile: push again"))
@@ -161,7 +162,7 @@ def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Re
         return None
     swept = asked.request.marked != register.marked or asked.request.dropped != register.dropped
     if swept and (asked.request.updates or asked.request.packs):
-        batch.rejected.append((pending, MARKED_MEANWHILE))
+        batch.rejected.append((pending, Reason.GC_BEGAN.sentence()))
         return None
     fitting, refused = _sift(draft, asked.request, asked.judged_head)
     if refused and (asked.atomic or not fitting):
@@ -188,7 +189,7 @@ def _sift(draft: Draft, request: Request, judged_head: RefName | None) -> tuple[
         reason = "multiple updates for one ref" if update.ref in seen else trial.refuses(update)
         seen.add(update.ref)
         if not reason and update.ref == unjudged:
-            reason = "it has just become the default branch: push again"
+            reason = Reason.HEAD_MOVED.sentence()
         if reason:
             refused.append((update.ref, reason))
         else:

@@ -184,7 +184,7 @@ class Coordinator:
         if self.state is State.SET_ASIDE:
             self._out.append(clients.refuse(pending, "this replica is set aside; another node can take the write"))
         elif self._abstains is not None:
-            self._out.append(clients.refuse(pending, self._abstains.value))
+            self._out.append(clients.refuse(pending, self._abstains.sentence()))
         else:
             if self.state in (State.IDLE, State.OWNING) and not clients.undecided:
                 self._pauses = 0  # earlier contention is over and must not delay a new request
@@ -588,7 +588,7 @@ class Coordinator:
         self._abstains = abstention(self.me, self.register.voters, self._departed)
         if self._abstains is not None:
             self._settling, self._ending = False, None
-            self._out += self._clients.refuse_queue(self._abstains.value)
+            self._out += self._clients.refuse_queue(self._abstains.sentence())
 
     def _decided(self, proposal: Proposal, certificate: Certificate | None, voters: VoterSet) -> None:
         """Send the commit to the peers (C4). Clients wait neither for the peers nor for this node's journal (J1)."""

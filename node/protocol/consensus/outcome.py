@@ -5,8 +5,8 @@ from enum import Enum
 
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import Change
-from node.protocol.model.handover import Abstention
 from node.protocol.model.ids import NodeId, Position, RefName, RepoId, TxnId
+from node.protocol.model.reasons import Reason
 
 
 class OutcomeKind(Enum):
@@ -86,9 +86,14 @@ class Outcome:
         return sum(vote.vote == "yes" for vote in self.votes)
 
     @property
+    def code(self) -> Reason | None:
+        """The reason as a code, if it is one that programs act on."""
+        return Reason.of(self.reason)
+
+    @property
     def moved(self) -> bool:
         """Whether the request was aborted because this node is not a voter. The request may then be forwarded to a voter."""
-        return not self.sent and self.reason in (Abstention.NO_VOTER.value, Abstention.SUPERSEDED.value)
+        return not self.sent and self.code in (Reason.NO_VOTER, Reason.SUPERSEDED)
 
     @property
     def settled(self) -> bool:

@@ -41,8 +41,9 @@ from node.protocol.messages import (
     VoteKind,
 )
 from node.protocol.model.change import Change
-from node.protocol.model.handover import Abstention, abstention
+from node.protocol.model.handover import abstention
 from node.protocol.model.ids import ORIGIN, Ballot, Digest, NodeId, Position
+from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.protocol.timing import Timing
 from node.protocol.unset import UNSET
@@ -116,7 +117,7 @@ class Voter:
     def status(self, applied: int, set_aside: str = "") -> Status:
         """Return the reply to a read's query (R5). The reply does not count if this node is no longer a voter (P7)."""
         record, voters = self.record, self.register.voters
-        if self.abstains is Abstention.SUPERSEDED:
+        if self.abstains is Reason.SUPERSEDED:
             set_aside = set_aside or self.abstains.value
         return Status(
             self.register.repository,

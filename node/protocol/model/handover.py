@@ -5,10 +5,10 @@ from one set to the next (Malkhi, Lamport and Zhou, "Stoppable Paxos", 2008).
 """
 
 from dataclasses import dataclass
-from enum import Enum
 
 from node.protocol.model.ids import NodeId, Position, TxnId
 from node.protocol.model.quorum import VoterSet
+from node.protocol.model.reasons import Reason
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,16 +50,10 @@ class Readiness:
         return len(self.ready) >= self.voters.majority
 
 
-class Abstention(Enum):
-    """Why a replica does not promise, vote, claim or count toward reads. It still learns history."""
-
-    NO_VOTER = "this node is no voter of the repository; a voter can take the write"
-    SUPERSEDED = "this node has not caught up with the repository's last handover"
-
-
-def abstention(me: NodeId, voters: VoterSet, departed: int) -> Abstention | None:
-    """Return why this node must abstain, or ``None``. A node that dropped or lost its record has forgotten its promises, so
-    it must not vote in any voter set numbered below ``departed`` (P7). Set number ``departed`` does not include this node."""
+def abstention(me: NodeId, voters: VoterSet, departed: int) -> Reason | None:
+    """Return why this node must not promise, vote, claim or count toward reads, or ``None``. It still learns history. A node
+    that dropped or lost its record has forgotten its promises, so it must not vote in any voter set numbered below
+    ``departed`` (P7). Set number ``departed`` does not include this node."""
     if me not in voters.nodes:
-        return Abstention.NO_VOTER
-    return Abstention.SUPERSEDED if voters.number < departed else None
+        return Reason.NO_VOTER
+    return Reason.SUPERSEDED if voters.number < departed else None

@@ -12,6 +12,7 @@ from typing import Self
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.names import HIDDEN_PREFIX
+from node.protocol.model.reasons import Reason
 from node.protocol.model.table import Table
 
 
@@ -134,12 +135,12 @@ def value_of(update: RefUpdate) -> Ref | None:
 
 def _stale(update: RefUpdate, current: Ref | None) -> str:
     if current is None:
-        return "reference does not exist"
+        return Reason.REF_ABSENT.sentence()
     if update.ref.startswith(f"{HIDDEN_PREFIX}metadata/"):  # readers see this reason, and must not learn the ref's value
         return "another node has written statuses or releases first"
     if update.old == ZERO_OID:
-        return f"reference already exists, fetch first (it is at {current.oid[:10]})"
-    return f"fetch first (stale: it is at {current.oid[:10]}, not {update.old[:10]})"
+        return Reason.REF_EXISTS.sentence(current.oid[:10])
+    return Reason.REF_MOVED.sentence(note=f" (stale: it is at {current.oid[:10]}, not {update.old[:10]})")
 
 
 def _parents(ref: RefName) -> Iterable[RefName]:

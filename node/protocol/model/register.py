@@ -12,13 +12,12 @@ from node.protocol.model.ids import ORIGIN, Digest, NodeId, Position, RefName, R
 from node.protocol.model.lfs import LOCKS_MAX, NO_FILES, NO_LOCKS, FileTable, LfsUpdate, Lock
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.quorum import VoterSet
+from node.protocol.model.reasons import Reason
 from node.protocol.model.refs import EMPTY, Draft, Ref, RefTable, value_of
 from node.protocol.model.table import Table
 
 DEFAULT_HEAD = RefName("refs/heads/main")
 
-MARKED_MEANWHILE = "a sweep of the repository has begun meanwhile: try again"
-LABELED_MEANWHILE = "the repository was renamed, deleted or undeleted meanwhile: try again"
 LABELED_ALREADY = "the repository has this label or a newer one"
 
 
@@ -177,7 +176,7 @@ class Register:
         """Why ``change`` cannot be applied to this value, or ``None``. A voter checks this before it votes yes (V2)."""
         if change.kind is ChangeKind.CREATE:
             if self.exists:
-                return f"{self.name} exists"
+                return Reason.REPOSITORY_EXISTS.sentence(self.name)
             known = self.position.version > 0
             return "a creation never changes the voter set" if known and change.voters != self.voters else None
         if handover := change.requests[0].handover:
@@ -185,7 +184,7 @@ class Register:
         if (label := change.requests[0].label) and self.position.version:
             return None if label.version > self.labeled else LABELED_ALREADY
         if not self.exists:
-            return "repository does not exist"
+            return Reason.REPOSITORY_ABSENT.sentence()
         if reason := self.refuses_packs(change.packs):
             return reason
         if lfs := change.requests[0].lfs:
@@ -195,7 +194,7 @@ class Register:
         draft = Draft(self.refs, self.head)
         for request in change.requests:
             if (request.marked != self.marked or request.dropped != self.dropped) and (request.updates or request.packs):
-                return MARKED_MEANWHILE
+                return Reason.GC_BEGAN.sentence()
             for update in request.updates:
                 if reason := draft.refuses(update):
                     return f"{update.ref}: {reason}"
@@ -237,7 +236,7 @@ class Register:
 
     def _refuses_maintenance(self, kind: ChangeKind, request: Request) -> str | None:
         if request.marked != self.marked:
-            return MARKED_MEANWHILE
+            return Reason.GC_BEGAN.sentence()
         if kind is ChangeKind.MARK:
             if not self.deleted_at_version < request.keeps_from <= self.position.version:
                 return f"{request.keeps_from} is not a version of this repository"

@@ -17,10 +17,6 @@ from node.protocol.recovery.incarnations import FIRST
 Founders = tuple[str, ...]
 """The sorted UUIDs of the journals that identify a cluster. The tuple is empty until a journal belongs to a cluster."""
 
-EMPTIED = "its data directory is empty, but it was a member of cluster"
-RESET = "it was reset, or no longer knows which cluster it belongs to"
-"""The reasons why a node with a new journal rejoins instead of founding a cluster (I3)."""
-
 
 def foreign(own: Founders, other: Founders) -> bool:
     """Whether the two lists of founders are known to identify different clusters (I1)."""

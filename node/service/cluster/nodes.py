@@ -12,7 +12,7 @@ from node.access.records import REGISTER, RecordRefused
 from node.access.rules import UNDECIDED_EXPIRY
 from node.catalog import node_edits as edits
 from node.catalog.node_edits import NodeChangeRefused
-from node.catalog.nodes import CONTINUE_ADVICE, UNNAMED_HOME, Invitation, NodeList, NodeRecord
+from node.catalog.nodes import UNNAMED_HOME, Invitation, NodeList, NodeRecord
 from node.catalog.references import reference_in
 from node.config import Config, Member, plain
 from node.crypto.invitations import InvitationText, JoinRequest
@@ -24,6 +24,7 @@ from node.ports.errors import NodeError, ReadUnavailable, TransportError
 from node.protocol.features import Feature
 from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.reasons import Reason
 from node.protocol.recovery.epochs import MemberState
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.transfer.moves import Transfers
@@ -241,7 +242,7 @@ class NodeService:
         try:
             return await self._probe(node, record)
         except TransportError as error:
-            if "wrong version" in str(error):  # all releases report an unreadable envelope with this text
+            if error.wrong_version:
                 raise NodeChangeRefused(f"{node} runs a version that is too old: upgrade it") from error
             raise NodeChangeRefused(
                 f"{node} must run at {record.url} with the given key, and list {self._config.me} in its members: {error}"
@@ -356,7 +357,7 @@ class NodeService:
             after = ids[-1]
             if len(ids) == PAGE and (now := self._clock.now()) - began_at >= CHECK_S:
                 self._paused = {(node, version): (after, now)}
-                raise NodeChangeRefused(f"{node} has been checked only for repositories up to {after}; {CONTINUE_ADVICE}")
+                raise NodeChangeRefused(Reason.PARTLY_CHECKED.sentence(node, after))
 
     async def _check_not_voting(self, node: NodeId, repositories: list[RepoId], advice: str) -> None:
         found = await self._cluster.locator.find_all(repositories, fresh=True)  # a majority must know of the handover (P8)

@@ -23,6 +23,7 @@ from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
+from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.replica.parts import ClusterView, Environment
 from node.service.access.authorizer import Access
@@ -99,7 +100,7 @@ class NameService:
         if parent is None:
             await require_local(found.key)
         outcome = await self._writes.create(found, by=by, head=head, key=key, parent=source, object_format=object_format)
-        return replace(outcome, reason=f"{found} exists") if outcome.reason.endswith(" exists") else outcome
+        return replace(outcome, reason=outcome.code.sentence(found)) if outcome.code is Reason.REPOSITORY_EXISTS else outcome
 
     async def _reservation(self, name: RepositoryName, parent: Register | None, home: str) -> Callable[[Snapshot], Tags]:
         """Returns the edit that reserves the name. A fork is placed on its parent's nodes. If the name was used before, the new

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from node.protocol.model.change import UPDATES_PER_REQUEST_MAX, RefUpdate
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import NODE_PREFIXES, NameRefused, check_deletable_ref, check_ref_level, check_writable_ref
+from node.protocol.model.reasons import Reason
 from node.service.write.command import Command
 from node.service.write.protection import Refusals
 
@@ -20,7 +21,7 @@ def select(commands: Sequence[Command], level: int, *, client: bool = True) -> t
         if times[ref] > 1:
             refusals[ref] = "multiple updates for one ref are not allowed"
         elif command.old == command.new and command.deletes:
-            refusals[ref] = "reference does not exist"
+            refusals[ref] = Reason.REF_ABSENT.sentence()
         elif len(updates) >= UPDATES_PER_REQUEST_MAX:
             refusals[ref] = f"more than {UPDATES_PER_REQUEST_MAX} refs in one push, push it again"
         else:

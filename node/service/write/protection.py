@@ -20,6 +20,7 @@ from node.protocol.model.ids import RefName
 from node.protocol.model.incomplete import TEMPORARY_PREFIXES
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import conflict_ref, is_kept
+from node.protocol.model.reasons import Reason
 from node.replica.registry import Registry
 from node.service.access.authorizer import Access
 from node.service.write.revalidation import Revalidation
@@ -121,7 +122,8 @@ class Protector:
             if descends is None and await revalidation.recover_from("missing necessary objects"):
                 descends = await quarantine.descends(update.old, update.new)
             if not descends:
-                found[update.ref] = f"fetch first{revalidation.lag_note}" if descends is None else if_rewound[update.ref]
+                stale = Reason.REF_MOVED.sentence(note=revalidation.lag_note)
+                found[update.ref] = stale if descends is None else if_rewound[update.ref]
         too_many = f"more than {REWINDS_MAX} protected refs in one push, push it again"
         return ProtectionVerdict(
             found | dict.fromkeys((update.ref for update in doubtful[REWINDS_MAX:]), too_many), grounds, head
@@ -137,7 +139,7 @@ class Protector:
         revalidation: Revalidation,
     ) -> str:
         if not await self._here(name) and not (await revalidation.moved() and await self._here(name)):
-            return f"repository does not exist{revalidation.lag_note}"
+            return Reason.REPOSITORY_ABSENT.sentence(note=revalidation.lag_note)
         assert self._program is not None
         replica = await self._registry.get(name.key)
         await replica.write_out()  # the program reads refs from disk, so they must be written first (F2)

@@ -35,7 +35,8 @@ from node.protocol.model.change import ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import Digest, RefName, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
-from node.protocol.model.register import MARKED_MEANWHILE, Register, other_format
+from node.protocol.model.reasons import Reason
+from node.protocol.model.register import Register, other_format
 from node.protocol.repack import size_of
 from node.replica.host import ReplicaHost
 from node.replica.parts import Environment, Storage
@@ -184,9 +185,9 @@ class Pushes:
             return await self._quarantine(push, start, None if whole else _Arriving(pack, push.watch, clock))
         except PackRefused as error:
             if not await push.revalidation.recover_from(str(error)):
-                raise PackRefused(f"{error}{push.revalidation.lag_note}") from error
+                raise type(error)(f"{error}{push.revalidation.lag_note}") from error
             if not whole:
-                raise PackRefused(f"{error} (this node was missing data but has now caught up; push again)") from error
+                raise type(error)(f"{error} (this node was missing data but has now caught up; push again)") from error
         return await self._quarantine(push, start, None)
 
     async def _quarantine(self, push: _Push, start: bytes, rest: AsyncIterator[bytes] | None) -> Quarantine:
@@ -259,7 +260,7 @@ class Pushes:
             outcome = await self._submit(push, quarantine, again=attempt > 0)
             if lacking and outcome.kind in (OutcomeKind.COMMITTED, OutcomeKind.UNKNOWN):
                 push.request.say(warning(lacking, push.request.name))
-            if outcome.kind is not OutcomeKind.REJECTED or outcome.reason != MARKED_MEANWHILE or attempt == MARKS_MAX - 1:
+            if outcome.kind is not OutcomeKind.REJECTED or outcome.code is not Reason.GC_BEGAN or attempt == MARKS_MAX - 1:
                 break
             if push.request.txn:
                 await self._writes.reopen(push.txn)

@@ -15,6 +15,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import Change, RefUpdate, Request
 from node.protocol.model.ids import TxnId
 from node.protocol.model.names import HIDDEN_PREFIX, RepositoryName
+from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.service.read.inspector import Inspector
 from node.service.write.client_pushes import ClientPushes
@@ -102,6 +103,6 @@ async def restore_ref(
     if outcome.kind is OutcomeKind.REJECTED:
         reason = dict(outcome.rejections).get(update.ref, outcome.reason)
         reason = reason.replace(", fetch first", "").replace("fetch first", "it has changed meanwhile")
-        reason = GONE if reason == "missing necessary objects" else reason
+        reason = GONE if Reason.of(reason) is Reason.OBJECTS_MISSING else reason
         raise NotRestored(f"{reason}: {' '.join(output.split())}" if output.strip() else reason)
     return outcome

@@ -25,7 +25,7 @@ from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import RefName, TxnId
 from node.protocol.model.names import RepositoryName, check_name_level
 from node.protocol.model.object_format import ObjectFormat
-from node.protocol.model.register import LABELED_MEANWHILE
+from node.protocol.model.reasons import Reason
 from node.protocol.unset import UNSET
 from node.replica.delegation import may_hand_off
 from node.replica.parts import ClusterView, Environment, Storage
@@ -296,10 +296,10 @@ class Writes:
                     if not (stale or again) and may_hand_off(self._storage, name.key, submitted):
                         submitted = replace(submitted, may_hand_off=True)
                     outcome = await replica.submit(submitted, watch)
-                    if outcome.reason != LABELED_MEANWHILE or admit is always:
+                    if outcome.code is not Reason.RELABELED or admit is always:
                         break
             except RepositoryAbsent:
-                return Outcome(OutcomeKind.REJECTED, request.txn, reason="repository does not exist", sent=False)
+                return Outcome(OutcomeKind.REJECTED, request.txn, reason=Reason.REPOSITORY_ABSENT.sentence(), sent=False)
             finally:
                 self._batcher.ended(batch)
         return replace(outcome, reason=self._cluster.peers.explain(outcome.reason)) if outcome.reason else outcome

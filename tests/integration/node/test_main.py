@@ -212,7 +212,7 @@ def test_doctor_relays_the_warnings_of_a_node() -> None:
     )
     (found,) = nodes.nodes_reachable({place: {**serving, "reason": "cert.pem expires on 2026-12-24"}})
     assert (found.state, found.detail) == ("note", "node-2 is ready to write, but: cert.pem expires on 2026-12-24")
-    (found,) = nodes.nodes_reachable({place: {**serving, "serving": False, "reason": "its certificate has expired"}})
+    (found,) = nodes.nodes_reachable({place: {**serving, "serving": False, "reason": "not accepted: certificate has expired"}})
     assert (found.state, found.fix) == ("problem", "put a new TLS certificate there")
 
 

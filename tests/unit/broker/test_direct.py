@@ -2,13 +2,15 @@
 
 import asyncio
 from collections.abc import Sequence
+from http import HTTPStatus
 
 import pytest
 from aiohttp import web
 
 from broker import direct
-from broker.codec import Opened, Sealed
+from broker.codec import EnvelopeRefused, Opened, Sealed
 from broker.direct import HELD_MAX, HOLD_S, STOP_S, DirectTransport, HttpPeers
+from broker.direct_server import problem
 from node.ports.errors import PeerUnreachable
 from node.ports.transport import TaggedMessage
 from node.protocol.messages import Download
@@ -163,3 +165,11 @@ async def test_stopping_waits_a_limited_time_for_unsent_messages(takes_s: float,
     await transport.stop()
     assert loop.time() - began == pytest.approx(min(takes_s, STOP_S))
     assert (bool(await waiting), len(line.sent), line.answered) == (True, 1, answered)
+
+
+@pytest.mark.parametrize("reason", ["wrong version", "unknown kind"])
+def test_only_a_peers_own_words_mean_that_its_version_is_wrong(reason) -> None:
+    answer = problem(HTTPStatus.BAD_REQUEST, str(EnvelopeRefused(reason, '"detail":"wrong version: 6"')))
+    assert direct._refusal(Sealed(TWO, (), 0, b""), "ping", answer.status, answer.body).wrong_version == (
+        reason == "wrong version"
+    )

@@ -13,7 +13,8 @@ from node.protocol.model.change import Change, ChangeKind, Label, Request
 from node.protocol.model.handover import Handover
 from node.protocol.model.ids import NO_BALLOT, ORIGIN, digest_of
 from node.protocol.model.quorum import VoterSet
-from node.protocol.model.register import LABELED_ALREADY, LABELED_MEANWHILE, Register
+from node.protocol.model.reasons import Reason
+from node.protocol.model.register import LABELED_ALREADY, Register
 from node.protocol.recovery.snapshot import Snapshot, proved
 from tests.simulation.scenarios.script import Script
 from tests.simulation.scenarios.values import REPOSITORY, creation
@@ -92,7 +93,7 @@ def test_voters_and_label_survive_a_deletion_and_are_included_in_a_snapshot():
 
 def test_a_request_is_rejected_if_its_repository_list_is_older_than_the_label_of_the_repository():
     labeled = after(CREATED, ChangeKind.LABEL, label=Label(5))
-    assert formed(labeled, ChangeKind.DELETE, listed=4) == LABELED_MEANWHILE
+    assert formed(labeled, ChangeKind.DELETE, listed=4) == Reason.RELABELED.value
     assert formed(labeled, ChangeKind.DELETE, listed=5).kind is ChangeKind.DELETE
     assert formed(labeled, ChangeKind.LABEL, label=Label(5)) == LABELED_ALREADY
 

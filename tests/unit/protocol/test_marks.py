@@ -7,7 +7,8 @@ import pytest
 from node.protocol.model.change import Change, ChangeKind, PackRef, Request
 from node.protocol.model.ids import NodeId, TxnId
 from node.protocol.model.quorum import VoterSet
-from node.protocol.model.register import MARKED_MEANWHILE, Register
+from node.protocol.model.reasons import Reason
+from node.protocol.model.register import Register
 from tests.simulation.scenarios.values import REPOSITORY, creation, pack, update
 
 VOTERS = VoterSet((NodeId("node-1"),))
@@ -41,9 +42,9 @@ def marked() -> Register:
 
 def test_a_change_is_refused_if_garbage_collection_began_after_its_validation(marked: Register) -> None:
     assert marked.refuses(push(marked, "e", 4)) is None
-    assert marked.refuses(push(marked, "e", 0)) == MARKED_MEANWHILE
-    assert marked.refuses(replacing(marked, ChangeKind.PACK, pack("c"), pack("d"), marked=0)) == MARKED_MEANWHILE
-    assert marked.refuses(change(marked, ChangeKind.MARK, replace(ASKED, keeps_from=1))) == MARKED_MEANWHILE
+    assert marked.refuses(push(marked, "e", 0)) == Reason.GC_BEGAN.value
+    assert marked.refuses(replacing(marked, ChangeKind.PACK, pack("c"), pack("d"), marked=0)) == Reason.GC_BEGAN.value
+    assert marked.refuses(change(marked, ChangeKind.MARK, replace(ASKED, keeps_from=1))) == Reason.GC_BEGAN.value
     assert marked.refuses(change(marked, ChangeKind.UPDATE, replace(ASKED, head=update("b", "-", "b").ref))) is None
 
 

@@ -8,7 +8,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import Abort, Prepare, Vote
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import TxnId, as_forwarded
-from node.protocol.model.register import LABELED_MEANWHILE, MARKED_MEANWHILE
+from node.protocol.model.reasons import Reason
 from node.service.routing import RoutedRequest
 from node.service.write.command import Command
 from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, push_to, simulated
@@ -48,7 +48,7 @@ async def test_the_abort_of_a_first_attempt_is_not_reported_for_a_push_whose_sec
             assert (await record_of(cluster, node, TXN)).outcome is COMMITTED
 
 
-@pytest.mark.parametrize("reason", [LABELED_MEANWHILE, MARKED_MEANWHILE], ids=["renamed", "swept"])
+@pytest.mark.parametrize("reason", [Reason.RELABELED.value, Reason.GC_BEGAN.value], ids=["renamed", "swept"])
 @simulated
 async def test_a_push_that_is_checked_again_is_neither_reported_as_rejected_nor_handed_off(reason, monkeypatch):
     """A late answer to the first hand-off could be taken for the answer to a second one, because both have one ID."""

@@ -14,7 +14,7 @@ from node.ports.errors import AccessRefused, ReadUnavailable, RepositoryAbsent
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Prepare, Promise
 from node.protocol.model.change import ChangeKind
-from node.protocol.model.register import LABELED_MEANWHILE
+from node.protocol.model.reasons import Reason
 from node.protocol.model.table import SMALL_MAX, Table
 from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
@@ -237,7 +237,7 @@ async def test_a_push_is_checked_again_if_its_repository_is_renamed_meanwhile(mo
 
         monkeypatch.setattr(replica, "submit", overtaken)
         committed(await Client(cluster, B).push(WEB, 2, 1))
-        assert (reasons, await client.main(SITE)) == ([LABELED_MEANWHILE, ""], 2)
+        assert (reasons, await client.main(SITE)) == ([Reason.RELABELED.value, ""], 2)
 
 
 @simulated

@@ -6,14 +6,12 @@ Reference: gitprotocol-pack(5).
 """
 
 from collections.abc import Iterator, Mapping
-from io import BytesIO
 from pathlib import Path
-from typing import Protocol
 
 from api.git.pkt import FLUSH_PKT, pkt
-from api.git.report_status import ATOMIC_FAILED
 from node.command.client import Connection, NodeSilent, Response, authorization
 from node.command.output import CommandError, Exit, Output
+from node.command.push_report import read_report
 from node.command.writes import GATEWAY_ERRORS
 from node.protocol.model.metadata_refs import RESTORE_OPTION, is_metadata
 from node.protocol.model.object_format import ObjectFormat, is_zero
@@ -73,10 +71,6 @@ def push(
         connection.close()
 
 
-class Readable(Protocol):
-    def read(self, size: int, /) -> bytes: ...
-
-
 class _Body:
     """Yields the request body in chunks, and counts the bytes sent."""
 
@@ -110,30 +104,10 @@ def _commands(refs: Mapping[str, str], old: Mapping[str, str], object_format: Ob
 
 def _finish(answer: Response, output: Output) -> None:
     """Reads the node's report to its end, and shows its progress messages. Raises ``CommandError`` if the push was refused."""
-    report = b""
-    for packet in _packets(answer):
-        band, said = packet[:1], packet[1:]
-        if band == b"\x01":
-            report += said
-        else:
-            for line in said.decode("utf-8", "replace").splitlines():
-                output.progress(f"  remote: {line.strip()}")
-    lines = [packet.decode("utf-8", "replace").rstrip() for packet in _packets(BytesIO(report))]
-    refused = next((line for line in lines if line.startswith("ng ") and ATOMIC_FAILED not in line), None)
-    if refused is None and len(lines) > 1 and not any(line.startswith("ng ") for line in lines):
-        return
-    if refused is None:
+
+    def show(_: int, said: bytes) -> None:
+        for line in said.decode("utf-8", "replace").splitlines():
+            output.progress(f"  remote: {line.strip()}")
+
+    if not read_report(answer.read, show):
         raise CommandError("outcome unknown: the node's report was cut short", Exit.UNKNOWN)
-    _, ref, reason = refused.split(" ", 2)
-    if "outcome unknown" in reason:
-        raise CommandError(reason, Exit.UNKNOWN)
-    if reason.startswith("quorum not") or reason.endswith("nothing was sent"):
-        raise CommandError(reason, Exit.UNAVAILABLE)
-    unpack = lines[0].removeprefix("unpack ")
-    raise CommandError(unpack if unpack != "ok" else f"{ref}: {reason}")
-
-
-def _packets(file: Readable) -> Iterator[bytes]:
-    """Yields the payloads of pkt-lines, up to a flush packet or the end of the input."""
-    while len(size := file.read(4)) == 4 and (length := int(size, 16) - 4) > 0:
-        yield file.read(length)

@@ -1,6 +1,5 @@
 """Writes refs in as few changes as possible: 25,000 refs per change, or fewer if the nodes are slow."""
 
-import re
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
@@ -9,6 +8,7 @@ from pathlib import Path
 
 from node.command.client import NodeSilent, get
 from node.command.output import CommandError, Exit, Output
+from node.command.push_report import PushFailed
 from node.command.repo.importing.push import push
 from node.protocol.model.change import UPDATES_PER_REQUEST_MAX
 from node.protocol.model.incomplete import TEMPORARY_PREFIXES
@@ -23,8 +23,6 @@ TRIES = 5
 PAUSE_S = 1.0
 SETTLED_S = 60.0
 """The cluster decides the outcome of a pending push within this time, if a majority is reachable."""
-
-_LACKS_OBJECTS = re.compile("missing necessary objects|did not receive expected object|has now caught up")
 
 
 def portions(refs: Mapping[str, str], head: str | None) -> Iterator[dict[str, str]]:
@@ -84,8 +82,11 @@ def _push(url: str, attempt: Callable[[], None], output: Output, *, builds_on_ea
     try:
         _push_patiently(attempt, output, builds_on_earlier=builds_on_earlier)
     except CommandError as error:
-        outcome = _outcome(url, str(error)) if error.code is Exit.UNKNOWN else "aborted"
-        if error.code not in (Exit.UNKNOWN, Exit.UNAVAILABLE) or not outcome:
+        if error.code is Exit.UNAVAILABLE:
+            return False
+        if not (
+            isinstance(error, PushFailed) and error.transaction_path and (outcome := _outcome(url, error.transaction_path))
+        ):
             raise
         return outcome == "committed"
     return True
@@ -97,20 +98,19 @@ def _push_patiently(attempt: Callable[[], None], output: Output, *, builds_on_ea
     while True:
         try:
             return attempt()
-        except CommandError as error:
-            if not builds_on_earlier or not _LACKS_OBJECTS.search(str(error)) or time.monotonic() > give_up_at:
+        except PushFailed as error:
+            if not builds_on_earlier or not error.lacks_objects or time.monotonic() > give_up_at:
                 raise
         output.progress("the node is still writing the last push; waiting")
         time.sleep(PAUSE_S)
 
 
-def _outcome(url: str, said: str) -> str:
-    """Polls the transaction URL in an error message. Returns ``committed``, ``aborted``, or an empty string on timeout."""
-    found = re.search(r"/transactions/\S+", said)
+def _outcome(url: str, path: str) -> str:
+    """Polls a transaction. Returns ``committed``, ``aborted``, or an empty string on timeout."""
     give_up_at = time.monotonic() + SETTLED_S
-    while found and time.monotonic() < give_up_at:
+    while time.monotonic() < give_up_at:
         with suppress(NodeSilent):
-            outcome = get(url, found[0]).body.get("outcome")
+            outcome = get(url, path).body.get("outcome")
             if outcome in ("committed", "aborted"):
                 return str(outcome)
         time.sleep(PAUSE_S)

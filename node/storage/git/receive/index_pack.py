@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO
 
-from node.ports.errors import DiskFull, DiskRefused, PackRefused
+from node.ports.errors import DiskFull, DiskRefused, PackRefused, PackTooLarge
 from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
@@ -209,6 +209,8 @@ class IndexPack:
         words = error_line(errors)
         if "ut of memory" in words or "unable to create thread" in words:
             return OutOfMemory(f"{words}; {WHOLE_FILES}")
+        if words.startswith("pack exceeds maximum allowed size"):
+            return PackTooLarge(words)
         if code < 0:
             limit = f"index-pack was stopped by signal {-code}: more than {self._cpu_s_max} s of CPU time?"
             return PackRefused(f"{words}; {limit}" if words else limit)

@@ -19,7 +19,7 @@ from types import TracebackType
 from typing import IO
 
 from node.common.counts import Load
-from node.ports.errors import PACK_TOO_LARGE, Busy, DiskFull, PackRefused, ShortOfMemory
+from node.ports.errors import Busy, DiskFull, PackRefused, PackTooLarge, ShortOfMemory
 from node.ports.objects import EMPTY_PACK, WriteOut
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef, RefUpdate
@@ -133,7 +133,7 @@ class Intake:
     def check_size(self, size_bytes: int) -> None:
         """Raises ``PackRefused`` if a client's pack is too large."""
         if not self._source_bytes and size_bytes > self.shared.limits.pack_bytes_max:
-            raise PackRefused(f"{PACK_TOO_LARGE} ({self.shared.limits.pack_bytes_max} bytes)")
+            raise PackTooLarge(f"pack exceeds maximum allowed size ({self.shared.limits.pack_bytes_max} bytes)")
 
     async def receive(self, head: bytes, rest: AsyncIterator[bytes] | None, *, urgent: bool) -> "ReceivedObjects":
         """Implements ``ports.ObjectStore.receive``."""

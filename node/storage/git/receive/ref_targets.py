@@ -11,6 +11,7 @@ from pathlib import Path
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.object_format import ObjectFormat
+from node.protocol.model.reasons import Reason
 from node.storage.git.packs.packfile import EntryKind, MalformedPack, Pack
 from node.storage.git.refs import storable
 
@@ -53,7 +54,7 @@ class ObjectLookup:
             raise _Refused(f"cannot lock ref '{update.ref}': File name too long")
         kind = self.kind(update.new)
         if kind is None:
-            raise _Refused("missing necessary objects")
+            raise _Refused(Reason.OBJECTS_MISSING.sentence())
         if update.ref.startswith("refs/heads/") and kind is not EntryKind.COMMIT:
             raise _Refused(f"cannot update ref: trying to write non-commit object {update.new} to branch '{update.ref}'")
         return self._peel(update.new) if kind is EntryKind.TAG else None
@@ -63,7 +64,7 @@ class ObjectLookup:
             try:
                 pack = self._find(oid)
                 if pack is None:
-                    raise _Refused("missing necessary objects")
+                    raise _Refused(Reason.OBJECTS_MISSING.sentence())
                 if pack.kind(oid) is not EntryKind.TAG:
                     return oid
                 oid = pack.tag_target(oid)

@@ -11,7 +11,7 @@ from pathlib import Path
 from pydantic import ValidationError
 
 from node.common.text.files import read_text, read_toml
-from node.config import Config
+from node.config import Config, TlsMissing
 from node.ports.errors import JournalRefused
 from node.storage.files import fsync
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
@@ -59,7 +59,7 @@ def keep_open(config_path: Path) -> bool:
     try:
         local = Config.from_file(config_path).is_local
     except ValidationError as error:
-        if "without TLS" not in str(error):
+        if not any(isinstance(each.get("ctx", {}).get("error"), TlsMissing) for each in error.errors()):
             raise
         local = False
     if not local:

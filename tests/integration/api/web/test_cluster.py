@@ -4,14 +4,14 @@ import re
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from structlog.testing import capture_logs
 
-from api.web import authorization, pushes
+from api.web import authorization, cluster, pushes
 from node.access.rules import Credential
-from node.ports.errors import StorageError
+from node.ports.errors import BeingRepaired, ReadUnavailable, StorageError
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import Oid
 from node.protocol.model.names import RepositoryName
@@ -162,6 +162,14 @@ async def test_the_cluster_page_lists_the_nodes_even_if_history_is_unreadable(
     monkeypatch.setattr(here.cluster[A].runtime.storage.journal, "recent", AsyncMock(side_effect=StorageError("bob/x")))
     assert (await ada.reads("/-/cluster")).endswith("Pushes This node cannot list them now.")
     assert "cannot list them now: bob/x" in await root.reads("/-/cluster")
+
+
+async def test_a_name_does_not_make_a_repository_look_as_if_it_were_being_repaired(here: WebSite, monkeypatch) -> None:
+    ada = await here.account("ada")
+    for error in (BeingRepaired("set aside"), ReadUnavailable("this node cannot write the files of acme/repair-kit now")):
+        monkeypatch.setattr(cluster, "_page", Mock(side_effect=error))
+        answer = await ada.get("/-/cluster")
+        assert (answer.status, b"Being repaired" in answer.body) == (503, isinstance(error, BeingRepaired))
 
 
 async def test_admins_see_all_webhooks_but_not_their_url_paths(tmp_path: Path) -> None:

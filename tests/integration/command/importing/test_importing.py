@@ -10,6 +10,7 @@ import pytest
 from api.git.pkt import FLUSH_PKT, pkt
 from node.command.client import get
 from node.command.output import CommandError, Exit
+from node.command.push_report import PushFailed
 from node.command.repo.importing import ref_batches, repository
 from node.command.repo.importing.importing import import_
 from node.command.repo.importing.selection import select
@@ -176,9 +177,7 @@ def test_an_import_recovers_from_unknown_outcomes_and_aborted_batches(node: Serv
         if len(refs) > 3:
             raise CommandError("quorum not reached (1/3)", Exit.UNAVAILABLE)
         pushed(url, name, refs, pack, output, **options)
-        raise CommandError(
-            f"outcome unknown, transaction {txn}; see {url}/transactions/{txn}?repo=team/first&base=1 (why)", Exit.UNKNOWN
-        )
+        raise PushFailed("", f"outcome unknown, transaction {txn}; see {url}/transactions/{txn}?repo=team/first&base=1 (why)")
 
     pushed = ref_batches.push
     monkeypatch.setattr(ref_batches, "push", push)

@@ -8,6 +8,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from node.command.output import CommandError
+from node.command.push_report import PushFailed
 from node.command.repo.importing import ref_batches
 from node.ports.errors import PeerUnreachable, ReadUnavailable, StorageError
 from node.protocol.model.ids import NodeId
@@ -18,7 +19,7 @@ from tests.unit.command.backup.test_folder import NODE, snapshot
 
 
 def test_a_ref_push_is_retried_if_the_node_reports_missing_objects(monkeypatch: pytest.MonkeyPatch) -> None:
-    missing = CommandError("refs/tags/v1: missing necessary objects")
+    missing = PushFailed("refs/tags/v1", "missing necessary objects")
     monkeypatch.setattr(ref_batches, "PAUSE_S", 0)
     monkeypatch.setattr(ref_batches, "push", Mock(side_effect=[missing, missing, None, missing]))
     assert len(list(ref_batches.written("", "acme/web", {"refs/tags/v1": "1" * 40}, None, Recorder()))) == 1

@@ -1,0 +1,40 @@
+"""Commands recognize what nodes say only in sentences, and a user's text cannot mislead them."""
+
+import pytest
+
+from api.git.report_status import unknown_notice
+from node.command.doctor.symptoms import Symptom
+from node.command.output import Exit
+from node.command.push_report import PushFailed
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+
+
+@pytest.mark.parametrize(
+    ("reason", "code", "path"),
+    [
+        (unknown_notice(Outcome(OutcomeKind.UNKNOWN, "t1", reason="why"), "http://a/git"), Exit.UNKNOWN, "/transactions/t1"),
+        (unknown_notice(Outcome(OutcomeKind.UNKNOWN, "", reason="see a/transactions/b"), ""), Exit.UNKNOWN, None),
+        ("quorum not reached (1/2): node-2 no answer", Exit.UNAVAILABLE, None),
+        ("no majority promised this node the repository (1/2); nothing was sent", Exit.UNAVAILABLE, None),
+        ("declined: outcome unknown, transaction t1; nothing was sent", Exit.FAILED, None),
+    ],
+)
+def test_only_the_nodes_own_words_determine_the_outcome_of_a_push(reason, code, path):
+    failed = PushFailed("refs/heads/main", reason)
+    assert (failed.code, failed.transaction_path) == (code, path)
+
+
+@pytest.mark.parametrize(
+    ("sentence", "symptoms"),
+    [
+        ("Disk failed: I/O error. Try again, or ask another node.", "DISK_FAILED"),
+        ("alarm on a/b: version 3 cannot be applied: disk full", "DISK_FULL"),
+        ("alarm on a/b: permission denied: repos/disk full", "PERMISSION_DENIED"),
+        ('node-2 refused a ping: 503 {"detail":"this node is rejoining"}', "PEER_REFUSES_WHILE_REJOINING"),
+        ("unreachable (it is new)", "UNREACHABLE"),
+        ("node-1 cannot reach it", "UNREACHABLE"),
+        ("acme/outreach: the copy is damaged", ""),
+    ],
+)
+def test_doctor_sees_a_symptom_only_in_the_nodes_own_words(sentence, symptoms):
+    assert [each.name for each in Symptom if each.shown_by(sentence)] == symptoms.split()
