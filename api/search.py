@@ -2,7 +2,7 @@
 
 from typing import Annotated
 
-from fastapi import APIRouter, Depends, Query, Request, Response
+from fastapi import Query, Request, Response
 from pydantic import BaseModel, Field
 
 from api.authorization import client_of
@@ -11,7 +11,8 @@ from api.incomplete import require_complete
 from api.problems import problem
 from api.rest.answers import answer, read_headers
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
-from api.rest.parameters import Fresh, Limit, Name, only
+from api.rest.parameters import Fresh, Limit, Name
+from api.rest.router import RestRouter
 from api.rest.schemas.common import example
 from api.rest.tagged import TaggedRoute
 from api.web.contents import QUERY_LENGTH_MAX
@@ -55,18 +56,18 @@ class SearchRoutes:
     def __init__(self, service: Service, workers: Workers | None) -> None:
         self._service = service
         self._workers = workers
-        self.router = APIRouter(tags=["repositories"], route_class=TaggedRoute)
-        self.router.add_api_route(
+        self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
+        self.router.add(
+            "GET",
             "/repos/{owner}/{repo}/search",
             self.search,
-            methods=["GET"],
-            operation_id="searchText",
-            dependencies=[Depends(only("q", "rev", "path", "regex", "ignore_case", "limit"))],
-            responses=documented(
+            "searchText",
+            documented(
                 {200: SearchResult},
                 ("bad-name", "repository-absent", "repository-incomplete", "no-such-path", *FRESHNESS_PROBLEMS),
                 headers={200: (VERSION_HEADER, DIGEST_HEADER, CONSISTENCY_HEADER)},
             ),
+            query=["q", "rev", "path", "regex", "ignore_case", "limit"],
         )
 
     async def search(

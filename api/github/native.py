@@ -8,7 +8,7 @@ from hashlib import sha256
 from typing import Any
 
 import msgspec
-from fastapi import APIRouter, Depends, Request, Response
+from fastapi import Request, Response
 
 from api.freshness import DIGEST_HEADER, VERSION_HEADER, position_headers
 from api.github.pushes import branch_ref, update_ref
@@ -16,9 +16,10 @@ from api.github.request import NO_REV, ApiRequest, Backend
 from api.problems import problem
 from api.rest.answers import answer
 from api.rest.bodies import check_media_type
-from api.rest.openapi import BODY_PROBLEMS, WRITE_PROBLEMS, body_of, documented
+from api.rest.openapi import BODY_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.outcomes import committed, note, unconfirmed
-from api.rest.parameters import KeyHeader, Name, key_of, only
+from api.rest.parameters import KeyHeader, Name, key_of
+from api.rest.router import RestRouter
 from api.rest.schemas.commits import EXAMPLE, FilesCommitted
 from api.rest.schemas.outcomes import Unsettled
 from api.web.revisions import Rev
@@ -33,20 +34,18 @@ _PROBLEMS = ("bad-name", "repository-absent", "content-absent", "conflict", "pus
 class CommitRoutes:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self.router = APIRouter(tags=["repositories"])
-        self.router.add_api_route(
+        self.router = RestRouter(tags=["repositories"])
+        self.router.add(
+            "POST",
             "/repos/{owner}/{repo}/commits",
             self.commit,
-            methods=["POST"],
-            operation_id="commitFiles",
-            status_code=201,
-            dependencies=[Depends(only())],
-            openapi_extra=body_of(_schema() | {"example": EXAMPLE}),
-            responses=documented(
+            "commitFiles",
+            documented(
                 {201: FilesCommitted, 202: Unsettled},
                 ("no-such-path", *_PROBLEMS, *BODY_PROBLEMS, *WRITE_PROBLEMS),
-                headers={202: ("Location",), 201: (VERSION_HEADER, DIGEST_HEADER)},
+                headers={201: (VERSION_HEADER, DIGEST_HEADER)},
             ),
+            body=_schema() | {"example": EXAMPLE},
         )
 
     async def commit(self, request: Request, name: Name, idempotency_key: KeyHeader = None) -> Response:

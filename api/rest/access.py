@@ -7,15 +7,16 @@ from math import inf
 from typing import Annotated, Any, Literal
 
 import msgspec
-from fastapi import APIRouter, Depends, Query, Request, Response
+from fastapi import Query, Request, Response
 
 from api.authorization import by, is_admin, visitor
 from api.problems import problem
 from api.rest.answers import answer, link_next
 from api.rest.bodies import read_json
-from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, documented
+from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.outcomes import committed_on, note, unconfirmed
-from api.rest.parameters import Cursor, Fresh, HistoryLimit, Limit, Name, Since, only, read_cursor, write_cursor
+from api.rest.parameters import Cursor, Fresh, HistoryLimit, Limit, Name, Since, read_cursor, write_cursor
+from api.rest.router import RestRouter
 from api.rest.schemas.access import (
     AccessChange,
     AccessChanged,
@@ -112,76 +113,20 @@ class AccessRoutes:
         self._service = service
         self._config = config
         self._listing = asyncio.Semaphore(LISTS_MAX)
-        self.router = APIRouter(tags=["access"], route_class=TaggedRoute)
-        nothing = [Depends(only())]
-        add = self.router.add_api_route
-        add(
-            "/whoami",
-            self.whoami,
-            methods=["GET"],
-            operation_id="whoAmI",
-            dependencies=nothing,
-            responses=documented({200: WhoAmI}, READ_PROBLEMS),
-        )
-        add(
-            "/access",
-            self.show,
-            methods=["GET"],
-            operation_id="listAccess",
-            dependencies=[Depends(only("cursor", "limit"))],
-            responses=documented({200: AccessPage}, READ_PROBLEMS, headers={200: ("Link",)}),
-        )
-        add(
-            "/access/log",
-            self.log,
-            methods=["GET"],
-            operation_id="readAccessLog",
-            dependencies=[Depends(only("account", "since", "limit"))],
-            responses=documented({200: AccessLog}, ("bad-name", *FRESHNESS_PROBLEMS), headers={200: ("Link",)}),
-        )
-        add(
-            "/access",
-            self.change,
-            methods=["PATCH"],
-            operation_id="changeAccess",
-            dependencies=nothing,
-            openapi_extra=body_of(PATCH_BODY),
-            responses=documented(
-                {200: AccessChanged, 202: Unsettled},
-                ("bad-name", "bad-record", "repository-absent", *BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS),
-                headers={202: ("Location",)},
-            ),
-        )
-        add(
-            "/tokens",
-            self.create_token,
-            methods=["POST"],
-            operation_id="createToken",
-            status_code=201,
-            dependencies=nothing,
-            openapi_extra=body_of(TOKEN_BODY),
-            responses=documented(
-                {201: TokenMade, 202: Unsettled},
-                (
-                    "bad-name",
-                    "bad-record",
-                    "repository-absent",
-                    "token-exists",
-                    *BODY_PROBLEMS,
-                    *READ_PROBLEMS,
-                    *WRITE_PROBLEMS,
-                ),
-                headers={202: ("Location",)},
-            ),
-        )
-        add(
-            "/repos/{owner}/{repo}/access",
-            self.of_repository,
-            methods=["GET"],
-            operation_id="showRepositoryAccess",
-            dependencies=nothing,
-            responses=documented({200: RepositoryAccess}, ("bad-name", "repository-absent", *READ_PROBLEMS)),
-        )
+        self.router = RestRouter(tags=["access"], route_class=TaggedRoute)
+        add, link = self.router.add, {200: ("Link",)}
+        refusals, writing = ("bad-name", "bad-record", "repository-absent"), (*BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS)
+        page = documented({200: AccessPage}, READ_PROBLEMS, headers=link)
+        log_page = documented({200: AccessLog}, ("bad-name", *FRESHNESS_PROBLEMS), headers=link)
+        changed = documented({200: AccessChanged, 202: Unsettled}, (*refusals, *writing))
+        token = documented({201: TokenMade, 202: Unsettled}, (*refusals, "token-exists", *writing))
+        rights = documented({200: RepositoryAccess}, ("bad-name", "repository-absent", *READ_PROBLEMS))
+        add("GET", "/whoami", self.whoami, "whoAmI", documented({200: WhoAmI}, READ_PROBLEMS))
+        add("GET", "/access", self.show, "listAccess", page, query=["cursor", "limit"])
+        add("GET", "/access/log", self.log, "readAccessLog", log_page, query=["account", "since", "limit"])
+        add("PATCH", "/access", self.change, "changeAccess", changed, body=PATCH_BODY)
+        add("POST", "/tokens", self.create_token, "createToken", token, body=TOKEN_BODY)
+        add("GET", "/repos/{owner}/{repo}/access", self.of_repository, "showRepositoryAccess", rights)
 
     async def whoami(self, request: Request) -> Response:
         """Show the caller's identity, and the highest permission that the caller's token allows."""

@@ -3,14 +3,14 @@
 from typing import Annotated, Literal
 
 import msgspec
-from fastapi import APIRouter, Depends, Path, Request, Response
+from fastapi import Path, Request, Response
 
 from api.authorization import by
 from api.rest.access import changed_answer, not_committed
 from api.rest.answers import answer
 from api.rest.bodies import read_json
-from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, documented
-from api.rest.parameters import only
+from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
+from api.rest.router import RestRouter
 from api.rest.schemas.access import AccessChanged
 from api.rest.schemas.common import at
 from api.rest.schemas.hooks import HookList, HookMade, HookShown, HookTested
@@ -58,36 +58,27 @@ class HookRoutes:
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
-        self.router = APIRouter(tags=["hooks"], route_class=TaggedRoute, dependencies=[Depends(only())])
-        named, unsettled = ("bad-name", "hook-absent", "no-such-path", *READ_PROBLEMS), {202: ("Location",)}
+        self.router = RestRouter(tags=["hooks"], route_class=TaggedRoute)
+        named = ("bad-name", "hook-absent", "no-such-path", *READ_PROBLEMS)
         refused = ("bad-name", "bad-record", "hook-exists", "repository-absent", *BODY_PROBLEMS, *READ_PROBLEMS)
-        add = self.router.add_api_route
+        add = self.router.add
+        add("GET", "/hooks", self.show, "listHooks", documented({200: HookList}, READ_PROBLEMS))
         add(
-            "/hooks", self.show, methods=["GET"], operation_id="listHooks", responses=documented({200: HookList}, READ_PROBLEMS)
-        )
-        add(
+            "POST",
             "/hooks",
             self.add,
-            methods=["POST"],
-            operation_id="addHook",
-            status_code=201,
-            openapi_extra=body_of(HOOK_BODY),
-            responses=documented({201: HookMade, 202: Unsettled}, (*refused, *WRITE_PROBLEMS), headers=unsettled),
+            "addHook",
+            documented({201: HookMade, 202: Unsettled}, (*refused, *WRITE_PROBLEMS)),
+            body=HOOK_BODY,
         )
         add(
+            "DELETE",
             "/hooks/{hook}",
             self.remove,
-            methods=["DELETE"],
-            operation_id="removeHook",
-            responses=documented({200: AccessChanged, 202: Unsettled}, (*named, *WRITE_PROBLEMS), headers=unsettled),
+            "removeHook",
+            documented({200: AccessChanged, 202: Unsettled}, (*named, *WRITE_PROBLEMS)),
         )
-        add(
-            "/hooks/{hook}/test",
-            self.test,
-            methods=["POST"],
-            operation_id="testHook",
-            responses=documented({200: HookTested}, named),
-        )
+        add("POST", "/hooks/{hook}/test", self.test, "testHook", documented({200: HookTested}, named))
 
     async def show(self, request: Request) -> Response:
         """List the caller's hooks with their delivery status. Cluster admins see all hooks."""

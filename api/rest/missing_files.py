@@ -2,13 +2,14 @@
 
 from bisect import bisect_right
 
-from fastapi import APIRouter, Depends, Request, Response
+from fastapi import Request, Response
 from pydantic import BaseModel, Field
 
 from api.authorization import client_of
 from api.rest.answers import answer, link_next
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
-from api.rest.parameters import Cursor, Fresh, Limit, Name, only, read_cursor, write_cursor
+from api.rest.parameters import Cursor, Fresh, Limit, Name, read_cursor, write_cursor
+from api.rest.router import RestRouter
 from api.rest.schemas.common import DIGEST, example
 from api.rest.tagged import TaggedRoute
 from node.facade import Service
@@ -46,16 +47,16 @@ class MissingFilePage(BaseModel):
 class MissingFileRoutes:
     def __init__(self, service: Service) -> None:
         self._service = service
-        self.router = APIRouter(tags=["repositories"], route_class=TaggedRoute)
-        self.router.add_api_route(
+        self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
+        self.router.add(
+            "GET",
             "/repos/{owner}/{repo}/missing-files",
             self.list_missing_files,
-            methods=["GET"],
-            operation_id="listMissingFiles",
-            dependencies=[Depends(only("cursor", "limit"))],
-            responses=documented(
+            "listMissingFiles",
+            documented(
                 {200: MissingFilePage}, ("bad-name", "repository-absent", *FRESHNESS_PROBLEMS), headers={200: ("Link",)}
             ),
+            query=["cursor", "limit"],
         )
 
     async def list_missing_files(

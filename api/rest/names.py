@@ -3,14 +3,15 @@
 from typing import Annotated, Any
 
 import msgspec
-from fastapi import APIRouter, Depends, Request, Response
+from fastapi import Request, Response
 
 from api.authorization import by
 from api.rest.answers import answer, link_next
 from api.rest.bodies import read_json
-from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, documented
+from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.outcomes import note, unconfirmed
-from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, Cursor, Limit, Name, Owner, only, read_cursor, write_cursor
+from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, Cursor, Limit, Name, Owner, read_cursor, write_cursor
+from api.rest.router import RestRouter
 from api.rest.schemas.common import at
 from api.rest.schemas.names import Named, Trashed, TrashPage, TrashSettings
 from api.rest.schemas.outcomes import Unsettled
@@ -40,7 +41,7 @@ class _Settings(msgspec.Struct, forbid_unknown_fields=True):
 def _body(title: str, required: dict[str, Any], **properties: Any) -> dict[str, Any]:
     """Describes a request body for OpenAPI. ``required`` maps each required field to an example value."""
     shape = {"title": title, "type": "object", "additionalProperties": False}
-    return body_of({**shape, "required": list(required), "properties": properties, "example": required})
+    return {**shape, "required": list(required), "properties": properties, "example": required}
 
 
 _TO = {"type": "string", "pattern": REPO_ID_PATTERN, "not": REPO_ID_NOT, "maxLength": 129, "description": "The new name."}
@@ -54,27 +55,17 @@ class NameRoutes:
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
-        self.router = APIRouter(tags=["repositories"], route_class=TaggedRoute)
+        self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
         writing = ("upgrade-blocked", *BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS)
         naming = ("bad-name", "bad-record", "repository-absent", "repository-exists", "quota-exceeded", *writing)
-        named = documented({200: Named, 202: Unsettled}, naming, headers={202: ("Location",)})
+        named = documented({200: Named, 202: Unsettled}, naming)
         page = documented({200: TrashPage}, READ_PROBLEMS, headers={200: ("Link",)})
-        for method, path, endpoint, operation, body, responses in (
-            ("POST", "/repos/{owner}/{repo}/rename", self.rename, "renameRepository", RENAME_BODY, named),
-            ("GET", TRASH, self.trash, "listTrash", None, page),
-            ("PATCH", TRASH, self.configure, "editTrash", SETTINGS_BODY, documented({200: TrashSettings}, writing)),
-            ("POST", TRASH + "/{owner}/{repo}/undelete", self.undelete, "undeleteRepository", UNDELETE_BODY, named),
-            ("DELETE", TRASH + "/{owner}/{repo}", self.purge, "purgeRepository", None, named),
-        ):
-            self.router.add_api_route(
-                path,
-                endpoint,
-                methods=[method],
-                operation_id=operation,
-                dependencies=[Depends(only("cursor", "limit", "owner") if method == "GET" else only())],
-                openapi_extra=body,
-                responses=responses,
-            )
+        add = self.router.add
+        add("POST", "/repos/{owner}/{repo}/rename", self.rename, "renameRepository", named, body=RENAME_BODY)
+        add("GET", TRASH, self.trash, "listTrash", page, query=["cursor", "limit", "owner"])
+        add("PATCH", TRASH, self.configure, "editTrash", documented({200: TrashSettings}, writing), body=SETTINGS_BODY)
+        add("POST", TRASH + "/{owner}/{repo}/undelete", self.undelete, "undeleteRepository", named, body=UNDELETE_BODY)
+        add("DELETE", TRASH + "/{owner}/{repo}", self.purge, "purgeRepository", named)
 
     async def rename(self, request: Request, name: Name) -> Response:
         """Rename a repository, or transfer it to another owner. The old name keeps working until it is reused."""

@@ -14,11 +14,9 @@ from pydantic import BaseModel
 
 from api.etags import REVALIDATE
 from api.problems import CONTENT_TYPE, KINDS
-from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN
 from api.rest.schemas.common import DIGEST, TXN
-from api.rest.schemas.outcomes import CommittedChange, NodeVote
+from api.rest.schemas.outcomes import CommittedChange, NodeVote, Unsettled
 from api.rest.schemas.problems import ProblemDocument
-from node.protocol.model.object_format import ObjectFormat
 
 COMMON_PROBLEMS: tuple[str, ...] = ("bad-framing", "not-acceptable", "request-timeout", "target-too-long", "invalid-request")
 COMMON_PROBLEMS += ("wrong-host", "headers-too-large", "internal-error", "busy")
@@ -64,10 +62,11 @@ def documented(
     *,
     headers: Mapping[int, tuple[str, ...]] | None = None,
 ) -> Responses:
-    """Builds FastAPI's ``responses``: the models and problems by status, with one example for each problem type."""
+    """Builds FastAPI's ``responses``: the models and problems by status, with one example for each problem type. An
+    ``Unsettled`` response always has a ``Location``."""
     found: Responses = {}
     for status, model in models.items():
-        named = ("X-Request-Id", *(headers or {}).get(status, ()))
+        named = ("X-Request-Id", *(headers or {}).get(status, ()), *(["Location"] if model is Unsettled else []))
         found[status] = {
             "model": model,
             "description": (model.__doc__ or "").strip(),
@@ -104,50 +103,6 @@ def with_etag(responses: Responses) -> Responses:
     headers = responses[200]["headers"] | {name: _header(name) for name in ("ETag", "Cache-Control")}
     unchanged = {"description": "The body matches If-None-Match.", "headers": headers}
     return {**responses, 200: {**responses[200], "headers": headers}, 304: unchanged}
-
-
-def body_of(schema: Mapping[str, Any]) -> dict[str, Any]:
-    """Describes a request body for OpenAPI. FastAPI cannot infer the schema, because msgspec decodes the body."""
-    return {"requestBody": {"required": True, "content": {"application/json": {"schema": schema}}}}
-
-
-def create_body() -> dict[str, Any]:
-    """The request body of ``POST /repos``."""
-    schema = {
-        "title": "CreateRepository",
-        "type": "object",
-        "additionalProperties": False,
-        "required": ["repo_id"],
-        "properties": {
-            "repo_id": {
-                "type": "string",
-                "pattern": REPO_ID_PATTERN,
-                "not": REPO_ID_NOT,
-                "maxLength": 129,
-                "description": "owner/name. Each is a letter or digit and up to 63 letters, digits, '.', '_' or '-', without "
-                "'..', and not ending in .git, .lock or a dot. From cluster level 2, the name may also begin with '.' or '_'. "
-                "Names are case-insensitive.",
-            },
-            "head": {
-                "anyOf": [{"type": "string", "pattern": "^refs/heads/.", "maxLength": 1024}, {"type": "null"}],
-                "description": "The default branch. If omitted, it is refs/heads/main.",
-            },
-            "object_format": {
-                "anyOf": [{"type": "string", "enum": [each.value for each in ObjectFormat]}, {"type": "null"}],
-                "description": "The hash function that names its objects. If omitted, the first push decides. sha256 needs "
-                "cluster level 3.",
-            },
-            "from": {
-                "anyOf": [
-                    {"type": "string", "pattern": REPO_ID_PATTERN, "not": REPO_ID_NOT, "maxLength": 129},
-                    {"type": "null"},
-                ],
-                "description": "The repository to fork, on which the caller needs write. Cannot be combined with head.",
-            },
-        },
-        "example": {"repo_id": "alice/project"},
-    }
-    return body_of(schema)
 
 
 def example_of(model: type[BaseModel]) -> Any:

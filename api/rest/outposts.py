@@ -6,14 +6,15 @@ from collections.abc import Sequence
 from typing import Annotated, get_args
 
 import msgspec
-from fastapi import APIRouter, Depends, Path, Query, Request, Response
+from fastapi import Path, Query, Request, Response
 
 from api.authorization import by, client_of
 from api.freshness import position_headers
 from api.rest.answers import answer, link_next
 from api.rest.bodies import read_json
-from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, documented
-from api.rest.parameters import Cursor, Fresh, Limit, Name, only, read_cursor, write_cursor
+from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
+from api.rest.parameters import Cursor, Fresh, Limit, Name, read_cursor, write_cursor
+from api.rest.router import RestRouter
 from api.rest.schemas.outposts import Conflict, ConflictPage, OutpostInfo, OutpostPage
 from api.rest.tagged import TaggedRoute
 from node.catalog.node_edits import REGION_PATTERN
@@ -37,68 +38,35 @@ class _Settings(msgspec.Struct, forbid_unknown_fields=True):
     policy: Policy | msgspec.UnsetType = msgspec.UNSET
 
 
-SETTINGS_BODY = body_of(
-    {
-        "title": "EditOutpost",
-        "type": "object",
-        "additionalProperties": False,
-        "properties": {
-            "writes": {"enum": list(get_args(Writes)), "description": "When it accepts pushes. Initially cut-off."},
-            "policy": {"enum": list(get_args(Policy)), "description": "How conflicts are decided. Initially keep-both."},
-        },
-        "example": {"writes": "always", "policy": "keep-both"},
-    }
-)
+SETTINGS_BODY = {
+    "title": "EditOutpost",
+    "type": "object",
+    "additionalProperties": False,
+    "properties": {
+        "writes": {"enum": list(get_args(Writes)), "description": "When it accepts pushes. Initially cut-off."},
+        "policy": {"enum": list(get_args(Policy)), "description": "How conflicts are decided. Initially keep-both."},
+    },
+    "example": {"writes": "always", "policy": "keep-both"},
+}
 
 
 class OutpostRoutes:
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
-        self.router = APIRouter(tags=["repositories"], route_class=TaggedRoute)
+        self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
         reading = ("bad-name", "no-such-path", "repository-absent", *READ_PROBLEMS)
         writing = ("bad-record", "upgrade-blocked", *reading, *WRITE_PROBLEMS)
         one, paged, link = f"{_ONE}/outposts/{{region}}", ("cursor", "limit"), {200: ("Link",)}
-        for method, path, endpoint, operation, query, body, responses in (
-            ("GET", f"{_ONE}/outposts", self.index, "listOutposts", (), None, documented({200: OutpostPage}, reading)),
-            (
-                "PUT",
-                one,
-                self.configure,
-                "editOutpost",
-                (),
-                SETTINGS_BODY,
-                documented({200: OutpostPage}, (*writing, *BODY_PROBLEMS)),
-            ),
-            ("DELETE", one, self.remove, "removeOutpost", ("accept_loss",), None, documented({200: OutpostPage}, writing)),
-            (
-                "GET",
-                f"{_ONE}/conflicts",
-                self.conflicts,
-                "listConflicts",
-                paged,
-                None,
-                documented({200: ConflictPage}, reading, headers=link),
-            ),
-            (
-                "GET",
-                "/-/outposts",
-                self.everywhere,
-                "listAllOutposts",
-                paged,
-                None,
-                documented({200: OutpostPage}, READ_PROBLEMS, headers=link),
-            ),
-        ):
-            self.router.add_api_route(
-                path,
-                endpoint,
-                methods=[method],
-                operation_id=operation,
-                dependencies=[Depends(only(*query))],
-                openapi_extra=body,
-                responses=responses,
-            )
+        edited = documented({200: OutpostPage}, (*writing, *BODY_PROBLEMS))
+        conflicts = documented({200: ConflictPage}, reading, headers=link)
+        everywhere = documented({200: OutpostPage}, READ_PROBLEMS, headers=link)
+        add = self.router.add
+        add("GET", f"{_ONE}/outposts", self.index, "listOutposts", documented({200: OutpostPage}, reading))
+        add("PUT", one, self.configure, "editOutpost", edited, body=SETTINGS_BODY)
+        add("DELETE", one, self.remove, "removeOutpost", documented({200: OutpostPage}, writing), query=["accept_loss"])
+        add("GET", f"{_ONE}/conflicts", self.conflicts, "listConflicts", conflicts, query=paged)
+        add("GET", "/-/outposts", self.everywhere, "listAllOutposts", everywhere, query=paged)
 
     async def index(self, name: Name) -> Response:
         """List a repository's outposts, as known to this node. This works even while the node is cut off."""

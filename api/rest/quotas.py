@@ -2,13 +2,14 @@
 
 from typing import Annotated
 
-from fastapi import APIRouter, Depends, Path, Request, Response
+from fastapi import Path, Request, Response
 from pydantic import BaseModel, Field
 
 from api.authorization import by
 from api.rest.answers import answer
 from api.rest.openapi import READ_PROBLEMS, documented
-from api.rest.parameters import Name, only
+from api.rest.parameters import Name
+from api.rest.router import RestRouter
 from api.rest.schemas.common import example
 from api.rest.tagged import TaggedRoute
 from node.access.rules import Right
@@ -31,17 +32,11 @@ class Quota(BaseModel):
 class QuotaRoutes:
     def __init__(self, service: Service) -> None:
         self._service = service
-        self.router = APIRouter(tags=["access"], route_class=TaggedRoute, dependencies=[Depends(only())])
+        self.router = RestRouter(tags=["access"], route_class=TaggedRoute)
         responses = documented({200: Quota}, ("bad-name", "no-such-path", "repository-absent", *READ_PROBLEMS))
-        add = self.router.add_api_route
-        add(
-            "/repos/{owner}/{repo}/quota",
-            self.of_repository,
-            methods=["GET"],
-            operation_id="showRepositoryQuota",
-            responses=responses,
-        )
-        add("/-/quotas/{owner}", self.of_owner, methods=["GET"], operation_id="showOwnerQuota", responses=responses)
+        add = self.router.add
+        add("GET", "/repos/{owner}/{repo}/quota", self.of_repository, "showRepositoryQuota", responses)
+        add("GET", "/-/quotas/{owner}", self.of_owner, "showOwnerQuota", responses)
 
     async def of_repository(self, name: Name) -> Response:
         """The usage and quota of a repository. The repository also counts toward its owner's quota."""

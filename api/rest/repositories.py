@@ -8,7 +8,8 @@ import asyncio
 from dataclasses import replace
 from typing import Annotated, Literal
 
-from fastapi import APIRouter, Depends, Query, Request, Response
+from fastapi import Query, Request, Response
+from pydantic import BaseModel
 
 from api.authorization import by, client_of, is_admin, visitor
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, Freshness, position_headers
@@ -18,9 +19,18 @@ from api.rest.answers import answer, link_next, read_headers
 from api.rest.bodies import read_json
 from api.rest.histories import history_page
 from api.rest.idempotency import Content, KeyMemory, check_outcome
-from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, create_body, documented
+from api.rest.openapi import (
+    BODY_PROBLEMS,
+    FRESHNESS_PROBLEMS,
+    READ_PROBLEMS,
+    WRITE_PROBLEMS,
+    Responses,
+    documented,
+)
 from api.rest.outcomes import committed, note, unconfirmed
 from api.rest.parameters import (
+    REPO_ID_NOT,
+    REPO_ID_PATTERN,
     Cursor,
     Fresh,
     HistoryLimit,
@@ -30,11 +40,11 @@ from api.rest.parameters import (
     Owner,
     Since,
     key_of,
-    only,
     read_cursor,
     write_cursor,
 )
 from api.rest.ref_pages import RefPages
+from api.rest.router import RestRouter
 from api.rest.schemas.common import at
 from api.rest.schemas.history import HistoryAnswer
 from api.rest.schemas.outcomes import Created, Deleted, Edited, Marked, Parent, Unsettled
@@ -75,6 +85,41 @@ LISTS_MAX = 4
 
 Permanent = Annotated[Literal["true", "false"], Query(description="Bypass the trash.")]
 
+CREATE_BODY = {
+    "title": "CreateRepository",
+    "type": "object",
+    "additionalProperties": False,
+    "required": ["repo_id"],
+    "properties": {
+        "repo_id": {
+            "type": "string",
+            "pattern": REPO_ID_PATTERN,
+            "not": REPO_ID_NOT,
+            "maxLength": 129,
+            "description": "owner/name. Each is a letter or digit and up to 63 letters, digits, '.', '_' or '-', without "
+            "'..', and not ending in .git, .lock or a dot. From cluster level 2, the name may also begin with '.' or '_'. "
+            "Names are case-insensitive.",
+        },
+        "head": {
+            "anyOf": [{"type": "string", "pattern": "^refs/heads/.", "maxLength": 1024}, {"type": "null"}],
+            "description": "The default branch. If omitted, it is refs/heads/main.",
+        },
+        "object_format": {
+            "anyOf": [{"type": "string", "enum": [each.value for each in ObjectFormat]}, {"type": "null"}],
+            "description": "The hash function that names its objects. If omitted, the first push decides. sha256 needs "
+            "cluster level 3.",
+        },
+        "from": {
+            "anyOf": [
+                {"type": "string", "pattern": REPO_ID_PATTERN, "not": REPO_ID_NOT, "maxLength": 129},
+                {"type": "null"},
+            ],
+            "description": "The repository to fork, on which the caller needs write. Cannot be combined with head.",
+        },
+    },
+    "example": {"repo_id": "alice/project"},
+}
+
 EDIT_BODY = {
     "title": "EditRepository",
     "type": "object",
@@ -104,102 +149,35 @@ class RepositoryRoutes:
         self._keys = KeyMemory()
         self._listing = asyncio.Semaphore(LISTS_MAX)
         self._ref_pages = RefPages()
-        self.router = APIRouter(tags=["repositories"], route_class=TaggedRoute)
+        self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
         self._add_routes()
 
     def _add_routes(self) -> None:
-        add, one = self.router.add_api_route, "/repos/{owner}/{repo}"
-        nothing = [Depends(only())]
-        versions = (VERSION_HEADER, DIGEST_HEADER, CONSISTENCY_HEADER)
-        add(
-            "/repos",
-            self.create,
-            methods=["POST"],
-            operation_id="createRepository",
-            status_code=201,
-            dependencies=nothing,
-            openapi_extra=create_body(),
-            responses=documented(
-                {201: Created, 202: Unsettled},
-                (
-                    "bad-name",
-                    "repository-exists",
-                    "repository-absent",
-                    "repository-incomplete",
-                    "quota-exceeded",
-                    "read-unavailable",
-                    *BODY_PROBLEMS,
-                    *WRITE_PROBLEMS,
-                ),
-                headers={202: ("Location",), 201: (VERSION_HEADER, DIGEST_HEADER)},
-            ),
-        )
-        add(
-            "/repos",
-            self.index,
-            methods=["GET"],
-            operation_id="listRepositories",
-            dependencies=[Depends(only("cursor", "limit", "owner"))],
-            responses=documented({200: RepositoryPage}, READ_PROBLEMS, headers={200: (CONSISTENCY_HEADER, "Link")}),
-        )
-        add(
-            one,
-            self.delete,
-            methods=["DELETE"],
-            operation_id="deleteRepository",
-            dependencies=[Depends(only("permanent"))],
-            responses=documented(
-                {200: Deleted, 202: Unsettled},
-                ("bad-name", "repository-absent", "key-reused", *WRITE_PROBLEMS),
-                headers={202: ("Location",), 200: (VERSION_HEADER, DIGEST_HEADER)},
-            ),
-        )
-        add(
-            one,
-            self.edit,
-            methods=["PATCH"],
-            operation_id="editRepository",
-            dependencies=nothing,
-            openapi_extra=body_of(EDIT_BODY),
-            responses=documented(
-                {200: Edited, 202: Unsettled},
-                ("bad-name", "repository-absent", *BODY_PROBLEMS, *WRITE_PROBLEMS),
-                headers={202: ("Location",), 200: (VERSION_HEADER, DIGEST_HEADER)},
-            ),
-        )
-        add(
-            f"{one}/sweep",
-            self.sweep,
-            methods=["POST"],
-            operation_id="sweepRepository",
-            dependencies=nothing,
-            openapi_extra=body_of(SWEEP_BODY),
-            responses=documented(
-                {200: Marked, 202: Unsettled},
-                ("bad-name", "repository-absent", "read-unavailable", *BODY_PROBLEMS, *WRITE_PROBLEMS),
-                headers={202: ("Location",), 200: (VERSION_HEADER, DIGEST_HEADER)},
-            ),
-        )
-        for path, endpoint, name, model, dependencies in (
-            (one, self.show, "showRepository", Repository, nothing),
-            (f"{one}/refs", self.refs, "listRefs", RefPage, [Depends(only("cursor", "limit", "incomplete"))]),
-            (f"{one}/replicas", self.replicas, "listReplicas", Replicas, nothing),
-            (f"{one}/sweep", self.swept, "showSweep", SweepState, nothing),
-            (f"{one}/history", self.history, "listHistory", HistoryAnswer, [Depends(only("since", "limit"))]),
-        ):
-            refusals = ("repository-incomplete",) if model is RefPage else ()
-            add(
-                path,
-                endpoint,
-                methods=["GET"],
-                operation_id=name,
-                dependencies=dependencies,
-                responses=documented(
-                    {200: model},
-                    ("bad-name", "repository-absent", *refusals, *FRESHNESS_PROBLEMS),
-                    headers={200: (*versions, "Link")},
-                ),
-            )
+        add, one = self.router.add, "/repos/{owner}/{repo}"
+        absent, position = ("bad-name", "repository-absent"), (VERSION_HEADER, DIGEST_HEADER)
+
+        def write(model: type[BaseModel], *problems: str, status: int = 200) -> Responses:
+            return documented({status: model, 202: Unsettled}, (*problems, *WRITE_PROBLEMS), headers={status: position})
+
+        def read(model: type[BaseModel], *problems: str) -> Responses:
+            headers = {200: (*position, CONSISTENCY_HEADER, "Link")}
+            return documented({200: model}, (*absent, *problems, *FRESHNESS_PROBLEMS), headers=headers)
+
+        refusals = "bad-name", "repository-exists", "repository-absent", "repository-incomplete", "quota-exceeded"
+        created = write(Created, *refusals, "read-unavailable", *BODY_PROBLEMS, status=201)
+        page = documented({200: RepositoryPage}, READ_PROBLEMS, headers={200: (CONSISTENCY_HEADER, "Link")})
+        marked = write(Marked, *absent, "read-unavailable", *BODY_PROBLEMS)
+        refs = read(RefPage, "repository-incomplete")
+        add("POST", "/repos", self.create, "createRepository", created, body=CREATE_BODY)
+        add("GET", "/repos", self.index, "listRepositories", page, query=["cursor", "limit", "owner"])
+        add("DELETE", one, self.delete, "deleteRepository", write(Deleted, *absent, "key-reused"), query=["permanent"])
+        add("PATCH", one, self.edit, "editRepository", write(Edited, *absent, *BODY_PROBLEMS), body=EDIT_BODY)
+        add("POST", f"{one}/sweep", self.sweep, "sweepRepository", marked, body=SWEEP_BODY)
+        add("GET", one, self.show, "showRepository", read(Repository))
+        add("GET", f"{one}/refs", self.refs, "listRefs", refs, query=["cursor", "limit", "incomplete"])
+        add("GET", f"{one}/replicas", self.replicas, "listReplicas", read(Replicas))
+        add("GET", f"{one}/sweep", self.swept, "showSweep", read(SweepState))
+        add("GET", f"{one}/history", self.history, "listHistory", read(HistoryAnswer), query=["since", "limit"])
 
     # ------------------------------------------------------------ writes
 

@@ -2,11 +2,11 @@
 
 from urllib.parse import urlsplit
 
-from fastapi import APIRouter, Depends, Request, Response
+from fastapi import Request, Response
 
 from api.rest.answers import answer
 from api.rest.openapi import COMMON_PROBLEMS, documented
-from api.rest.parameters import only
+from api.rest.router import RestRouter
 from api.rest.schemas.nodes import Ssh
 from node.access.ssh_keys import fingerprint_of_line
 from node.config import Config
@@ -19,12 +19,10 @@ class SshRoutes:
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
-        self.router = APIRouter(tags=["health"])
+        self.router = RestRouter(tags=["health"])
         responses = documented({200: Ssh}, COMMON_PROBLEMS)
         responses[200]["content"]["text/plain"] = {"schema": {"type": "string"}}
-        self.router.add_api_route(
-            PATH, self.host_keys, methods=["GET"], operation_id="hostKeys", dependencies=[Depends(only())], responses=responses
-        )
+        self.router.add("GET", PATH, self.host_keys, "hostKeys", responses)
 
     async def host_keys(self, request: Request) -> Response:
         """List the host keys as `known_hosts` lines. The response is text with fingerprints, unless `Accept` asks for JSON."""

@@ -3,14 +3,15 @@
 from dataclasses import replace
 from typing import Annotated
 
-from fastapi import APIRouter, Depends, Path, Query, Request, Response
+from fastapi import Path, Query, Request, Response
 
 from api.authorization import by, is_admin
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, VERSION_MAX, position_headers
 from api.problems import problem
 from api.rest.answers import answer
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
-from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, TXN_PATTERN, only
+from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, TXN_PATTERN
+from api.rest.router import RestRouter
 from api.rest.schemas.common import at
 from api.rest.schemas.history import Rejection, TransactionState
 from api.rest.schemas.outcomes import TimedVote
@@ -42,18 +43,18 @@ BaseQuery = Annotated[
 class TransactionRoutes:
     def __init__(self, service: Service) -> None:
         self._service = service
-        self.router = APIRouter(tags=["transactions"], route_class=TaggedRoute)
-        self.router.add_api_route(
+        self.router = RestRouter(tags=["transactions"], route_class=TaggedRoute)
+        self.router.add(
+            "GET",
             "/transactions/{transaction_id}",
             self.show,
-            methods=["GET"],
-            operation_id="showTransaction",
-            dependencies=[Depends(only("repo", "base"))],
-            responses=documented(
+            "showTransaction",
+            documented(
                 {200: TransactionState},
                 ("bad-name", "invalid-request", "transaction-absent", *FRESHNESS_PROBLEMS),
                 headers={200: (CONSISTENCY_HEADER, VERSION_HEADER, DIGEST_HEADER)},
             ),
+            query=["repo", "base"],
         )
 
     async def show(self, request: Request, transaction_id: TxnPath, repo: RepoQuery = None, base: BaseQuery = None) -> Response:

@@ -3,7 +3,7 @@
 import asyncio
 from typing import Annotated
 
-from fastapi import APIRouter, Depends, Query, Request, Response
+from fastapi import Query, Request, Response
 
 from api.authorization import by, client_of
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, VERSION_MAX, position_headers
@@ -11,9 +11,10 @@ from api.git.exchange import take_txn
 from api.problems import problem
 from api.rest.answers import answer, link_next, read_headers
 from api.rest.bodies import read_json
-from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, WRITE_PROBLEMS, body_of, documented
+from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.outcomes import committed, note, unconfirmed
-from api.rest.parameters import Fresh, Limit, Name, only
+from api.rest.parameters import Fresh, Limit, Name
+from api.rest.router import RestRouter
 from api.rest.schemas.outcomes import Unsettled
 from api.rest.schemas.undo import RESTORE_BODY, RefChange, Reflog, RefRestored, RestoreRef
 from api.rest.tagged import TaggedRoute
@@ -34,31 +35,30 @@ class UndoRoutes:
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
-        self.router = APIRouter(tags=["repositories"], route_class=TaggedRoute)
-        self.router.add_api_route(
+        self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
+        self.router.add(
+            "GET",
             "/repos/{owner}/{repo}/reflog",
             self.reflog,
-            methods=["GET"],
-            operation_id="listReflog",
-            dependencies=[Depends(only("ref", "until", "limit"))],
-            responses=documented(
+            "listReflog",
+            documented(
                 {200: Reflog},
                 ("bad-name", "repository-absent", *FRESHNESS_PROBLEMS),
                 headers={200: (VERSION_HEADER, DIGEST_HEADER, CONSISTENCY_HEADER, "Link")},
             ),
+            query=["ref", "until", "limit"],
         )
-        self.router.add_api_route(
+        self.router.add(
+            "POST",
             "/repos/{owner}/{repo}/restore-ref",
             self.restore,
-            methods=["POST"],
-            operation_id="restoreRef",
-            dependencies=[Depends(only())],
-            openapi_extra=body_of(RESTORE_BODY),
-            responses=documented(
+            "restoreRef",
+            documented(
                 {200: RefRestored, 202: Unsettled},
                 ("bad-name", "repository-absent", "ref-not-restored", "read-unavailable", *BODY_PROBLEMS, *WRITE_PROBLEMS),
-                headers={202: ("Location",), 200: (VERSION_HEADER, DIGEST_HEADER)},
+                headers={200: (VERSION_HEADER, DIGEST_HEADER)},
             ),
+            body=RESTORE_BODY,
         )
 
     async def reflog(

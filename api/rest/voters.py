@@ -1,11 +1,12 @@
 """``GET /repos/{owner}/{repo}/voters``: which nodes store a repository. Any node can answer without forwarding."""
 
-from fastapi import APIRouter, Depends, Response
+from fastapi import Response
 from pydantic import BaseModel, Field
 
 from api.rest.answers import answer
 from api.rest.openapi import READ_PROBLEMS, documented
-from api.rest.parameters import Name, only
+from api.rest.parameters import Name
+from api.rest.router import RestRouter
 from api.rest.schemas.common import example
 from api.rest.tagged import TaggedRoute
 from node.facade import Service
@@ -39,14 +40,13 @@ class Voters(BaseModel):
 class VoterRoutes:
     def __init__(self, service: Service) -> None:
         self._service = service
-        self.router = APIRouter(tags=["repositories"], route_class=TaggedRoute)
-        self.router.add_api_route(
+        self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
+        self.router.add(
+            "GET",
             "/repos/{owner}/{repo}/voters",
             self.show,
-            methods=["GET"],
-            operation_id="showVoters",
-            dependencies=[Depends(only())],
-            responses=documented({200: Voters}, ("bad-name", "repository-absent", *READ_PROBLEMS)),
+            "showVoters",
+            documented({200: Voters}, ("bad-name", "repository-absent", *READ_PROBLEMS)),
         )
 
     async def show(self, name: Name) -> Response:

@@ -8,14 +8,14 @@ Other nodes are contacted only to check access rights, as for any request.
 from datetime import UTC, datetime
 from typing import Annotated, Literal
 
-from fastapi import APIRouter, Depends, Query, Request, Response
+from fastapi import Query, Request, Response
 
 from api.authorization import by, sees_all
 from api.git.problems import GIT_KINDS
 from api.problems import KINDS, problem
 from api.rest.answers import answer
 from api.rest.openapi import COMMON_PROBLEMS, documented
-from api.rest.parameters import only
+from api.rest.router import RestRouter
 from api.rest.schemas.nodes import Alive, Broker, Health, Peer, Ready, TimeBounds
 from api.rest.schemas.problems import ProblemKind
 from node.common.platform.machine import Sampler
@@ -30,40 +30,24 @@ class HealthRoutes:
     def __init__(self, service: Service, sampler: Sampler) -> None:
         self._service = service
         self._sampler = sampler
-        self.router = APIRouter(tags=["health"])
-        nothing = [Depends(only())]
-        add = self.router.add_api_route
+        self.router = RestRouter(tags=["health"])
+        add = self.router.add
+        add("GET", "/health", self.health, "health", documented({200: Health}, COMMON_PROBLEMS))
+        add("GET", "/livez", self.livez, "livez", documented({200: Alive}, COMMON_PROBLEMS))
         add(
-            "/health",
-            self.health,
-            methods=["GET"],
-            operation_id="health",
-            dependencies=nothing,
-            responses=documented({200: Health}, COMMON_PROBLEMS),
-        )
-        add(
-            "/livez",
-            self.livez,
-            methods=["GET"],
-            operation_id="livez",
-            dependencies=nothing,
-            responses=documented({200: Alive}, COMMON_PROBLEMS),
-        )
-        add(
+            "GET",
             "/readyz",
             self.readyz,
-            methods=["GET"],
-            operation_id="readyz",
-            dependencies=[Depends(only("role"))],
-            responses=documented({200: Ready}, ("not-ready", "access-unknown", *COMMON_PROBLEMS)),
+            "readyz",
+            documented({200: Ready}, ("not-ready", "access-unknown", *COMMON_PROBLEMS)),
+            query=["role"],
         )
         add(
+            "GET",
             "/problems/{slug}",
             self.explain,
-            methods=["GET"],
-            operation_id="explainProblem",
-            dependencies=nothing,
-            responses=documented({200: ProblemKind}, ("no-such-path", *COMMON_PROBLEMS)),
+            "explainProblem",
+            documented({200: ProblemKind}, ("no-such-path", *COMMON_PROBLEMS)),
         )
 
     async def health(self, request: Request) -> Response:

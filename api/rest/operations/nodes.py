@@ -6,14 +6,14 @@ from contextlib import contextmanager
 from typing import Annotated, Any, Literal, TypeVar
 
 import msgspec
-from fastapi import APIRouter, Depends, Path, Request, Response
+from fastapi import Path, Request, Response
 from pydantic import BaseModel
 
 from api.problems import problem
 from api.rest.answers import answer
 from api.rest.bodies import read_json
-from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, body_of, documented
-from api.rest.parameters import only
+from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, documented
+from api.rest.router import RestRouter
 from api.rest.schemas.common import at
 from api.rest.schemas.members import ListedNode, ListedNodes, NodeInvitation, NodeWelcome
 from node.access.records import RecordRefused
@@ -86,7 +86,7 @@ class NodeRoutes:
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
-        self.router = APIRouter(tags=["nodes"], dependencies=[Depends(only())])
+        self.router = RestRouter(tags=["nodes"])
         self._route("GET", PATH, "listNodes", self.show, {200: ListedNodes})
         self._route("POST", PATH, "addNode", self.add, {202: ListedNodes}, AddNode)
         self._route("PATCH", PATH, "setPlacement", self.set_placement, {200: ListedNodes}, SetPlacement)
@@ -104,23 +104,15 @@ class NodeRoutes:
         models: dict[int, type[BaseModel]],
         body: type | None = None,
     ) -> None:
-        slugs, extra = [*COMMON_PROBLEMS], None
+        slugs, schema = [*COMMON_PROBLEMS], None
         if method != "GET":
             slugs += ["node-absent", "node-change-refused", "bad-name", "read-unavailable"]
         if body is UpdateNode:
             slugs += ["address-not-recorded"]
         if body is not None:
             slugs += BODY_PROBLEMS
-            extra = body_of(msgspec.json.schema(body)["$defs"][body.__name__] | {"example": _EXAMPLES[body]})
-        self.router.add_api_route(
-            path,
-            handler,
-            methods=[method],
-            operation_id=operation,
-            status_code=min(models),
-            openapi_extra=extra,
-            responses=documented(models, slugs),
-        )
+            schema = msgspec.json.schema(body)["$defs"][body.__name__] | {"example": _EXAMPLES[body]}
+        self.router.add(method, path, handler, operation, documented(models, slugs), body=schema)
 
     async def show(self) -> Response:
         """List the members, each with its reported state and the progress of its repository moves."""

@@ -8,14 +8,15 @@ from dataclasses import asdict
 from typing import Literal
 
 import msgspec
-from fastapi import APIRouter, Depends, Request, Response
+from fastapi import Depends, Request, Response
 from pydantic import BaseModel, Field
 
 from api.problems import problem
 from api.rest.answers import answer
 from api.rest.bodies import read_json
-from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, body_of, documented
+from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, documented
 from api.rest.parameters import Name, only
+from api.rest.router import RestRouter
 from api.rest.schemas.common import example
 from node.catalog.repositories import State
 from node.config import Config
@@ -74,16 +75,15 @@ class RecoveryRoutes:
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
-        self.router = APIRouter(tags=["nodes"])
+        self.router = RestRouter(tags=["nodes"])
         problems = (*COMMON_PROBLEMS, *BODY_PROBLEMS, "bad-name", "repository-absent", "recovery-refused", "read-unavailable")
-        self.router.add_api_route(
+        self.router.add(
+            "POST",
             "/-/recover",
             self.recover,
-            methods=["POST"],
-            operation_id="recoverRepository",
-            dependencies=[Depends(only())],
-            openapi_extra=body_of(msgspec.json.schema(Recover)["$defs"]["Recover"] | {"example": {"repo_id": "alice/project"}}),
-            responses=documented({200: Recovered}, problems),
+            "recoverRepository",
+            documented({200: Recovered}, problems),
+            body=msgspec.json.schema(Recover)["$defs"]["Recover"] | {"example": {"repo_id": "alice/project"}},
         )
         for path, endpoint, parameters in (
             ("/-/stranded", self.stranded, ("after", "voter")),

@@ -3,13 +3,13 @@
 from typing import Annotated, Literal
 
 import msgspec
-from fastapi import APIRouter, Depends, Request, Response
+from fastapi import Request, Response
 
 from api.problems import problem
 from api.rest.answers import answer
 from api.rest.bodies import read_json
-from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, body_of, documented
-from api.rest.parameters import only
+from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, documented
+from api.rest.router import RestRouter
 from api.rest.schemas.upgrade import UpgradeMember, UpgradeStatus
 from node.config import Config
 from node.facade import Service
@@ -40,23 +40,17 @@ class UpgradeRoutes:
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
-        self.router = APIRouter(tags=["upgrade"], dependencies=[Depends(only())])
+        self.router = RestRouter(tags=["upgrade"])
         refusals = ("upgrade-blocked", "storage-failed", *BODY_PROBLEMS, *COMMON_PROBLEMS)
-        add = self.router.add_api_route
+        add = self.router.add
+        add("GET", PATH, self.status, "upgradeStatus", documented({200: UpgradeStatus}, COMMON_PROBLEMS))
         add(
-            PATH,
-            self.status,
-            methods=["GET"],
-            operation_id="upgradeStatus",
-            responses=documented({200: UpgradeStatus}, COMMON_PROBLEMS),
-        )
-        add(
+            "POST",
             f"{PATH}/finalize",
             self.finalize,
-            methods=["POST"],
-            operation_id="finalizeUpgrade",
-            openapi_extra=body_of(FINALIZE_BODY),
-            responses=documented({200: UpgradeStatus, 202: UpgradeStatus}, refusals),
+            "finalizeUpgrade",
+            documented({200: UpgradeStatus, 202: UpgradeStatus}, refusals),
+            body=FINALIZE_BODY,
         )
 
     async def status(self) -> Response:
