@@ -6,10 +6,10 @@ used for *another repository*. To detect such reuse, each node caches its recent
 catches client mistakes, but guarantees nothing.
 """
 
-from collections import OrderedDict
 from dataclasses import dataclass
 
 from api.problems import problem
+from node.common.bounded_dict import BoundedDict
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import RefName, RepoId
@@ -32,18 +32,15 @@ class KeyMemory:
     """Recently used keys; the oldest is forgotten first."""
 
     def __init__(self, keys_max: int = KEYS_MAX) -> None:
-        self._keys_max = keys_max
-        self._contents: OrderedDict[str, Content] = OrderedDict()
+        self._contents = BoundedDict[str, Content](keys_max)
 
     def check(self, key: str | None, content: Content) -> None:
         """Raises ``Problem`` (422) if this node has already seen ``key`` in a request with different content."""
         if key is None:
             return
-        if self._contents.setdefault(key, content) != content:
+        if self._contents.get(key, content) != content:
             raise problem("key-reused")
-        self._contents.move_to_end(key)
-        while len(self._contents) > self._keys_max:
-            self._contents.popitem(last=False)
+        self._contents[key] = content
 
 
 def check_outcome(key: str | None, content: Content, outcome: Outcome) -> None:
