@@ -24,7 +24,7 @@ from node.storage.git.process import GitLimits
 from node.storage.git.read.upload_pack import SETTINGS
 from node.storage.git.store import DiskObjects
 from tests.support.in_process.repacked import files_of, pack_files, push
-from tests.support.in_process.runtime import A, InProcessCluster, push_to
+from tests.support.in_process.runtime import A, InProcessCluster, one_repository, push_to
 from tests.support.values.git import MAIN, NAME, Thing, git, history
 from tests.support.waiting import until
 
@@ -63,8 +63,7 @@ async def covered(cluster: InProcessCluster, packs: int) -> Path:
 
 
 async def test_a_bitmap_is_built_and_rebuilt_as_the_repository_grows(tmp_path: Path) -> None:
-    async with InProcessCluster((A,), disks=tmp_path, join_packs=5, **LARGE) as cluster:
-        await cluster.create()
+    async with one_repository((A,), disks=tmp_path, join_packs=5, **LARGE) as cluster:
         with capture_logs() as logs:
             tip = await grown(cluster, await grown(cluster, None, 10), 1000)
             await covered(cluster, 2)
@@ -77,8 +76,7 @@ async def test_a_bitmap_is_built_and_rebuilt_as_the_repository_grows(tmp_path: P
 
 
 async def test_the_regular_index_rewrite_keeps_the_bitmap(tmp_path: Path) -> None:
-    async with InProcessCluster((A,), disks=tmp_path, **LARGE) as cluster:
-        await cluster.create()
+    async with one_repository((A,), disks=tmp_path, **LARGE) as cluster:
         await grown(cluster, None, 300)
         before = bitmap_of(folder := await covered(cluster, 1))
         store = cluster[A].store
@@ -87,8 +85,7 @@ async def test_the_regular_index_rewrite_keeps_the_bitmap(tmp_path: Path) -> Non
 
 
 async def test_a_sweep_does_not_wait_for_the_next_bitmap(tmp_path: Path) -> None:
-    async with InProcessCluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 0.5}) as cluster:
-        await cluster.create()
+    async with one_repository((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 0.5}) as cluster:
         await grown(cluster, None, 300)
         await push(cluster, A, "refs/heads/gone", None, gone := history(100, b"gone"))
         folder, bench = await covered(cluster, 2), cluster[A].store.repacker
@@ -107,8 +104,7 @@ async def test_a_sweep_does_not_wait_for_the_next_bitmap(tmp_path: Path) -> None
 
 async def test_a_restarted_node_needs_no_bitmap_to_delete_swept_packs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(repacker.DiskRepacker, "make_bitmap", lambda *_: asyncio.Event().wait())
-    async with InProcessCluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 2.5}) as cluster:
-        await cluster.create()
+    async with one_repository((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 2.5}) as cluster:
         await grown(cluster, None, 300)
         await push(cluster, A, "refs/heads/gone", None, gone := history(1, b"gone"))
         await push(cluster, A, "refs/heads/gone", gone[-1], [])
@@ -124,8 +120,7 @@ async def test_a_restarted_node_needs_no_bitmap_to_delete_swept_packs(tmp_path: 
 async def test_a_restart_does_not_extend_the_retention_of_swept_packs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(repacker.DiskRepacker, "make_bitmap", lambda *_: asyncio.Event().wait())
     monkeypatch.setattr(obsolete_packs, "PAGES_S", 0.0)
-    async with InProcessCluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 600.0}) as cluster:
-        await cluster.create()
+    async with one_repository((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 600.0}) as cluster:
         await grown(cluster, None, 300)
         await push(cluster, A, "refs/heads/gone", None, gone := history(1, b"gone"))
         await push(cluster, A, "refs/heads/gone", gone[-1], [])
@@ -177,8 +172,7 @@ async def test_a_clone_receives_the_base_of_every_delta(tmp_path: Path) -> None:
         return new
 
     (tmp_path / "disks").mkdir()
-    async with InProcessCluster((A,), disks=tmp_path / "disks", **LARGE) as cluster:
-        await cluster.create()
+    async with one_repository((A,), disks=tmp_path / "disks", **LARGE) as cluster:
         (work / "a").write_text(text)
         first = await pushed(ZERO_OID)
         (work / "a").write_text(f"{text}more\n")
@@ -190,8 +184,7 @@ async def test_a_clone_receives_the_base_of_every_delta(tmp_path: Path) -> None:
 
 
 async def test_a_damaged_bitmap_is_detected_and_rebuilt(tmp_path: Path) -> None:
-    async with InProcessCluster((A,), disks=tmp_path, **LARGE) as cluster:
-        await cluster.create()
+    async with one_repository((A,), disks=tmp_path, **LARGE) as cluster:
         await grown(cluster, None, 300)
         bitmap = bitmap_of(await covered(cluster, 1))
         assert bitmap is not None

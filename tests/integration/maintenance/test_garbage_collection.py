@@ -33,7 +33,7 @@ from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from tests.support.in_process import insides
 from tests.support.in_process.repacked import files_of, pack_files, push
-from tests.support.in_process.runtime import A, B, C, InProcessCluster, push_to
+from tests.support.in_process.runtime import A, B, C, InProcessCluster, one_repository, push_to
 from tests.support.values.access import user
 from tests.support.values.git import (
     LARGE_BYTES,
@@ -350,8 +350,7 @@ async def test_a_node_that_was_down_during_the_sweep_removes_the_objects_too(tmp
 
 
 async def test_a_repository_without_refs_is_left_empty_and_accepts_pushes(tmp_path: Path) -> None:
-    async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
-        await cluster.create()
+    async with one_repository((A,), disks=tmp_path, **SOON) as cluster:
         await mark(cluster)
         await push(cluster, A, "refs/tags/only", None, things := history(1))
         await push(cluster, A, "refs/tags/only", things[-1], [])
@@ -434,8 +433,7 @@ def staged(cluster: InProcessCluster, node: NodeId) -> dict[str, int]:
 
 
 async def test_a_pack_is_unstaged_within_15_minutes_after_a_late_download(tmp_path: Path) -> None:
-    async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
-        await cluster.create()
+    async with one_repository(disks=tmp_path, **SOON) as cluster:
         await push(cluster, A, MAIN, None, main := history(1))
         await cluster.read(C)
         away = cluster[C].release()
@@ -457,8 +455,7 @@ async def test_a_pack_is_unstaged_within_15_minutes_after_a_late_download(tmp_pa
 
 async def test_looking_up_a_pack_for_a_promise_does_not_keep_it_staged(tmp_path: Path) -> None:
     """When B tries to become coordinator, A looks up the packs of the change that A last accepted and has already applied."""
-    async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
-        await cluster.create()
+    async with one_repository(disks=tmp_path, **SOON) as cluster:
         await push(cluster, A, MAIN, None, things := history(1, os.urandom(LARGE_BYTES)))
         await (await cluster[A].replica()).write_out()
         await push(cluster, B, MAIN, things[-1], history(1, b"next", things[-1]))
@@ -553,8 +550,7 @@ class Client:
 @pytest.mark.timeout(0)
 async def test_git_fsck_passes_after_random_ref_changes_and_sweeps(tmp_path: Path, pytestconfig: pytest.Config) -> None:
     steps, counts = int(os.environ.get("GITQUORUM_TEST_SWEEP_STEPS", "300")), Counter[str]()
-    async with InProcessCluster(disks=tmp_path, join_packs=16, join_quiet_s=8.0, prepare_timeout_s=30.0, **SOON) as cluster:
-        await cluster.create()
+    async with one_repository(disks=tmp_path, join_packs=16, join_quiet_s=8.0, prepare_timeout_s=30.0, **SOON) as cluster:
         await push(cluster, A, MAIN, None, history(1))
         clients = [Client(cluster, 3 * int(pytestconfig.getoption("seed")) + number, counts) for number in range(3)]
 

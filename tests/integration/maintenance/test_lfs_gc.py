@@ -16,7 +16,7 @@ from node.protocol.model.ids import ZERO_OID, NodeId
 from node.protocol.model.lfs_pointers import file_named_by
 from node.service.write.command import Command
 from node.storage.git.read import lfs_pointers
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, push_to
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, one_repository, push_to
 from tests.support.values.git import Thing, blob, commit, pack_of, tree
 from tests.support.values.lfs import download, file_of, pointer, upload
 from tests.support.waiting import until
@@ -63,8 +63,7 @@ def test_pointers_are_recognized_as_git_lfs_recognizes_them(change: object, is_o
 @pytest.mark.parametrize("padding", [0, 70, 200], ids=["tiny", "small", "large"])
 async def test_lfs_pointers_are_checked_only_in_a_repository_with_large_files(tmp_path: Path, padding: int) -> None:
     """Once a repository has a large file, a push is refused if a new pointer lacks its file (L4)."""
-    async with InProcessCluster(disks=tmp_path) as cluster:
-        await cluster.create()
+    async with one_repository(disks=tmp_path) as cluster:
         assert (await push(cluster, A, MAIN, pointing(b"lost", padding))).kind is OutcomeKind.COMMITTED
         await upload(cluster, A, b"logo")
         assert (await push(cluster, B, MAIN, pointing(b"logo", padding))).kind is OutcomeKind.COMMITTED
@@ -78,8 +77,7 @@ async def test_ordinary_pushes_skip_the_pointer_scan_until_a_large_file_is_uploa
 ) -> None:
     searches = Mock(wraps=lfs_pointers.in_scratch_packs)
     monkeypatch.setattr(lfs_pointers, "in_scratch_packs", searches)
-    async with InProcessCluster(disks=tmp_path) as cluster:
-        await cluster.create()
+    async with one_repository(disks=tmp_path) as cluster:
         assert (await push(cluster, A, MAIN, pointing(b"first"))).kind is OutcomeKind.COMMITTED
         assert (await push(cluster, A, MAIN, pointing(b"lost", 70))).kind is OutcomeKind.COMMITTED
         assert searches.call_count == 0
@@ -90,8 +88,7 @@ async def test_ordinary_pushes_skip_the_pointer_scan_until_a_large_file_is_uploa
 
 async def test_a_sweep_drops_only_old_unreferenced_files(tmp_path: Path) -> None:
     """A recent upload is kept by default, because the push that refers to it may still arrive (L5)."""
-    async with InProcessCluster(disks=tmp_path, replaced_packs_keep_s=0.2) as cluster:
-        await cluster.create()
+    async with one_repository(disks=tmp_path, replaced_packs_keep_s=0.2) as cluster:
         for content in (b"secret", b"logo"):
             await upload(cluster, A, content)
             await push(cluster, A, MAIN, pointing(content))
@@ -110,8 +107,7 @@ async def test_random_sweeps_never_drop_a_referenced_file(tmp_path: Path, monkey
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.01)
     rng, steps, counts = random.Random(STEPS), iter(range(STEPS)), Counter[str]()
     contents = {pointing(b"%d" % number)[-1].oid: b"%d" % number for number in range(12)}
-    async with InProcessCluster(disks=tmp_path, replaced_packs_keep_s=0.2, join_quiet_s=8) as cluster:
-        await cluster.create()
+    async with one_repository(disks=tmp_path, replaced_packs_keep_s=0.2, join_quiet_s=8) as cluster:
 
         async def client(ref: str) -> None:
             for _ in steps:

@@ -27,7 +27,7 @@ from tests.support.fakes.fakes import pack_of
 from tests.support.in_process import insides
 from tests.support.in_process.moves import node_ids
 from tests.support.in_process.repacked import files_of, pack_files, push, replacing
-from tests.support.in_process.runtime import A, B, C, InProcessCluster
+from tests.support.in_process.runtime import A, B, C, InProcessCluster, one_repository
 from tests.support.values.access import user
 from tests.support.values.git import MAIN, NAME, Thing, git, history
 from tests.support.values.git import register as nothing
@@ -77,8 +77,7 @@ async def tidy(cluster: InProcessCluster, count: int) -> Register:
 
 
 async def test_the_coordinator_repacks_and_every_node_deletes_the_old_packs(tmp_path: Path) -> None:
-    async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
-        await cluster.create()
+    async with one_repository(disks=tmp_path, **SOON) as cluster:
         with capture_logs() as logs:
             tip = await pushes(cluster, (A, A, C, B))
             register = await tidy(cluster, 1)
@@ -137,8 +136,7 @@ async def test_a_node_verifies_the_result_of_its_own_repack(tmp_path: Path) -> N
 
 async def test_a_branch_that_is_deleted_and_pushed_again_keeps_its_pack(tmp_path: Path) -> None:
     """The same pack is pushed again after a repack made it obsolete, but before it is removed (K4)."""
-    async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
-        await cluster.create()
+    async with one_repository((A,), disks=tmp_path, **SOON) as cluster:
         branch, steps = history(1, b"branch"), cluster[A].store.obsolete_packs
         wait_shielded, reached, go_on = steps.outlast_gits, asyncio.Event(), asyncio.Event()
 
@@ -163,8 +161,7 @@ async def test_a_branch_that_is_deleted_and_pushed_again_keeps_its_pack(tmp_path
 
 async def test_the_pack_of_an_accepted_change_is_kept(tmp_path: Path) -> None:
     """A restart drops the staging area's reference to the pack, so that reference cannot protect the pack (K4)."""
-    async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
-        await cluster.create()
+    async with one_repository(disks=tmp_path, **SOON) as cluster:
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Vote | Commit) else 0.0
         pushing = asyncio.create_task(pushes(cluster, (A,)))
         replica = await cluster[B].replica()
@@ -176,8 +173,7 @@ async def test_the_pack_of_an_accepted_change_is_kept(tmp_path: Path) -> None:
 
 
 async def test_no_pack_is_removed_before_its_replacement_is_synced(tmp_path: Path) -> None:
-    async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
-        await cluster.create()
+    async with one_repository((A,), disks=tmp_path, **SOON) as cluster:
         store, go_on = cluster[A].store, asyncio.Event()
         sync = store.sync
 
@@ -197,8 +193,7 @@ async def test_no_pack_is_removed_before_its_replacement_is_synced(tmp_path: Pat
 
 
 async def test_hidden_packs_and_stray_packs_are_deleted_only_when_they_are_old(tmp_path: Path) -> None:
-    async with InProcessCluster((A,), disks=tmp_path, join_packs=4, replaced_packs_keep_s=1.0) as cluster:
-        await cluster.create()
+    async with one_repository((A,), disks=tmp_path, join_packs=4, replaced_packs_keep_s=1.0) as cluster:
         await pushes(cluster, (A,) * 4)
         await (await cluster[A].replica()).write_out()
         await until(lambda: sum(file.endswith(".replaced") for file in files(cluster, A)) == 4, every_s=0.02)
@@ -225,8 +220,7 @@ async def test_a_repack_yields_to_queued_pushes_for_a_limited_time(tmp_path: Pat
 
 
 async def test_a_node_catches_up_after_missing_the_deletion_of_packs(tmp_path: Path) -> None:
-    async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
-        await cluster.create()
+    async with one_repository(disks=tmp_path, **SOON) as cluster:
         tip = await pushes(cluster, (A, A))
         await cluster.read(C)
         away = cluster[C].release()
@@ -286,7 +280,6 @@ async def test_only_the_new_voters_take_part_in_a_repack_after_a_move(tmp_path, 
 
 
 async def test_a_low_push_size_limit_does_not_stop_repacks(tmp_path: Path) -> None:
-    async with InProcessCluster(disks=tmp_path, pack_bytes_max=1024, **SOON) as cluster:
-        await cluster.create()
+    async with one_repository(disks=tmp_path, pack_bytes_max=1024, **SOON) as cluster:
         await pushes(cluster, (A,) * 4)
         assert len((await tidy(cluster, 1)).packs) == 1

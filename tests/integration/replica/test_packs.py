@@ -18,7 +18,7 @@ from node.storage.git.packs.stage import DiskStage
 from node.storage.threads import Threads
 from tests.support.fakes.fakes import pack_of
 from tests.support.in_process.insides import transfers, unanswered
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, push_to, simulated
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, oid, one_repository, push_to, simulated
 from tests.support.waiting import until
 
 COMMITTED, ABORTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED
@@ -28,8 +28,7 @@ OTHER = RefName("refs/heads/other")
 
 @simulated
 async def test_a_large_pack_reaches_a_quorum_before_the_change_is_prepared() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         order: list[str] = []
 
         def rule(sender: NodeId, to: NodeId, message: Message) -> float:
@@ -47,8 +46,7 @@ async def test_a_large_pack_reaches_a_quorum_before_the_change_is_prepared() -> 
 
 @simulated
 async def test_a_slow_transfer_completes_without_delaying_other_pushes() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         cluster.network.rule = lambda sender, to, message: 2.0 if isinstance(message, Download) else 0.001
         slow = asyncio.create_task(cluster.push(A, 1, content=BIG))
         await asyncio.sleep(1.0)
@@ -62,8 +60,7 @@ async def test_a_slow_transfer_completes_without_delaying_other_pushes() -> None
 
 @simulated
 async def test_a_stalled_transfer_is_abandoned_after_the_stall_timeout() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Download) else 0.001
         began = asyncio.get_running_loop().time()
         outcome = await cluster.push(A, 1, content=BIG)
@@ -77,8 +74,7 @@ async def test_a_stalled_transfer_is_abandoned_after_the_stall_timeout() -> None
 
 @simulated
 async def test_a_push_waits_only_briefly_for_the_slowest_peer() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         cluster.network.rule = lambda sender, to, message: 1.0 if isinstance(message, Download) and C in (sender, to) else 0.001
         began = asyncio.get_running_loop().time()
         outcome = await cluster.push(A, 1, content=BIG)
@@ -90,8 +86,7 @@ async def test_a_push_waits_only_briefly_for_the_slowest_peer() -> None:
 
 @simulated
 async def test_a_push_succeeds_even_if_one_peer_cannot_store_its_pack() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         cluster[B].store.failures["stage_downloaded"] = DiskRefused("disk full")
         outcome = await cluster.push(A, 1, content=BIG)
         assert outcome.kind is COMMITTED
@@ -104,8 +99,7 @@ async def test_a_push_succeeds_even_if_one_peer_cannot_store_its_pack() -> None:
 
 @simulated
 async def test_a_large_push_sends_nothing_if_no_quorum_is_reachable() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         cluster.network.without_broker(A)
         await cluster.settle(1)
         cluster.network.sent.clear()
@@ -117,8 +111,7 @@ async def test_a_large_push_sends_nothing_if_no_quorum_is_reachable() -> None:
 
 @simulated
 async def test_a_stale_large_push_is_neither_sent_nor_kept() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         await cluster.push(A, 1, content=BIG)
         cluster.network.sent.clear()
         outcome = await cluster.push(A, 2, content=BIG + b"2")
@@ -130,8 +123,7 @@ async def test_a_stale_large_push_is_neither_sent_nor_kept() -> None:
 
 @simulated
 async def test_a_lagging_node_checks_a_large_push_against_the_majoritys_refs() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         await cluster.push(A, 1)
         await cluster.settle(5)
         cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
@@ -142,8 +134,7 @@ async def test_a_lagging_node_checks_a_large_push_against_the_majoritys_refs() -
 
 @simulated
 async def test_a_large_push_that_looks_stale_is_aborted_without_a_quorum() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         await cluster.push(A, 1)
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C)), frozenset((B, C))}
         outcome = await cluster.push(A, 2, content=BIG)
@@ -153,8 +144,7 @@ async def test_a_large_push_that_looks_stale_is_aborted_without_a_quorum() -> No
 
 @simulated
 async def test_the_pack_of_a_large_atomic_push_is_not_sent_if_one_ref_is_stale() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         await cluster.push(A, 1)
         await cluster.settle(5)
         service = cluster[A].service
@@ -171,8 +161,7 @@ async def test_the_pack_of_a_large_atomic_push_is_not_sent_if_one_ref_is_stale()
 
 @simulated
 async def test_a_cancelled_push_ends_its_transfers() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         cluster.network.rule = lambda sender, to, message: 1.0 if isinstance(message, Download) else 0.001
         pushing = asyncio.create_task(cluster.push(A, 1, content=BIG))
         await asyncio.sleep(5)
@@ -188,8 +177,7 @@ async def test_a_cancelled_push_ends_its_transfers() -> None:
 @pytest.mark.parametrize("method", ["missing", "stage_inline"])
 @simulated
 async def test_a_voter_rejects_the_change_promptly_if_its_store_fails(method: str) -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         cluster[B].store.failures[method] = Busy("too many small packs")
         outcome = await cluster.push(A, 1, content=b"x")
         assert (outcome.kind, outcome.confirmed) == (COMMITTED, 2)
@@ -202,8 +190,7 @@ async def test_a_voter_rejects_the_change_promptly_if_its_store_fails(method: st
 
 @simulated
 async def test_the_state_machine_does_not_hang_after_an_unexpected_store_error() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         cluster[B].store.failures["stage_inline"] = ZeroDivisionError("a bug")
         outcome = await cluster.push(A, 1, content=b"x")
         assert (outcome.kind, outcome.confirmed) == (COMMITTED, 2)
@@ -216,8 +203,7 @@ async def test_the_state_machine_does_not_hang_after_an_unexpected_store_error()
 @simulated
 async def test_a_promise_is_given_even_if_the_object_lookup_fails() -> None:
     """Otherwise the claim would hang. With a broker, the unanswered claim would also block the inbox."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         await cluster.settle(1)
         cluster.network.rule = lambda sender, to, message: None if to == A else 0.001
         pushing = asyncio.create_task(cluster.push(A, 1, content=b"x"))
@@ -245,8 +231,7 @@ async def test_a_promise_is_given_even_if_the_object_lookup_fails() -> None:
 
 @simulated
 async def test_a_stream_abandoned_by_a_peer_is_closed() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         await cluster.push(A, 1, content=BIG)
         pack, _ = pack_of(BIG)
         stream = await cluster[A].runtime.serving.on_download(B, Download(NAME.key, pack, False))
@@ -259,8 +244,7 @@ async def test_a_stream_abandoned_by_a_peer_is_closed() -> None:
 
 @simulated
 async def test_an_unread_fetch_releases_its_slot() -> None:
-    async with InProcessCluster(fetches_max=2) as cluster:
-        await cluster.create(A)
+    async with one_repository(fetches_max=2) as cluster:
         register = await cluster.read(A)
         service = cluster[A].service
         for number in range(5):
@@ -274,8 +258,7 @@ async def test_an_unread_fetch_releases_its_slot() -> None:
 
 @simulated
 async def test_a_cached_fetch_response_is_not_reused_after_a_push() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         for number in range(2):
             register = await cluster.read(A)
             for _ in range(2):

@@ -14,7 +14,7 @@ from node.service.repositories import fork as forks
 from node.service.repositories.fork import Forked
 from node.service.write.command import Command
 from tests.support.in_process.repacked import push
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, push_to, simulated
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, one_repository, push_to, simulated
 from tests.support.values.git import git, history, pack_of
 from tests.support.values.lfs import download, upload
 from tests.support.waiting import until
@@ -27,8 +27,7 @@ async def fork(cluster: InProcessCluster, node: NodeId = B, name: RepositoryName
 
 
 async def test_forks_created_during_pushes_and_repacks_are_self_contained(tmp_path: Path) -> None:
-    async with InProcessCluster(disks=tmp_path, join_packs=3, replaced_packs_keep_s=0.2) as cluster:
-        await cluster.create()
+    async with one_repository(disks=tmp_path, join_packs=3, replaced_packs_keep_s=0.2) as cluster:
         things, names = history(60), [RepositoryName("ada", f"fork-{number}") for number in range(6)]
         await push(cluster, A, MAIN, None, things[:3])
 
@@ -56,8 +55,7 @@ async def test_forks_created_during_pushes_and_repacks_are_self_contained(tmp_pa
 
 @simulated
 async def test_a_fork_copies_refs_and_files_but_not_locks() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with one_repository() as cluster:
         await cluster.push(A, 1, content=b"x" * 100_000)
         await upload(cluster, A, b"logo")
         await cluster[A].service.locks.lock(NAME, "logo.psd", by=Credential())
@@ -78,8 +76,7 @@ async def test_a_fork_copies_refs_and_files_but_not_locks() -> None:
 @simulated
 async def test_an_interrupted_fork_can_be_resumed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(forks, "REFS_AT_ONCE", 2)
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with one_repository() as cluster:
         commands = [Command(f"refs/heads/{branch}", ZERO_OID, "1" * 40) for branch in ("main", "x", "y", "z")]
         await push_to(cluster[A].service, NAME, commands, b"pack")
 
@@ -111,8 +108,7 @@ async def test_a_fork_does_not_write_into_someone_elses_empty_repository() -> No
 
 @simulated
 async def test_a_fork_is_not_reported_as_complete_after_a_concurrent_push() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with one_repository() as cluster:
         await cluster.push(A, 1, content=b"first")
         cluster.network.rule = lambda sender, to, message: 1.0 if isinstance(message, Stage) else 0.001
         forking = asyncio.create_task(fork(cluster))

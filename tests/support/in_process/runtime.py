@@ -367,6 +367,14 @@ class InProcessCluster:
         await asyncio.sleep(seconds)
 
 
+@contextlib.asynccontextmanager
+async def one_repository(nodes: tuple[NodeId, ...] = (A, B, C), **settings: Any) -> AsyncIterator[InProcessCluster]:
+    """Runs an ``InProcessCluster`` in which ``NAME`` has been created through ``A``."""
+    async with InProcessCluster(nodes, **settings) as cluster:
+        await cluster.create()
+        yield cluster
+
+
 def oid(value: int) -> Oid:
     return Oid(f"{value:040x}") if value else ZERO_OID
 

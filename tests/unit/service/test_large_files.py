@@ -12,7 +12,7 @@ from node.protocol.messages import Commit, DownloadFile, Prepare, StageFile, Vot
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.names import RepositoryName
 from node.replica.transfer import relay
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated, stream
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, one_repository, simulated, stream
 from tests.support.values.lfs import download, file_of, upload
 
 LOGO = b"logo" * 1000
@@ -26,8 +26,7 @@ def holders(cluster: InProcessCluster, content: bytes = LOGO) -> set[str]:
 
 @simulated
 async def test_an_upload_reaches_all_nodes_and_is_sent_to_each_only_once() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with one_repository() as cluster:
         assert (await upload(cluster, A, LOGO)).confirmed == 3
         await cluster.settle(100)
         assert [box.store.files.written_bytes for box in cluster.boxes.values()] == [len(LOGO)] * 3
@@ -36,8 +35,7 @@ async def test_an_upload_reaches_all_nodes_and_is_sent_to_each_only_once() -> No
 
 @simulated
 async def test_uploads_that_finish_together_are_batched() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with one_repository() as cluster:
         await asyncio.gather(*(upload(cluster, A, b"%d" % n) for n in range(10)), cluster.push(A, 1))
         register = await cluster.read(B)
         assert (len(register.files), register.files.size_bytes, len(register.refs)) == (10, 10, 1)
@@ -47,8 +45,7 @@ async def test_uploads_that_finish_together_are_batched() -> None:
 @simulated
 async def test_a_voter_votes_no_if_it_has_lost_a_staged_file() -> None:
     """A voter accepts a change only if it has the change's files on its own disk (L1)."""
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with one_repository() as cluster:
 
         def rule(sender: str, to: str, message: object) -> float | None:
             if isinstance(message, Prepare):
@@ -64,8 +61,7 @@ async def test_a_voter_votes_no_if_it_has_lost_a_staged_file() -> None:
 @simulated
 async def test_a_node_applies_a_change_even_if_a_large_file_is_missing() -> None:
     """The node fetches the file afterwards (L1), and counts it as missing until the download completes (L6)."""
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with one_repository() as cluster:
         cluster[C].store.files.failure = DiskFull("disk full")
         assert (await upload(cluster, A, LOGO)).confirmed == 2
         assert (await cluster.push(C, 1)).confirmed == 3
@@ -80,8 +76,7 @@ async def test_a_node_applies_a_change_even_if_a_large_file_is_missing() -> None
 @simulated
 async def test_a_file_counts_as_missing_while_it_is_being_fetched() -> None:
     """After a disk loss, the node reports each file as missing until it is fully downloaded (L6)."""
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with one_repository() as cluster:
         await upload(cluster, A, LOGO)
         await cluster[C].crash()
         cluster[C].wipe()
@@ -100,8 +95,7 @@ async def test_an_upload_is_throttled_to_the_speed_of_its_replication(monkeypatc
     """Otherwise the final sync could exceed git-lfs's timeout (L2)."""
     monkeypatch.setattr(relay, "SYNC_BYTES", 4 * MIB)
     content, leads = bytes(30 * MIB), []
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with one_repository() as cluster:
         await upload(cluster, A, b"")  # starts the background checks for missing files
         cluster[B].store.files.write_s, cluster[C].store.files.write_s = 1.0, 5.0
 
@@ -121,8 +115,7 @@ async def test_an_upload_is_throttled_to_the_speed_of_its_replication(monkeypatc
 
 @simulated
 async def test_an_upload_fails_if_no_peer_can_store_the_file() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with one_repository() as cluster:
         cluster[B].store.files.failure = DiskFull("disk full")
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, StageFile) and to == C else 0.001
         outcome = await upload(cluster, A, LOGO)
@@ -136,8 +129,7 @@ async def test_an_upload_fails_if_no_peer_can_store_the_file() -> None:
 
 @simulated
 async def test_other_nodes_finish_an_upload_if_its_coordinator_dies() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with one_repository() as cluster:
         cluster[C].store.files.failure = DiskFull("disk full")
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Vote | Commit) else 0.001
         uploading = asyncio.create_task(upload(cluster, A, LOGO))
@@ -167,8 +159,7 @@ async def test_a_file_cannot_be_added_to_a_repository_by_its_hash_alone() -> Non
 
 @simulated
 async def test_an_exceeded_limit_is_reported_before_the_upload_begins() -> None:
-    async with InProcessCluster(lfs_file_bytes_max=5000, lfs_repository_bytes_max=9000) as cluster:
-        await cluster.create()
+    async with one_repository(lfs_file_bytes_max=5000, lfs_repository_bytes_max=9000) as cluster:
         files = [file_of(letter * size) for letter, size in ((b"a", 5001), (b"b", 5000), (b"c", 4001), (b"d", 4000))]
         refusals = await cluster[A].service.files.offer(await cluster.read(A), files)
         assert [isinstance(each, FileTooLarge) for each in refusals.values()] == [True, False, True, False]
@@ -192,8 +183,7 @@ async def test_a_file_is_deleted_together_with_the_last_repository_that_contains
 
 @simulated
 async def test_an_uploaded_file_is_deleted_if_its_change_was_never_voted_on() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with one_repository() as cluster:
         register = await cluster.read(A)
         await cluster.delete()
         assert (await cluster[A].service.files.upload(register, file_of(LOGO), stream(LOGO), by=Credential())).sent is False
@@ -213,8 +203,7 @@ async def test_files_unknown_to_the_journal_are_rescued() -> None:
 
 @simulated
 async def test_a_file_lost_on_all_nodes_can_be_uploaded_again() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with one_repository() as cluster:
         await upload(cluster, A, LOGO)
         for box in cluster.boxes.values():
             box.store.files.whole[file_of(LOGO).sha256] = bytes(len(LOGO))
@@ -230,8 +219,7 @@ async def test_a_file_lost_on_all_nodes_can_be_uploaded_again() -> None:
 @pytest.mark.slow
 @simulated
 async def test_a_snapshot_includes_files_and_locks() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with one_repository() as cluster:
         await cluster[C].crash()
         await cluster.settle(3)
         await upload(cluster, A, LOGO)

@@ -20,7 +20,7 @@ from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from tests.support.in_process.insides import rows, unanswered
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, push_to, simulated
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, one_repository, push_to, simulated
 
 COMMITTED, ABORTED, UNKNOWN, REJECTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN, OutcomeKind.REJECTED
 LONGEST_S = 2.0 + 0.6 + 0.1
@@ -42,8 +42,7 @@ async def test_a_push_through_any_node_reaches_all_disks() -> None:
 @pytest.mark.parametrize(("refs", "committed"), [(2_500, False), (10_000, True)])
 @simulated
 async def test_a_push_of_many_refs_waits_longer_for_its_votes(refs: int, committed: bool) -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with one_repository() as cluster:
         cluster.network.rule = lambda sender, to, message: 3.0 if isinstance(message, Vote) else 0.003
         commands = [Command(ref=f"refs/tags/v{number}", old=oid(0), new=oid(1)) for number in range(refs)]
         outcome = await push_to(cluster[A].service, NAME, commands, b"pack")
@@ -52,8 +51,7 @@ async def test_a_push_of_many_refs_waits_longer_for_its_votes(refs: int, committ
 
 @simulated
 async def test_the_old_default_branch_can_be_deleted_after_the_default_is_changed() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with one_repository() as cluster:
         topic = RefName("refs/heads/topic")
         await cluster.push(A, 1, ref=topic)  # the first branch becomes the default
         await cluster.push(B, 2)
@@ -123,8 +121,7 @@ async def test_both_state_machines_get_every_version_once_and_in_order(monkeypat
             return handle(self, event, now)
 
         monkeypatch.setattr(machine, "handle", told)
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with one_repository() as cluster:
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) and to == C else 0.002
         pushes = (cluster.push((A, B)[n % 2], 1, ref=RefName(f"refs/heads/b{n}")) for n in range(20))
         assert all(outcome.kind is COMMITTED for outcome in await asyncio.gather(*pushes))
@@ -137,8 +134,7 @@ async def test_both_state_machines_get_every_version_once_and_in_order(monkeypat
 
 @simulated
 async def test_a_push_commits_without_delay_when_one_peer_is_down() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with one_repository() as cluster:
         await cluster[C].crash()
         await cluster.settle(3.0)
         began = asyncio.get_running_loop().time()
@@ -149,8 +145,7 @@ async def test_a_push_commits_without_delay_when_one_peer_is_down() -> None:
 
 @simulated
 async def test_a_push_without_a_majority_fails_promptly_and_lists_the_unreachable_nodes() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with one_repository() as cluster:
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
         began = asyncio.get_running_loop().time()
         outcome = await cluster.push(A, 1, content=b"x")
@@ -198,8 +193,7 @@ async def test_a_client_is_answered_in_time_if_any_local_write_fails(op: str, er
 @pytest.mark.parametrize("op", FAILING)
 @simulated
 async def test_a_failing_journal_on_one_peer_does_not_delay_pushes(op: str) -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         _fail(cluster, C, op, StorageError("fsync failed"))
         for number in range(1, 5):
             outcome = await cluster.push((A, B)[number % 2], number, number - 1, content=b"%d" % number)
@@ -212,8 +206,7 @@ async def test_a_failing_journal_on_one_peer_does_not_delay_pushes(op: str) -> N
 
 @simulated
 async def test_a_journal_is_used_again_after_a_transient_failure() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         await cluster.settle()
 
         async def pack() -> AsyncIterator[bytes]:
@@ -231,8 +224,7 @@ async def test_a_journal_is_used_again_after_a_transient_failure() -> None:
 
 @simulated
 async def test_a_change_that_cannot_be_applied_at_once_is_applied_later() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         cluster[B].store.failures["apply"] = DiskRefused("disk failure: a moment")
         asyncio.get_running_loop().call_later(1.0, cluster[B].store.failures.clear)
         assert (await cluster.push(A, 1, content=b"x")).kind is COMMITTED
@@ -242,8 +234,7 @@ async def test_a_change_that_cannot_be_applied_at_once_is_applied_later() -> Non
 
 @simulated
 async def test_applying_a_change_is_retried_after_an_internal_error() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         await cluster.settle(3)
         cluster[B].store.failures["apply"] = ValueError("a fault of ours")
         assert (await cluster.push(A, 1, content=b"x")).kind is COMMITTED
@@ -259,8 +250,7 @@ async def test_applying_a_change_is_retried_after_an_internal_error() -> None:
 
 @simulated
 async def test_a_replica_is_set_aside_until_a_restart_if_its_disk_keeps_failing() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         cluster[B].store.failures["apply"] = DiskFailed("disk failure: input/output error")
         assert (await cluster.push(A, 1, content=b"x")).kind is COMMITTED
         await cluster.settle(20)
@@ -282,8 +272,7 @@ async def test_a_replica_is_set_aside_until_a_restart_if_its_disk_keeps_failing(
 
 @simulated
 async def test_a_push_is_answered_even_if_the_receiving_node_cannot_apply_it() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         cluster[A].store.failures["apply"] = DiskRefused("disk failure")
         began = asyncio.get_running_loop().time()
         assert (await cluster.push(A, 1, content=b"x")).kind is COMMITTED
@@ -292,8 +281,7 @@ async def test_a_push_is_answered_even_if_the_receiving_node_cannot_apply_it() -
 
 @simulated
 async def test_a_push_completes_after_its_client_disconnects() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         cluster.network.rule = lambda sender, to, message: 0.2
         client = asyncio.create_task(cluster.push(A, 1, content=b"x"))
         await asyncio.sleep(0.1)
@@ -308,8 +296,7 @@ async def test_a_push_completes_after_its_client_disconnects() -> None:
 
 @simulated
 async def test_a_request_is_not_submitted_if_its_record_cannot_be_stored() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
 
         def overloaded(record: object) -> None:
             raise DiskRefused("journal overloaded")
@@ -327,8 +314,7 @@ async def test_a_request_is_not_submitted_if_its_record_cannot_be_stored() -> No
 
 @simulated
 async def test_a_node_with_a_nearly_full_disk_votes_no_and_gives_the_reason() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         cluster[B].store.free = cluster[C].store.free = 1024
         outcome = await cluster.push(A, 1, content=b"x")
         assert outcome.kind is ABORTED
@@ -345,8 +331,7 @@ async def test_a_node_with_a_nearly_full_disk_votes_no_and_gives_the_reason() ->
 @simulated
 async def test_names_that_differ_only_in_case_refer_to_one_repository() -> None:
     shouted = RepositoryName("Alice", "Project")
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         assert (await cluster.create(B, shouted)).kind is REJECTED
         assert (await cluster.push(C, 1, name=shouted)).kind is COMMITTED
         assert (await cluster.read(B, shouted)).name == "alice/project"
@@ -374,8 +359,7 @@ async def test_idempotent_retries_on_different_nodes_create_only_one_repository(
 
 @simulated
 async def test_exactly_one_of_several_concurrent_pushes_to_a_ref_succeeds() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         now = 0
         for number in range(1, 21):
             began = asyncio.get_running_loop().time()
@@ -395,8 +379,7 @@ async def test_exactly_one_of_several_concurrent_pushes_to_a_ref_succeeds() -> N
 @simulated
 async def test_the_cost_of_a_push_is_linear_in_the_number_of_its_refs() -> None:
     """Searching all refs for each new ref would block every node's event loop for over a second at 5,000 refs."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
 
         async def cost(refs: int) -> float:
             commands = [Command(f"refs/tags/{refs}/{number}", oid(0), oid(number)) for number in range(1, refs + 1)]
@@ -416,8 +399,7 @@ async def test_the_cost_of_a_push_is_linear_in_the_number_of_its_refs() -> None:
 
 @simulated
 async def test_shutdown_answers_waiting_clients_and_stops_every_task() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare) else 0.001
         waiting = [asyncio.create_task(cluster.push(A, 1, ref=RefName(f"refs/heads/b{n}"))) for n in range(3)]
         await asyncio.sleep(0.5)
@@ -440,8 +422,7 @@ async def test_shutdown_answers_waiting_clients_and_stops_every_task() -> None:
 
 @simulated
 async def test_a_local_read_never_waits() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with one_repository() as cluster:
         await cluster.push(A, 1)
         await cluster.settle(1)
         cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
