@@ -20,8 +20,7 @@ from api.rest.openapi import BODY_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.outcomes import committed, note, unconfirmed
 from api.rest.parameters import KeyHeader, Name, key_of
 from api.rest.router import RestRouter
-from api.rest.schemas.commits import EXAMPLE, FilesCommitted
-from api.rest.schemas.outcomes import Unsettled
+from api.rest.schemas.outcomes import FILES_EXAMPLE, FilesCommitted, Unsettled
 from api.web.revisions import Rev
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import RefUpdate
@@ -45,7 +44,7 @@ class CommitRoutes:
                 ("no-such-path", *_PROBLEMS, *BODY_PROBLEMS, *WRITE_PROBLEMS),
                 headers={201: (VERSION_HEADER, DIGEST_HEADER)},
             ),
-            body=_schema() | {"example": EXAMPLE},
+            body=_schema() | {"example": FILES_EXAMPLE},
         )
 
     async def commit(self, request: Request, name: Name, idempotency_key: KeyHeader = None) -> Response:

@@ -5,7 +5,7 @@ repositories, so the job may stop at any point. Its cost depends on the number o
 """
 
 import asyncio
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
@@ -22,7 +22,6 @@ from node.outposts.authors import Authors
 from node.outposts.carrier import Carrier
 from node.outposts.credentials import Credentials
 from node.outposts.decisions import Ends, Push, Receipt, Verdict, compare
-from node.outposts.differing_refs import DifferingRefs
 from node.outposts.large_files import FileSync
 from node.outposts.ref_history import Move, Moves, last_pushes
 from node.outposts.salvage import Salvage, home_was_recovered
@@ -34,6 +33,7 @@ from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
 from node.protocol.model.names import CONFLICTS_PREFIX, RepositoryName
 from node.protocol.model.outpost_refs import conflict_of, is_receipt, is_unsent, receipt_ref, subject_of
 from node.protocol.model.reasons import Reason
+from node.protocol.model.refs import EMPTY, RefTable
 from node.protocol.model.register import Register
 from node.protocol.outpost_reports import OutpostReport
 from node.replica.parts import ClusterView, Environment, Storage
@@ -367,3 +367,21 @@ def _subjects(push: Push) -> set[RefName]:
 
 def _reason(authors: Authors, update: RefUpdate) -> str:
     return authors.refusals.get(conflict_of(update.ref)[1] or update.ref, "it was changed both at home and at the outpost")
+
+
+class DifferingRefs:
+    """Tracks the refs that differ between outpost and home. Rechecks a ref only when its value or its common value changes."""
+
+    def __init__(self, tables: int) -> None:
+        self._refs: set[RefName] = set()
+        self._tables: Sequence[RefTable] = (EMPTY,) * tables
+
+    async def update(self, differs: Callable[[RefName], bool], *tables: RefTable) -> set[RefName]:
+        def recompute() -> set[RefName]:
+            changed = (ref for new, old in zip(tables, self._tables, strict=True) for ref in new.keys_changed_since(old))
+            refs = {subject_of(ref) for ref in changed if not is_receipt(ref)}
+            return (self._refs - refs).union(filter(differs, refs))
+
+        if any(new is not old for new, old in zip(tables, self._tables, strict=True)):
+            self._refs, self._tables = await asyncio.to_thread(recompute), tables
+        return self._refs

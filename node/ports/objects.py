@@ -1,6 +1,6 @@
 """Object storage: the quarantines of pushes, the staging area for packs, and the bare repositories that git reads."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from types import TracebackType
@@ -8,13 +8,11 @@ from typing import IO, Protocol
 
 from node.ports.large_files import FileStore
 from node.ports.object_checker import IntegrityChecker
-from node.ports.object_cleanup import Cleanup
 from node.ports.object_reader import ObjectReader
-from node.ports.object_repairer import Repairer
 from node.ports.packing import ObsoletePacks, Repacker
 from node.protocol.messages import TINY_PACK_BYTES_MAX, InlinePack
 from node.protocol.model.change import Change, Needs, PackRef, RefUpdate
-from node.protocol.model.ids import Digest, Oid, RefName, TxnId
+from node.protocol.model.ids import Digest, Oid, RefName, RepoId, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import RefTable
@@ -95,6 +93,69 @@ class Quarantine(Protocol):
     async def __aexit__(
         self, kind: type[BaseException] | None, value: BaseException | None, trace: TracebackType | None
     ) -> None: ...
+
+
+class Cleanup(Protocol):
+    """Removes leftovers, and moves folders aside. It is available as ``ObjectStore.cleanup``."""
+
+    async def remove_leftovers(self, packs_in_use: set[str] | None) -> Mapping[str, int]:
+        """Runs at startup, under the data directory's lock. Removes orphaned quarantines, unused staged packs, and the trash of
+        deleted repositories, and returns their counts. Keeps all staged packs if ``packs_in_use`` is ``None``."""
+        ...
+
+    async def tidy(self, name: str, *, at_start: bool) -> Mapping[str, int]:
+        """Removes stale ``*.lock`` and ``tmp_*`` files from a repository. After startup, removes only files that are older than
+        this process. Returns how many files of each kind were removed."""
+        ...
+
+    def folders(self) -> AsyncGenerator[str, None]:
+        """The names of all repositories on disk, in arbitrary order."""
+        ...
+
+    async def namesakes(self, key: RepoId) -> Sequence[str]:
+        """Returns the names on disk that equal ``key``, ignoring case."""
+        ...
+
+    async def trash(self, name: str) -> None:
+        """Moves a deleted repository to the trash folder, which ``remove_leftovers`` empties."""
+        ...
+
+    async def rescue(self, register: Register, label: str) -> str:
+        """Takes a repository out of service. Preserves all its objects, and saves its refs under ``refs/rescued/{label}/``.
+        Returns the new path, or an empty string if there is no repository."""
+        ...
+
+    async def keep_aside(self, name: str) -> str:
+        """Moves aside a folder that is not listed in the journal. Returns the folder's new path."""
+        ...
+
+    async def keep_copy(self, name: str, listed: Collection[str], label: str) -> str:
+        """Backs up the folder, once per label, if any of its packs is not ``listed``. Returns the new backup's path, or ""."""
+        ...
+
+
+class Repairer(Protocol):
+    """Rewrites refs, indexes and packs. It is available as ``ObjectStore.repairer``."""
+
+    async def repair_refs(self, register: Register) -> None:
+        """Rewrites the refs and HEAD like ``materialise``, and also restores git's configuration file."""
+        ...
+
+    async def repair_index(self, name: str) -> None:
+        """Rebuilds the multi-pack index."""
+        ...
+
+    async def restore_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
+        """Replace these packs on disk with the given copies, whose checksums are correct. ``sync`` makes them durable."""
+        ...
+
+    async def restage(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
+        """Like ``stage_downloaded``, but for a damaged or missing pack. Any files already staged for the pack are ignored."""
+        ...
+
+    async def restore_pack(self, name: str, pack: PackRef) -> None:
+        """Replaces this pack on disk with its staged copy. The replacement is durable after ``sync``."""
+        ...
 
 
 class ObjectStore(Protocol):

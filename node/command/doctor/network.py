@@ -1,4 +1,4 @@
-"""Checks that each node reaches its peers, and that the right node answers at each URL."""
+"""Checks that each node reaches its peers and the broker, and that the right node answers at each URL."""
 
 import shlex
 from contextlib import suppress
@@ -97,3 +97,15 @@ def identities(statuses: Statuses) -> list[Check]:
             detail = f"{health['node_id']} answers at {node.url} instead of {node.id}"
             checks.append(Check("nodes", "problem", detail, "use each node's own URL, not that of a load balancer"))
     return checks
+
+
+def broker_connections(statuses: Statuses) -> list[Check]:
+    """Even a running broker may be frozen, be blocked by an alarm, or refuse a password."""
+    found = []
+    for node, state in statuses.items():
+        broker = (state["health"] or {}).get("broker") or {}
+        if broker.get("state") == "down":
+            effect = "; pushes continue over HTTP" if state["ready"] else ""
+            said = f"{node.id} cannot use RabbitMQ: {broker['detail']}{effect}"
+            found.append(Check("broker connection", "problem", said, "docs/run/troubleshooting.md, The broker is down"))
+    return found

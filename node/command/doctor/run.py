@@ -17,7 +17,6 @@ from node.command.cluster.status import node_statuses
 from node.command.deploy import compose
 from node.command.doctor import (
     alerts,
-    broker,
     clocks,
     disks,
     founding,
@@ -25,7 +24,6 @@ from node.command.doctor import (
     journals,
     lfs,
     machine,
-    migration,
     network,
     nodes,
     outposts,
@@ -34,8 +32,6 @@ from node.command.doctor import (
     running,
     settings,
     ssh,
-    unit,
-    versions,
     webhooks,
 )
 from node.command.doctor.check import Check, Statuses, by_answer
@@ -68,9 +64,9 @@ _NODES: tuple[Callable[[Statuses], list[Check]], ...] = (
     nodes.nodes_reachable,
     network.identities,
     network.peers_connected,
-    broker.broker_connections,
-    migration.open_to_network,
-    versions.cluster_level,
+    network.broker_connections,
+    settings.open_to_network,
+    settings.cluster_level,
     ssh.ssh_works,
     disks.disks_encrypted,
     settings.same_program,
@@ -112,7 +108,7 @@ def doctor(
     elif home.config.is_file():
         cluster = home.load()
         findings += [settings.node_configuration(node) for node in cluster.nodes if node.folder == home.folder]
-        findings += unit.installed_unit(home.folder)
+        findings += machine.installed_unit(home.folder)
     elif (project := home.folder.with_name(compose.FOLDER)).is_dir():
         findings += [Check("nodes", "note", "they run in containers", "docker compose exec node-1 gitquorum doctor")]
         findings += [alerts.alert_receiver(project / containers.FOLDER / containers.ALERTMANAGER, "--compose --observability")]

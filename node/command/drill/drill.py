@@ -8,7 +8,7 @@ start`` and ``kill -CONT`` repair that; a partition ends by itself.
     targets  the nodes, and the faults      push        one push, without git
     round    one fault, and its figures     load        one push after another
     doubts   pushes in doubt                proof       every acknowledged push is on every node
-    report   the table at the end           interrupts  Ctrl-C, but never while a fault is undone
+                                            interrupts  Ctrl-C, but never while a fault is undone
 """
 
 import fcntl
@@ -21,23 +21,25 @@ from itertools import count
 from typing import Annotated, Any
 
 import typer
+from rich.console import Group
 
 from node.command.client import NodeSilent, get, request
 from node.command.drill.interrupts import Interrupts
 from node.command.drill.proof import prove
 from node.command.drill.push import Pushed
-from node.command.drill.report import human
 from node.command.drill.round import DrillLimits, Round, all_equal, run_round
 from node.command.drill.targets import KINDS, Fault, Kill, Partition, Pause, Target, token_of, why_not
 from node.command.local.home import Home
 from node.command.options import Question, always_ask
-from node.command.output import CommandError, Exit, Output
+from node.command.output import CommandError, Exit, Output, table
 
 OWNER = "gitquorum-drill"
 WELL_TIMEOUT_S = 60.0
 ROUNDS_MAX = 100
 HOLD_S_MAX = 50.0
 """The maximum duration of a fault. It must be below the nodes' own limit for a partition."""
+
+COLUMNS = ("fault", "node", "result", "pushes", "availability", "first push", "serves", "current", "in doubt")
 
 
 @dataclass(frozen=True, slots=True)
@@ -287,3 +289,42 @@ def _alone(home: Home) -> Iterator[None]:
         except BlockingIOError:
             raise CommandError(f"another drill is running in {home.folder}", Exit.UNAVAILABLE) from None
         yield
+
+
+def human(result: dict[str, Any]) -> Group:
+    """Formats one row per round, followed by the problems and the result of the proof."""
+    proof = result["proof"]
+    lines: list[Any] = [table(COLUMNS, [_row(seen) for seen in result["rounds"]]), ""]
+    for seen in result["rounds"]:
+        lines += [f"{seen['fault']} {seen['node']}: {problem}" for problem in (*seen["problems"], *seen["failures"])]
+    lines += [f"proof: {problem}" for problem in proof["problems"]]
+    if not proof["problems"]:
+        lines.append(
+            f"{proof['acknowledged']} acknowledged pushes: all on every node; "
+            f"{len(proof['replicas'])} clones by stock git are identical, git fsck passed"
+        )
+    lines += [f"left out: {kind}: {reason}" for kind, reason in result["left_out"].items()]
+    if not result["removed"]:
+        lines.append(f"{result['repository']} is still there: gitquorum repo delete {result['repository']}")
+    lines.append("PASSED" if result["ok"] else "FAILED")
+    return Group(*lines)
+
+
+def _row(seen: dict[str, Any]) -> tuple[object, ...]:
+    doubts = [doubt["ms"] for doubt in seen["in_doubt"] if doubt["ms"] is not None]
+    share = seen["availability"]
+    return (
+        seen["fault"],
+        seen["node"],
+        "passed" if seen["ok"] else "failed",
+        f"{seen['acknowledged']}/{seen['attempts']}",
+        "" if share is None else f"{share * 100:.1f} %",
+        _seconds(seen["first_push_ms"]),
+        _seconds(seen["serves_ms"]),
+        _seconds(seen["current_ms"]),
+        f"{len(seen['in_doubt'])}, at most {_seconds(max(doubts))}" if doubts else "none",
+    )
+
+
+def _seconds(ms: float | None) -> str:
+    return "" if ms is None else f"{ms / 1000:.2f} s"

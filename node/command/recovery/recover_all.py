@@ -4,7 +4,7 @@ If ``gitquorum/access`` has a majority, repositories are recovered in place (``i
 cannot be written, so the copies are saved as a backup for a new cluster. Nodes that return later cannot join that cluster.
 """
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -15,16 +15,19 @@ from rich.console import Group
 from node.access.records import REGISTER
 from node.catalog.references import reference
 from node.command.backup.backup import Run
-from node.command.backup.folder import writing
-from node.command.backup.salvage import Survivors
+from node.command.backup.folder import Folder, writing
+from node.command.backup.source import Source
 from node.command.client import NodeSilent, at_once, get
 from node.command.cluster import nodes
 from node.command.cluster.stored import stranded
 from node.command.output import CommandError, Exit, Output, table
 from node.command.recovery.copies import copies
 from node.command.recovery.in_place import consequences, recovered
+from node.protocol.model.change import Change, PackRef
 from node.protocol.model.ids import RepoId
+from node.protocol.model.lfs import LargeFile
 from node.protocol.model.quorum import majority
+from node.protocol.model.register import Register
 from node.recovery.reports import Stored
 from node.service.repositories.snapshot_reports import Copy
 
@@ -212,3 +215,36 @@ def _text(result: Mapping[str, Any], problems: Collection[str]) -> Group:
     elif result["lost_nodes"]:
         lines.append("next: drain each lost node, and remove it with: gitquorum node remove NODE")
     return Group(table(("repository", "kept version", "from"), rows), "", *lines)
+
+
+class Survivors(Source):
+    """Reads each repository from the surviving node that ``urls`` assigns to it. It needs no majority, and verifies
+    snapshots as usual."""
+
+    def __init__(self, urls: Mapping[RepoId, str]) -> None:
+        super().__init__(urls[REGISTER.key], local=True)
+        self._urls = urls
+        self._sources = {url: Source(url, local=True) for url in set(urls.values())}
+
+    def close(self) -> None:
+        super().close()
+        for source in self._sources.values():
+            source.close()
+
+    def _of(self, repository: RepoId) -> Source:
+        return self._sources[self._urls[repository]]
+
+    def repositories(self) -> Iterator[RepoId]:
+        return iter(self._urls)
+
+    def snapshot(self, repository: RepoId, unless: Register | None = None) -> tuple[Register, Iterable[bytes]] | None:
+        return self._of(repository).snapshot(repository, unless) if repository in self._urls else None
+
+    def changes(self, repository: RepoId, since: int, until: int) -> Iterator[Change]:
+        return self._of(repository).changes(repository, since, until)
+
+    def copy(self, repository: RepoId, pack: PackRef, folder: Folder) -> bool:
+        return self._of(repository).copy(repository, pack, folder)
+
+    def copy_file(self, repository: RepoId, file: LargeFile, folder: Folder) -> bool:
+        return self._of(repository).copy_file(repository, file, folder)

@@ -1,14 +1,16 @@
 """The pages for a list of commits, a single commit, and a comparison of two branches."""
 
+import re
 import shlex
 
 from node.workers.charsets import decode, text_of, visible
 from node.workers.git import SUBMODULE, Absent, Git, TooMuch, is_plain
-from node.workers.html import diffs, files, tags
+from node.workers.html import diffs, files
 from node.workers.html.file_history import History, history_of
 from node.workers.html.job import PageJob, PageResult
 from node.workers.html.refs import link_names
 from node.workers.html.rendering import render
+from node.workers.identities import identity_in
 
 SHOWN = 50
 MESSAGE_BYTES_MAX = 64 * 1024
@@ -17,6 +19,13 @@ LONG_SUBJECT = 200
 CONTAINS_S = 0.05
 """How long git may search for the branches that contain a commit. The target for the whole page is 0.15 s."""
 CONTAINS_MAX = 5
+
+TAG_BYTES_MAX = 1024**2
+NESTED_MAX = 4
+"""The maximum number of tags to show from a chain of nested tags."""
+
+_HEADERS = re.compile(r"object ([0-9a-f]+)\ntype (\w+)\ntag (.*)")
+_SIGNATURE = re.compile(r"^-----BEGIN (?:PGP SIGNATURE|SSH SIGNATURE|SIGNED MESSAGE)-----$", re.MULTILINE)
 
 
 def log(git: Git, job: PageJob) -> PageResult:
@@ -45,7 +54,7 @@ def one(git: Git, job: PageJob) -> PageResult:
     """Shows a commit, tree or file. For an annotated tag, shows the annotation first, like ``git show``."""
     git.advise("show", job.rev)
     found, named = git.object(job.oid, job.rev), job.tag_oid or job.oid
-    annotations = b"" if found.oid.startswith(named) else tags.annotations(git, job, named)
+    annotations = b"" if found.oid.startswith(named) else _annotations(git, job, named)
     result = _commit(git, job, found.oid) if found.mode == SUBMODULE else files.show(git, job)
     result.html = annotations + result.html
     return result
@@ -98,3 +107,28 @@ def compare(git: Git, job: PageJob) -> PageResult:
         "compare.html", job, ahead=ahead, behind=behind, related=bool(fork), commits=commits, diff=diff, new=topic, merge=merge
     )
     return PageResult(visible(f"{job.rev} compared with {job.base}"), html, commit=topic)
+
+
+def _annotations(git: Git, job: PageJob, oid: str) -> bytes:
+    """Renders the tag object ``oid`` and any nested tags, which are shown above the tagged object."""
+    html = b""
+    for _ in range(NESTED_MAX):
+        output, complete = git.limited_output("cat-file", "tag", oid, bytes_max=TAG_BYTES_MAX)
+        content = decode(output)
+        if not (headers := _HEADERS.match(content)):
+            break
+        text = content.partition("\n\n")[2].replace("\r\n", "\n")
+        signed_at = max((found.start() for found in _SIGNATURE.finditer(text)), default=len(text))
+        html += render(
+            "tag.html",
+            job,
+            tag=headers[3][:200],
+            tagger=identity_in(content, "tagger"),
+            message=text[:signed_at].strip(),
+            signature=text[signed_at:].strip(),
+            command="" if complete else f"git cat-file tag {oid}",
+        )
+        oid = headers[1]
+        if headers[2] != "tag":
+            break
+    return html

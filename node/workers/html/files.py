@@ -1,4 +1,4 @@
-"""Renders the page for a file. Submodules are delegated to ``submodules.py``, and folders to ``folders.py``."""
+"""Renders the page for a path: a file, or a folder with its entries' last commits and its README."""
 
 import re
 from dataclasses import dataclass
@@ -8,17 +8,22 @@ from markupsafe import Markup
 
 from node.workers.charsets import SNIFF_BYTES, UTF_8, charset_of, decode, is_binary, text_of, visible
 from node.workers.git import LINK, Entry, Git
-from node.workers.html import folders, submodules
+from node.workers.html import submodules
 from node.workers.html.formatting import counted, size
 from node.workers.html.highlighting import file_lines
 from node.workers.html.job import PageJob, PageResult
+from node.workers.html.last_commits import last_commits
 from node.workers.html.markup import formats
 from node.workers.html.rendering import render
-from node.workers.jobs import IMAGES
+from node.workers.jobs import IMAGES, RESULT_BYTES_MAX
+from node.workers.readme import find_readme
 
 TEXT_BYTES_MAX, LINES_MAX = 1024**2, 15_000
 
 _LFS = re.compile(rb"version https://git-lfs\.github\.com/spec/v1\noid sha256:[0-9a-f]{64}\nsize (\d{1,15})\n")
+
+ENTRIES_MAX = 1000
+README_BYTES_MAX = 512 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +42,7 @@ def show(git: Git, job: PageJob) -> PageResult:
     commit, entry = git.locate(job)
     result = PageResult(visible(f"{job.path or 'Files'} at {job.rev}"), commit=commit, is_file=entry.is_file)
     if entry.is_folder:
-        folders.fill(git, job, result)
+        _folder(git, job, result)
     elif entry.is_file:
         _file(git, job, entry, result)
     else:
@@ -90,3 +95,38 @@ def is_too_long(entry: Entry, content: bytes) -> bool:
 def facts_of(entry: Entry, content: bytes, lines: int) -> str:
     """Summarizes the file. Includes the encoding unless it is UTF-8, because the encoding may be a guess."""
     return f"{counted(lines, 'line')}, {size(entry.size)}, {charset_of(content)}".removesuffix(f", {UTF_8}")
+
+
+def _folder(git: Git, job: PageJob, result: PageResult) -> None:
+    entries = sorted(git.entries(job.oid, *(("--", f"{job.path}/") if job.path else ())), key=lambda entry: entry.is_file)
+    shown = entries[:ENTRIES_MAX]
+    readme = find_readme(git, job.oid, entries)
+    prose = _render_readme(git, job, readme, result) if readme else None
+    linked = submodules.linked(git, job, shown)
+    names = {entry.name for entry in shown}
+    commits = last_commits(git, job, result.commit, names) if result.commit else {}
+    result.unfinished = bool(result.commit and names - commits.keys())
+    result.html = render(
+        "folder.html",
+        job,
+        entries=shown,
+        left_out=len(entries) - len(shown),
+        commits=commits,
+        submodules=linked,
+        unfinished=result.unfinished,
+        readme=readme,
+        prose=prose,
+        truncated=readme and readme.size > README_BYTES_MAX,
+    )
+
+
+def _render_readme(git: Git, job: PageJob, entry: Entry, result: PageResult) -> Markup | None:
+    if is_binary(content := git.blob(entry.oid, README_BYTES_MAX)):
+        return None
+    text = decode(content)
+    if formats.is_rendered(entry.path):
+        prose = formats.rendered(git, job, entry.path, text)
+        if prose is not None and len(prose) < RESULT_BYTES_MAX // 4:
+            return prose
+        result.hurried = prose is None
+    return formats.plain(text)

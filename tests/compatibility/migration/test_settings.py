@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from api.app import create_app
-from node.command.doctor.migration import open_to_network
+from node.command.doctor.settings import open_to_network
 from node.command.local.home import BrokerChoice, Cluster, ClusterNode
 from node.command.local.migration import missing_in_compose, prepare_migration
 from node.command.output import CommandError

@@ -10,8 +10,8 @@ import pytest
 from node.command.local.git_credentials import environment
 from node.command.output import CommandError, Exit
 from node.command.repo.importing.hosts.api import TRIES, SourceApi
-from node.command.repo.importing.hosts.credentials import git_settings
 from node.command.repo.importing.hosts.listing import GITEA, GITHUB, GITLAB, Host, Listed, find, hosts_for
+from node.command.repo.importing.hosts.owner import git_settings
 from node.command.repo.importing.hosts.plan import plan
 from tests.support.cluster.harness import git
 from tests.support.fakes.canned_server import Server, answering

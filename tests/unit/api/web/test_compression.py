@@ -6,7 +6,7 @@ import zlib
 
 import pytest
 
-from api.web.compression import KEPT_BYTES, gzipped
+from api.web.frame import KEPT_BYTES, gzipped
 
 
 @pytest.mark.parametrize("size", [0, 100, KEPT_BYTES.start, KEPT_BYTES.stop])

@@ -12,7 +12,7 @@ import pytest
 import node.__main__ as command
 from node.command.deploy import machines
 from node.command.deploy.machines import init_machines
-from node.command.doctor.unit import installed_unit
+from node.command.doctor.machine import installed_unit
 from node.command.output import CommandError, Exit, Output
 from node.common.text.files import read_toml
 from node.config import Config

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from dataclasses import replace
 from typing import Any
+from urllib.parse import urlsplit
 
 from rich.console import Group
 
@@ -21,13 +22,15 @@ from node.command.client import NodeSilent, get
 from node.command.credential_store import clean_token
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.importing.hosts.api import TOKEN_VARIABLE, SourceApi
-from node.command.repo.importing.hosts.credentials import git_settings
-from node.command.repo.importing.hosts.listing import find, hosts_for
+from node.command.repo.importing.hosts.listing import GITHUB, Host, find, hosts_for
 from node.command.repo.importing.hosts.mover import Mover
 from node.command.repo.importing.hosts.plan import Move, plan
 from node.command.repo.importing.repository import Job
 from node.command.repo.repositories import counted
 from node.protocol.model.names import BadRepositoryName, RepositoryName
+
+_TOKEN = f"""$(printf %s "${TOKEN_VARIABLE}" | LC_ALL=C tr -cd '!-~')"""
+"""A shell expression for the token. Like ``clean_token``, it strips any byte order mark or whitespace added by an editor."""
 
 
 def import_all(url: str, wanted: Job, output: Output, *, jobs: int) -> dict[str, Any]:
@@ -105,3 +108,14 @@ def _summary(moves: list[Move], counts: dict[Any, int]) -> Group:
 
 def _equal(move: Move, what: str) -> str:
     return "{equal:,} of {source:,}".format(**move.comparison[what]) if move.comparison else ""
+
+
+def git_settings(host: Host) -> list[tuple[str, str]]:
+    """Gives the source's token to git and git-lfs, through a credential helper that reads it from the environment.
+
+    The helper applies only to the source's origin. The token therefore appears on no command line and in no file, and neither a
+    redirect nor a committed ``.lfsconfig`` can send it to another host.
+    The first, empty entry disables the user's own credential helpers, so that they cannot store the token."""
+    parts, user = urlsplit(host.web), "x-access-token" if host.product == GITHUB else "oauth2"
+    name = f"credential.{parts.scheme}://{parts.netloc}.helper"
+    return [(name, ""), (name, f'!f() {{ test "$1" != get || printf "username={user}\\npassword=%s\\n" "{_TOKEN}"; }}; f')]
