@@ -1,12 +1,17 @@
 """Commands recognize what nodes say only in sentences, and a user's text cannot mislead them."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from api.git.report_status import unknown_notice
+from node.command.client import NodeAnswer
+from node.command.cluster import nodes, removal
 from node.command.doctor.symptoms import Symptom
 from node.command.output import Exit
 from node.command.push_report import PushFailed
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.reasons import Reason
 
 
 @pytest.mark.parametrize(
@@ -38,3 +43,9 @@ def test_only_the_nodes_own_words_determine_the_outcome_of_a_push(reason, code, 
 )
 def test_doctor_sees_a_symptom_only_in_the_nodes_own_words(sentence, symptoms):
     assert [each.name for each in Symptom if each.shown_by(sentence)] == symptoms.split()
+
+
+def test_a_removal_is_repeated_until_the_node_has_checked_every_repository(monkeypatch):
+    partly = NodeAnswer(409, {"detail": Reason.PARTLY_CHECKED.sentence("node-4", "acme/web")})
+    monkeypatch.setattr(nodes, "request", Mock(side_effect=[partly, partly, NodeAnswer(200, {"version": 7})]))
+    assert removal._removed("", "node-4", Mock()) == {"version": 7}

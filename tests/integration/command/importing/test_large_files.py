@@ -9,6 +9,7 @@ from node.command.client import get
 from node.command.output import CommandError
 from node.command.repo.importing.importing import import_
 from node.command.repo.mirror import mirror
+from node.command.repo.mirror_files import Lack
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.git_server import serve
 
@@ -85,7 +86,7 @@ def test_a_missing_large_file_does_not_prevent_copying_the_other_files(node, tmp
         import_(node.address, str(path), "team/lost", Recorder(), update=True)
 
     with monkeypatch.context() as damaged:
-        damaged.setattr("node.command.repo.mirror_files._save", lambda *_: "the download was damaged")
+        damaged.setattr("node.command.repo.mirror_files._save", lambda *_: Lack("the download was damaged"))
         with pytest.raises(CommandError, match=r"except for 1 large file.*--missing-files"):
             mirror(node.address, "team/lost", target, Recorder())
         mirror(node.address, "team/lost", target, Recorder(), missing_files=True)
