@@ -31,7 +31,7 @@ from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from tests.support.fakes.fakes import FakePeers, Network
 from tests.support.fakes.journal import MemoryJournal
-from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
+from tests.support.in_process.runtime import A, B, C, InProcessCluster, cluster_with_repository, simulated
 from tests.support.values.git import MAIN, NAME, change_of, created, git, history, moved, pack_of, pushed, receive
 
 COMMITTED, ABORTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED
@@ -42,9 +42,7 @@ COMMITTED, ABORTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED
 
 @simulated
 async def test_a_node_stops_voting_and_reports_the_error_after_a_failed_fsync() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(3)
+    async with cluster_with_repository(settle_s=3) as cluster:
         cluster[B].store.failures["sync"] = DiskFailed("disk failure: Input/output error")
         assert (await cluster.push(A, 1, content=b"x")).kind is COMMITTED
         await cluster.settle(3)
@@ -65,9 +63,7 @@ async def test_a_node_stops_voting_and_reports_the_error_after_a_failed_fsync() 
 
 @simulated
 async def test_a_node_with_a_disk_failure_votes_again_after_a_restart() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(3)
+    async with cluster_with_repository(settle_s=3) as cluster:
         cluster[B].store.failures["sync"] = DiskFailed("disk failure: Input/output error")
         await cluster.push(A, 1, content=b"x")
         await cluster.settle(3)
@@ -83,9 +79,7 @@ async def test_a_node_with_a_disk_failure_votes_again_after_a_restart() -> None:
 
 @simulated
 async def test_files_are_rewritten_if_a_sync_fails_on_a_full_disk() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(3)
+    async with cluster_with_repository(settle_s=3) as cluster:
         store = cluster[A].store
         store.failures["sync"] = DiskFull("disk full")
         await cluster.push(A, 1, content=b"x")
@@ -112,9 +106,7 @@ async def test_files_are_rewritten_if_a_sync_fails_on_a_full_disk() -> None:
 
 @simulated
 async def test_a_bug_in_one_sync_does_not_stop_later_syncs() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(3)
+    async with cluster_with_repository(settle_s=3) as cluster:
         cluster[A].store.failures["sync"] = KeyError("a fault of ours")
         await cluster.push(A, 1, content=b"x")
         await cluster.settle(3)
@@ -127,9 +119,7 @@ async def test_a_bug_in_one_sync_does_not_stop_later_syncs() -> None:
 
 @simulated
 async def test_a_full_disk_never_causes_a_replica_to_be_set_aside() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(3)
+    async with cluster_with_repository(settle_s=3) as cluster:
         cluster[C].store.failures["apply"] = DiskFull("disk full")
         await cluster.push(A, 1, content=b"x")
         await cluster.settle(120)
@@ -143,8 +133,7 @@ async def test_a_full_disk_never_causes_a_replica_to_be_set_aside() -> None:
 
 @simulated
 async def test_repositories_can_be_deleted_but_not_created_when_disk_space_is_low() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         for box in cluster.boxes.values():
             box.store.free = 1024
         with pytest.raises(DiskRefused, match="accepts no pushes until there is free space"):

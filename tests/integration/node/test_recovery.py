@@ -18,7 +18,7 @@ from node.replica import registry as registry_module
 from tests.support.fakes.fakes import pack_of
 from tests.support.in_process.insides import loaded, peers, registry, rows
 from tests.support.in_process.messaging import reply_to
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, oid, simulated
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, oid, simulated
 from tests.support.values.git import moved
 
 COMMITTED = OutcomeKind.COMMITTED
@@ -63,8 +63,7 @@ async def test_a_node_that_was_down_catches_up_automatically_while_pushes_contin
 
 @simulated
 async def test_catch_up_skips_the_old_packs_of_a_recreated_repository() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await cluster.push(A, 1, content=b"small, seen by all")
         await cluster.settle(3)
         await cluster[C].crash()
@@ -86,9 +85,7 @@ async def test_catch_up_skips_the_old_packs_of_a_recreated_repository() -> None:
 
 @simulated
 async def test_a_node_can_restart_if_it_crashed_while_catching_up_on_a_deletion() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(3)
+    async with cluster_with_repository(settle_s=3) as cluster:
         await cluster[C].crash()
         await cluster.settle(3)
         await cluster.push(A, 2, content=b"L" * 200_000)
@@ -119,9 +116,7 @@ async def test_a_node_can_restart_if_it_crashed_while_catching_up_on_a_deletion(
 
 @simulated
 async def test_catch_up_continues_when_peers_fail_to_serve_a_pack() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(2)
+    async with cluster_with_repository(settle_s=2) as cluster:
         await cluster[C].crash()
         await cluster.push(A, 1, content=b"L" * 200_000)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, History | HistoryPage) else 0.001
@@ -135,8 +130,7 @@ async def test_catch_up_continues_when_peers_fail_to_serve_a_pack() -> None:
 
 @simulated
 async def test_catch_up_does_not_spin_when_the_journal_refuses_writes() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await cluster[C].crash()
         await cluster.settle(3)
         await cluster.push(A, 1, content=b"x")
@@ -153,9 +147,7 @@ async def test_catch_up_does_not_spin_when_the_journal_refuses_writes() -> None:
 @simulated
 async def test_a_lagging_node_needs_no_certificate_to_learn_a_committed_change() -> None:
     """B misses the commit message but infers the commit (V2). C then learns the change from the position that B reports."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(2)
+    async with cluster_with_repository(settle_s=2) as cluster:
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) or to == C else 0.001
         assert (await cluster.push(A, 1, content=b"x")).kind is COMMITTED
         # A crashes before it decides the next change. B infers from that change's base that the previous change committed.
@@ -173,8 +165,7 @@ async def test_a_lagging_node_needs_no_certificate_to_learn_a_committed_change()
 
 @simulated
 async def test_every_acknowledged_push_survives_the_crash_of_all_nodes() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         for number in range(1, 11):
             assert (await cluster.push((A, B, C)[number % 3], number, number - 1, content=b"%d" % number)).kind is COMMITTED
         for node in (A, B, C):
@@ -188,8 +179,7 @@ async def test_every_acknowledged_push_survives_the_crash_of_all_nodes() -> None
 
 @simulated
 async def test_replay_applies_an_unsynced_deletion_followed_by_a_creation() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await cluster.push(A, 1, content=b"old")
         for box in cluster.boxes.values():
             box.store.failures["sync"] = DiskRefused("not now")
@@ -211,8 +201,7 @@ async def test_replay_applies_an_unsynced_deletion_followed_by_a_creation() -> N
 
 @simulated
 async def test_a_failed_sync_is_tried_again_until_it_succeeds() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         cluster[A].store.failures["sync"] = DiskRefused("not now")
         await cluster.push(A, 1, content=b"x")
         await cluster.settle(5)
@@ -282,9 +271,7 @@ async def test_a_repository_that_fails_to_load_does_not_block_the_recovery_of_ot
 @simulated
 async def test_a_replica_is_not_evicted_during_a_read(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry_module, "REPLICAS_MAX", 2)
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(5)
+    async with cluster_with_repository(settle_s=5) as cluster:
         cluster.network.rule = lambda sender, to, message: 0.2
         reading = asyncio.create_task(cluster.read(B))
         await asyncio.sleep(0.05)
@@ -297,9 +284,7 @@ async def test_a_replica_is_not_evicted_during_a_read(monkeypatch: pytest.Monkey
 
 @simulated
 async def test_an_evicted_replica_has_no_timer_or_tasks() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(5)
+    async with cluster_with_repository(settle_s=5) as cluster:
         replica = await cluster[A].replica()
         assert not replica.busy
         await replica.close()
@@ -312,9 +297,7 @@ async def test_an_evicted_replica_has_no_timer_or_tasks() -> None:
 
 @simulated
 async def test_a_replica_is_never_evicted_while_it_is_set_aside() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(5)
+    async with cluster_with_repository(settle_s=5) as cluster:
         replica = await cluster[A].replica()
         replica.alarm("a test", set_aside=True)
         await cluster.settle(1)
@@ -324,9 +307,7 @@ async def test_a_replica_is_never_evicted_while_it_is_set_aside() -> None:
 
 @simulated
 async def test_an_exception_in_the_state_machine_takes_the_replica_out_of_service() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(2)
+    async with cluster_with_repository(settle_s=2) as cluster:
         replica = await cluster[B].replica()
         handle = replica.voter.handle
 
@@ -343,9 +324,7 @@ async def test_an_exception_in_the_state_machine_takes_the_replica_out_of_servic
 
 @simulated
 async def test_waiting_requests_are_answered_at_once_when_a_replica_is_set_aside() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(2)
+    async with cluster_with_repository(settle_s=2) as cluster:
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Download) else 0.001
         replica, runtime = await cluster[B].replica(), cluster[B].runtime
         assert runtime is not None
@@ -362,8 +341,7 @@ async def test_waiting_requests_are_answered_at_once_when_a_replica_is_set_aside
 
 @simulated
 async def test_a_node_keeps_catching_up_after_a_storage_error() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await cluster[C].crash()
         await cluster.push(A, 1, content=b"x")
         load = cluster[C].journal.load
@@ -417,8 +395,7 @@ async def test_stopping_closes_the_journal_even_if_an_earlier_step_fails() -> No
 @simulated
 async def test_random_crashes_never_lose_acknowledged_pushes_or_apply_aborted_pushes(seed: int) -> None:
     chance = random.Random(seed)
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         committed: set[int] = set()
         aborted: set[int] = set()
         cluster.network.rule = lambda sender, to, message: None if chance.random() < 0.03 else chance.random() * 0.03

@@ -10,7 +10,7 @@ from node.maintenance.housekeeping import usage
 from node.protocol.messages import Commit, History, Message, Ping, Prepare, Query, Vote
 from node.protocol.model.ids import NodeId, RefName
 from node.protocol.model.names import RepositoryName
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, simulated
 from tests.support.metrics import Figures
 from tests.support.values.certificates import certify
 
@@ -21,8 +21,7 @@ def figures(cluster: InProcessCluster, node: NodeId = A) -> Figures:
 
 @simulated
 async def test_a_node_is_still_healthy_after_an_idle_hour() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with cluster_with_repository() as cluster:
         await cluster.push(A, 1)
         await asyncio.sleep(3600)
         for _ in range(12):  # 6 s in total, which covers a full heartbeat interval of an idle node
@@ -62,8 +61,7 @@ async def test_a_partitioned_node_reports_how_old_its_data_may_be() -> None:
 
 @simulated
 async def test_a_node_reports_its_lag_until_it_has_caught_up() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with cluster_with_repository() as cluster:
         await cluster[C].crash()
         await cluster.push(A, 1)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, History) else 0.001
@@ -78,8 +76,7 @@ async def test_a_node_reports_its_lag_until_it_has_caught_up() -> None:
 
 @simulated
 async def test_a_node_under_sustained_load_is_not_reported_as_behind_or_in_doubt() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with cluster_with_repository() as cluster:
         for number in range(1, 60):
             await cluster.push(A, number, number - 1)
             now = figures(cluster, B)
@@ -92,8 +89,7 @@ async def test_the_age_of_a_change_in_doubt_grows_until_it_is_settled() -> None:
     def deaf(sender: NodeId, to: NodeId, message: Message) -> float | None:
         return 0.001 if B not in (sender, to) or not isinstance(message, Commit | Query | History) else None
 
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with cluster_with_repository() as cluster:
         await asyncio.sleep(100)
         cluster.network.rule = deaf
         await cluster.push(A, 1)
@@ -117,8 +113,7 @@ async def test_a_peer_still_answers_heartbeats_after_losing_its_broker() -> None
 @simulated
 async def test_an_alarm_is_counted_without_the_name_of_its_repository() -> None:
     """Metrics do not contain repository names by default (W3)."""
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with cluster_with_repository() as cluster:
         (await cluster[A].replica()).alarm("a test says so", set_aside=False)
         figures(cluster)
         await asyncio.sleep(1)
@@ -155,8 +150,7 @@ async def test_repository_sizes_are_measured_only_on_demand() -> None:
 
 @simulated
 async def test_the_scrub_reports_the_time_of_its_last_pass() -> None:
-    async with InProcessCluster(scrub_interval_s=1000) as cluster:
-        await cluster.create()
+    async with cluster_with_repository(scrub_interval_s=1000) as cluster:
         before = figures(cluster)("looked_timestamp_seconds")
         await asyncio.sleep(3000)
         assert figures(cluster)("looked_timestamp_seconds") > before + 1900
@@ -164,8 +158,7 @@ async def test_the_scrub_reports_the_time_of_its_last_pass() -> None:
 
 @simulated
 async def test_writes_and_votes_are_counted_including_late_votes() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with cluster_with_repository() as cluster:
         cluster.network.rule = lambda sender, to, message: 0.3 if sender == C and isinstance(message, Vote) else 0.001
         await cluster.push(A, 1)
         await cluster.push(A, 2, 7)
@@ -180,8 +173,7 @@ async def test_writes_and_votes_are_counted_including_late_votes() -> None:
 
 @simulated
 async def test_repeated_prepares_and_missing_replies_do_not_inflate_vote_counts() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with cluster_with_repository() as cluster:
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare) else 0.001
         outcome = await cluster.push(A, 1)
         now = figures(cluster)
@@ -192,8 +184,7 @@ async def test_repeated_prepares_and_missing_replies_do_not_inflate_vote_counts(
 
 @simulated
 async def test_a_rejecting_vote_is_counted_by_the_coordinator_and_logged_by_the_voter() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with cluster_with_repository() as cluster:
         cluster[C].store.free_bytes = lambda: 0
         with capture_logs() as lines:
             outcome = await cluster.push(A, 1)
@@ -205,8 +196,7 @@ async def test_a_rejecting_vote_is_counted_by_the_coordinator_and_logged_by_the_
 
 @simulated
 async def test_an_overloaded_node_reports_how_many_requests_run_wait_or_are_refused() -> None:
-    async with InProcessCluster(writes_max=1, writes_waiting_max=4) as cluster:
-        await cluster.create()
+    async with cluster_with_repository(writes_max=1, writes_waiting_max=4) as cluster:
         cluster.network.rule = lambda sender, to, message: 0.2
         pushes = asyncio.gather(
             *(cluster.push(A, n, ref=RefName(f"refs/heads/{n}")) for n in range(1, 7)), return_exceptions=True

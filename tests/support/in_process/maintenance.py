@@ -1,5 +1,6 @@
 """Helpers for tests of scrubbing and repair. They create a repository in a simulated cluster, and read scrub results."""
 
+from contextlib import asynccontextmanager
 from typing import Any
 
 from node.maintenance.repair.scrub import ScrubState
@@ -20,6 +21,14 @@ async def look(cluster: InProcessCluster, node: NodeId, seconds: float = 5.0) ->
     runtime.integrity.begin(None)
     await cluster.settle(seconds)
     return runtime.integrity.state()
+
+
+@asynccontextmanager
+async def cluster_with_pushes(**settings):
+    """Three nodes that scrub quickly, and have applied two pushes."""
+    async with InProcessCluster(**FAST, **settings) as cluster:
+        await pushed(cluster)
+        yield cluster
 
 
 async def pushed(cluster: InProcessCluster) -> None:

@@ -375,6 +375,16 @@ async def one_repository(nodes: tuple[NodeId, ...] = (A, B, C), **settings: Any)
         yield cluster
 
 
+@contextlib.asynccontextmanager
+async def cluster_with_repository(*, settle_s: float = 0.0, **settings: Any) -> AsyncIterator[InProcessCluster]:
+    """Three nodes, ``settle_s`` seconds after ``A`` has created the repository ``NAME``."""
+    async with InProcessCluster(**settings) as cluster:
+        await cluster.create()
+        if settle_s:
+            await cluster.settle(settle_s)
+        yield cluster
+
+
 def oid(value: int) -> Oid:
     return Oid(f"{value:040x}") if value else ZERO_OID
 

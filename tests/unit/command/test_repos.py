@@ -3,7 +3,6 @@
 import json
 import socket
 from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
@@ -12,8 +11,9 @@ import pytest
 from node.command import client, writes
 from node.command.cluster import transactions
 from node.command.local.sockets import free_ports
-from node.command.output import CommandError, Exit
+from node.command.output import Exit
 from node.command.repo import repositories as repos
+from tests.support.exits import refused
 from tests.support.fakes.canned_server import Server, answering
 from tests.support.fakes.command_cluster import Recorder
 
@@ -24,13 +24,6 @@ COMMITTED = {"version": 1, "quorum": 2, "transaction_id": "tx-1", "committed_on"
 def server() -> Iterator[Server]:
     with answering(Server()) as told:
         yield told
-
-
-@contextmanager
-def refused(code: Exit, match: str) -> Iterator[None]:
-    with pytest.raises(CommandError, match=match) as error:
-        yield
-    assert error.value.code is code
 
 
 def test_create_sends_the_name_and_an_idempotency_key(server: Server) -> None:

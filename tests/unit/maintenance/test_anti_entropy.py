@@ -8,7 +8,7 @@ from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, RefName, TxnId
 from node.protocol.model.names import RepositoryName
 from tests.support.in_process.insides import followed
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, NodeId, oid, simulated
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, NodeId, cluster_with_repository, oid, simulated
 
 OFTEN = {"anti_entropy_interval_s": 5.0}
 
@@ -31,8 +31,7 @@ async def test_nodes_that_agree_compare_only_the_root_hash() -> None:
 @simulated
 async def test_a_missed_change_is_found_and_fetched() -> None:
     """Simulates a lost page of summaries by moving the follower's bookmark past the change."""
-    async with InProcessCluster(**OFTEN) as cluster:
-        await cluster.create()
+    async with cluster_with_repository(**OFTEN) as cluster:
         await cluster.push(A, 1)
         await cluster.settle(3)
         cluster.network.down.add(C)
@@ -47,8 +46,7 @@ async def test_a_missed_change_is_found_and_fetched() -> None:
 
 @simulated
 async def test_the_replica_with_the_minority_digest_is_set_aside_and_rebuilt() -> None:
-    async with InProcessCluster(**OFTEN) as cluster:
-        await cluster.create()
+    async with cluster_with_repository(**OFTEN) as cluster:
         await cluster.push(A, 1)
         await cluster.settle(3)
         base = (await cluster[C].replica()).register.position
@@ -71,9 +69,7 @@ async def test_the_replica_with_the_minority_digest_is_set_aside_and_rebuilt() -
 
 @simulated
 async def test_building_the_hash_tree_does_not_delay_heartbeat_replies() -> None:
-    async with InProcessCluster(**OFTEN) as cluster:
-        await cluster.create()
-        await cluster.settle(3)
+    async with cluster_with_repository(settle_s=3, **OFTEN) as cluster:
         box, made = cluster[C], asyncio.Event()
         await box.crash()
         grow = box.journal.tree.grow

@@ -17,7 +17,7 @@ from node.protocol.model.change import PackRef
 from node.protocol.model.ids import NodeId, Oid, RepoId
 from node.protocol.model.register import Register
 from node.service.read.upload_pack import UploadPackRequest
-from tests.support.in_process.maintenance import FAST, KEY, pushed, scrub
+from tests.support.in_process.maintenance import FAST, KEY, cluster_with_pushes, pushed, scrub
 from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, chunks_of, oid, simulated
 
 FOREIGN = "upload-pack: not our ref 1234567890123456789012345678901234567890"
@@ -46,8 +46,7 @@ async def applied(cluster: InProcessCluster) -> Register:
 
 @simulated
 async def test_voting_continues_while_a_fetch_waits_for_a_repair() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         await cluster[C].crash()  # B's vote is needed
         damaged_pack(cluster, noticed=True)
         before = read_repair(cluster).repair_number(KEY)
@@ -64,8 +63,7 @@ async def test_voting_continues_while_a_fetch_waits_for_a_repair() -> None:
 
 @simulated
 async def test_a_push_to_a_damaged_replica_waits_for_the_repair() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         damaged_pack(cluster, noticed=True)
         assert (await cluster.push(B, 3, 2)).kind is OutcomeKind.COMMITTED
         assert scrub(cluster, B).repaired == 1
@@ -78,8 +76,7 @@ async def test_a_push_to_a_damaged_replica_waits_for_the_repair() -> None:
 @simulated
 async def test_a_node_that_sends_a_corrupt_pack_to_a_peer_repairs_its_own_copy() -> None:
     """The peer simply tries the next node, so the sender must detect the damage itself."""
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         await cluster[B].journal.flush()  # drops B's copies of small packs
         damaged_pack(cluster, noticed=False)
         damaged_pack(cluster, noticed=True, node=A)  # A asks B first
@@ -90,8 +87,7 @@ async def test_a_node_that_sends_a_corrupt_pack_to_a_peer_repairs_its_own_copy()
 
 @simulated
 async def test_a_slow_repair_continues_after_the_request_times_out() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         repair = cluster[B].store.repairer.repair_refs
 
         async def slow(register: Register) -> None:
@@ -115,8 +111,7 @@ async def test_a_slow_repair_continues_after_the_request_times_out() -> None:
 @simulated
 async def test_pushes_are_accepted_while_a_slow_damage_check_is_running(monkeypatch, damaged) -> None:
     monkeypatch.setattr("node.maintenance.repair.replica_check.PAUSED_REFS_MAX", 0)
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         await cluster.settle(3)
         store, replica = cluster[B].store, await cluster[B].replica()
         verify_refs, checks = store.checker.verify_refs, []
@@ -146,8 +141,7 @@ async def test_pushes_are_accepted_while_a_slow_damage_check_is_running(monkeypa
 @simulated
 async def test_a_folder_deleted_during_a_repair_is_detected_by_the_next_check() -> None:
     """Treating the deletion as a disk failure would set the replica aside until every pack had been read."""
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         store = cluster[B].store
         repair = store.repairer.repair_refs
 
@@ -167,8 +161,7 @@ async def test_a_folder_deleted_during_a_repair_is_detected_by_the_next_check() 
 @simulated
 async def test_a_pack_is_read_again_after_an_interrupted_repair() -> None:
     """The pack has the correct length, so a quick check would miss the corrupt bytes."""
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         await cluster[B].journal.flush()
         store = cluster[B].store
         good = dict(store.repositories[str(NAME)].packs)
@@ -189,8 +182,7 @@ async def test_a_pack_is_read_again_after_an_interrupted_repair() -> None:
 
 @simulated
 async def test_a_replica_that_cannot_be_repaired_yet_is_set_aside_and_reported() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         name = damaged_pack(cluster, noticed=True)
         cluster.network.down |= {A, C}
         with pytest.raises(ReadUnavailable, match=f"damaged on this node, and not repaired yet: {name} cannot be downloaded"):
@@ -204,8 +196,7 @@ async def test_a_replica_that_cannot_be_repaired_yet_is_set_aside_and_reported()
 @pytest.mark.slow
 @simulated
 async def test_repeated_requests_for_unknown_objects_trigger_few_checks() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         box, read = cluster[B], list[str]()
         verify = box.store.checker.verify_pack
 
@@ -236,8 +227,7 @@ async def test_repeated_requests_for_unknown_objects_trigger_few_checks() -> Non
 
 @simulated
 async def test_damage_visible_only_to_clients_is_found_by_a_background_check() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         damaged_pack(cluster, noticed=False)
         read_repair(cluster).doubt(await applied(cluster), "the same fetch again")
         await cluster.settle(1)
@@ -246,8 +236,7 @@ async def test_damage_visible_only_to_clients_is_found_by_a_background_check() -
 
 @simulated
 async def test_a_client_that_retries_after_a_corrupt_response_gets_correct_data() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         store, found = cluster[B].store, list[bool]()
         damaged_pack(cluster, noticed=False)
         verify, answer = store.checker.verify_pack, store.reader.upload_pack
@@ -273,8 +262,7 @@ async def test_a_client_that_retries_after_a_corrupt_response_gets_correct_data(
 @pytest.mark.slow
 @simulated
 async def test_a_read_waits_for_the_repair_of_a_set_aside_replica() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         box = cluster[B]
         verify = box.store.checker.verify_refs
 
@@ -292,8 +280,7 @@ async def test_a_read_waits_for_the_repair_of_a_set_aside_replica() -> None:
 
 @simulated
 async def test_client_input_echoed_by_git_is_not_mistaken_for_damage() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         value, name = await applied(cluster), f"pack-{'0' * 40}"
         for said in (
             f"upload-pack: protocol error, expected to get object ID, not 'want {name}'",
@@ -313,8 +300,7 @@ async def test_client_input_echoed_by_git_is_not_mistaken_for_damage() -> None:
 @simulated
 async def test_checks_caused_by_disk_errors_never_wait_for_checks_caused_by_clients() -> None:
     """Otherwise a client could block all damage checks by repeating a fetch in each of 64 large repositories."""
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         value = await applied(cluster)
         name = damaged_pack(cluster, noticed=False)
         async with read_repair(cluster)._client.turn:  # simulates a full check of a large repository
@@ -326,8 +312,7 @@ async def test_checks_caused_by_disk_errors_never_wait_for_checks_caused_by_clie
 
 @simulated
 async def test_a_damaged_ref_is_repaired_before_the_slow_pack_check_finishes() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
 
         async def large(name: str, pack: PackRef, spend: Spend) -> Finding | None:
             await asyncio.sleep(60)
@@ -344,8 +329,7 @@ async def test_a_damaged_ref_is_repaired_before_the_slow_pack_check_finishes() -
 
 @simulated
 async def test_checking_one_repository_does_not_delay_the_repair_of_another() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         name = damaged_pack(cluster, noticed=False)
         async with read_repair(cluster)._disk.turn:  # simulates a full check of a large repository
             assert await read_repair(cluster).failed(
@@ -356,8 +340,7 @@ async def test_checking_one_repository_does_not_delay_the_repair_of_another() ->
 
 @simulated
 async def test_failing_requests_do_not_postpone_the_next_repair_attempt() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         damaged_pack(cluster, noticed=True)
         cluster.network.down |= {A, C}
         for _ in range(10):  # simulates pushes, because a set-aside replica would refuse reads
@@ -370,8 +353,7 @@ async def test_failing_requests_do_not_postpone_the_next_repair_attempt() -> Non
 
 @simulated
 async def test_damage_found_by_two_checks_is_repaired_once() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         name, fetched, fetch = damaged_pack(cluster, noticed=True), list[str](), cluster[B].store.repairer.restage
 
         async def slow(pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
@@ -390,8 +372,7 @@ async def test_damage_found_by_two_checks_is_repaired_once() -> None:
 @simulated
 async def test_a_repair_does_not_restore_an_old_pack_into_a_recreated_repository() -> None:
     """If the old pack were restored, this node would accept pushes that depend on objects missing from all other nodes."""
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         store = cluster[B].store
         damaged_pack(cluster, noticed=True)
         fetch = store.stage_downloaded
@@ -414,8 +395,7 @@ async def test_a_repair_does_not_restore_an_old_pack_into_a_recreated_repository
 @simulated
 async def test_a_request_for_unknown_objects_is_refused_without_waiting_for_a_full_check() -> None:
     """If the request waited for the check, the client would be told that an intact repository "is being repaired"."""
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
 
         async def large(name: str, pack: PackRef, spend: Spend) -> Finding | None:
             await asyncio.sleep(60)
@@ -427,8 +407,7 @@ async def test_a_request_for_unknown_objects_is_refused_without_waiting_for_a_fu
 
 @simulated
 async def test_a_bug_in_a_check_does_not_cause_requests_to_be_refused() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
 
         async def faulty(register: Register) -> Sequence[Finding]:
             raise ValueError("a test says so")
@@ -442,8 +421,7 @@ async def test_a_bug_in_a_check_does_not_cause_requests_to_be_refused() -> None:
 @simulated
 async def test_a_fetch_is_served_even_if_the_folder_was_just_removed() -> None:
     """Checking thousands of files before each fetch would be too slow. Even so, the client must not get a 404."""
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         del cluster[B].store.repositories[str(NAME)]
         fetch = cluster[B].service.fetches.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all"))
         assert await chunks_of(fetch) == b"pack for all"
@@ -459,8 +437,7 @@ async def test_a_fetch_is_served_even_if_the_folder_was_just_removed() -> None:
 @simulated
 async def test_a_damaged_ref_is_repaired_without_checking_every_pack() -> None:
     """Walking the history for each repair would take seconds after a thousand pushes."""
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         store = cluster[B].store
         store.checker.verify_presence = AsyncMock(wraps=store.checker.verify_presence)
         store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
@@ -472,8 +449,7 @@ async def test_a_damaged_ref_is_repaired_without_checking_every_pack() -> None:
 
 @simulated
 async def test_a_fetch_does_not_reuse_a_file_check_that_started_before_the_fetch() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
 
         async def slow(name: str) -> Suspicion:
             await asyncio.sleep(0.1)
@@ -506,8 +482,7 @@ async def test_the_report_on_many_lost_packs_is_short() -> None:
 
 @simulated
 async def test_a_pack_lost_during_its_repair_is_downloaded_again() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         store = cluster[B].store
         packs, restore = store.repositories[str(NAME)].packs, store.repairer.restore_pack
         before = dict(packs)
@@ -524,8 +499,7 @@ async def test_a_pack_lost_during_its_repair_is_downloaded_again() -> None:
 
 @simulated
 async def test_a_delayed_fetch_never_reads_a_recreated_repository_of_the_same_name() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         allowed = await applied(cluster)
         assert (await cluster.delete(A)).kind is OutcomeKind.COMMITTED
         await pushed(cluster)
@@ -535,8 +509,7 @@ async def test_a_delayed_fetch_never_reads_a_recreated_repository_of_the_same_na
 
 @simulated
 async def test_data_from_a_damaged_pack_never_reaches_a_client() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         runs = count()
 
         async def answered(name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
@@ -561,8 +534,7 @@ async def test_data_from_a_damaged_pack_never_reaches_a_client() -> None:
 @simulated
 async def test_damage_right_after_a_repair_is_detected_too() -> None:
     """If the new failure were attributed to the earlier damage, git would be rerun without another repair."""
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         for repaired in (1, 2):
             name = damaged_pack(cluster, noticed=False)
             assert await read_repair(cluster).failed(

@@ -20,16 +20,15 @@ from node.protocol.model.register import Register
 from node.protocol.recovery.epochs import MemberState
 from node.service.read.reads import Consistency
 from tests.support.in_process.insides import registry, rows
-from tests.support.in_process.maintenance import FAST, KEY, look, pushed, scrub
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, simulated
+from tests.support.in_process.maintenance import FAST, KEY, cluster_with_pushes, look, pushed, scrub
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, cluster_with_repository, oid, simulated
 
 TWO_DIGESTS = SetAside(Cause.HISTORY, "version 2 has two digests")
 
 
 @simulated
 async def test_scrub_reports_nothing_for_an_intact_repository() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         state = await look(cluster, B)
         assert (state.found, state.repositories, state.skipped, state.running) == (0, 1, 0, False)
         assert state.ended_at_ms
@@ -38,8 +37,7 @@ async def test_scrub_reports_nothing_for_an_intact_repository() -> None:
 
 @simulated
 async def test_a_ref_modified_on_disk_is_restored_from_the_journal() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         cluster[B].store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
         state = await look(cluster, B)
         assert (state.found, state.repaired) == (1, 1)
@@ -50,8 +48,7 @@ async def test_a_ref_modified_on_disk_is_restored_from_the_journal() -> None:
 
 @simulated
 async def test_a_modified_pack_is_fetched_again_from_an_intact_copy() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         for node in (A, B):  # only C keeps intact packs
             packs = cluster[node].store.repositories[str(NAME)].packs
             for sha256, pack in packs.items():
@@ -67,8 +64,7 @@ async def test_a_modified_pack_is_fetched_again_from_an_intact_copy() -> None:
 
 @simulated
 async def test_a_set_aside_replica_is_repaired_when_a_peer_returns() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         packs = cluster[B].store.repositories[str(NAME)].packs
         sha256 = next(iter(packs))
         packs[sha256] = replace(packs[sha256], pack=b"wrong")
@@ -89,8 +85,7 @@ async def test_a_set_aside_replica_is_repaired_when_a_peer_returns() -> None:
 @simulated
 async def test_a_damaged_replica_is_readmitted_if_its_repository_has_since_been_deleted() -> None:
     """A set-aside replica must learn of the deletion. Otherwise it would wait for packs that no longer exist."""
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         cluster[B].store.repositories[str(NAME)].packs.clear()
         for node in (A, B, C):
             cluster[node].store.small.clear()
@@ -110,8 +105,7 @@ async def test_a_damaged_replica_is_readmitted_if_its_repository_has_since_been_
 
 @simulated
 async def test_a_set_aside_replica_neither_votes_nor_serves_until_it_is_readmitted() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         replica = await cluster[B].replica()
         replica.set_aside(SetAside(Cause.DAMAGED, "a test says so"))
         await cluster[B].journal.set_aside(KEY, SetAside(Cause.DAMAGED, "a test says so"))
@@ -132,8 +126,7 @@ async def test_a_set_aside_replica_neither_votes_nor_serves_until_it_is_readmitt
 
 @simulated
 async def test_a_repair_interrupted_by_a_crash_resumes_at_the_next_start() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         await cluster[B].journal.set_aside(KEY, SetAside(Cause.DAMAGED, "found before the crash"))
         cluster[B].store.repositories[str(NAME)].refs[RefName("refs/heads/ghost")] = oid(1)
         await cluster[B].crash()
@@ -146,8 +139,7 @@ async def test_a_repair_interrupted_by_a_crash_resumes_at_the_next_start() -> No
 @simulated
 async def test_the_scrub_repairs_a_replica_that_failed_during_replay() -> None:
     """The replica was set aside during replay and is not loaded. The scrub must not wait for the replica to apply changes."""
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         runtime, journal = cluster[B].runtime, cluster[B].journal
         await registry(runtime).leave("a start that replayed nothing of it")
         await journal.flush()
@@ -163,8 +155,7 @@ async def test_the_scrub_repairs_a_replica_that_failed_during_replay() -> None:
 
 @simulated
 async def test_a_repair_does_not_clear_an_alarm_about_diverged_history() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         await cluster[B].journal.set_aside(KEY, TWO_DIGESTS)
         await cluster[B].crash()
         await cluster[B].start()
@@ -180,8 +171,7 @@ async def test_an_alarm_raised_late_in_a_repair_is_not_cleared(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A repair may clear only the alarm that triggered it."""
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         journal = cluster[B].journal
         plain = journal.flush
 
@@ -209,8 +199,7 @@ async def test_an_alarm_raised_late_in_a_repair_is_not_cleared(
 def test_a_damaged_row_is_repaired_within_seconds_of_being_read(part: DamagedPart) -> None:
     @simulated
     async def run() -> None:
-        async with InProcessCluster(**FAST) as cluster:
-            await pushed(cluster)
+        async with cluster_with_pushes() as cluster:
             journal = cluster[B].journal
             version = 2 if part in (DamagedPart.HISTORY, DamagedPart.CERTIFICATE) else 0
             damage = JournalDamaged(KEY, part, "a test says so", version)
@@ -225,8 +214,7 @@ def test_a_damaged_row_is_repaired_within_seconds_of_being_read(part: DamagedPar
 
 @simulated
 async def test_a_lost_acceptor_record_requires_a_rejoin_instead_of_a_repair() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         damage = JournalDamaged(KEY, DamagedPart.RECORD, "a test says so")
         cluster[B].journal.damaged[KEY, DamagedPart.RECORD, 0] = damage
         await cluster.settle(5)
@@ -237,8 +225,7 @@ async def test_a_lost_acceptor_record_requires_a_rejoin_instead_of_a_repair() ->
 
 @simulated
 async def test_a_lost_acceptor_record_is_no_longer_reported_after_a_rejoin() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         damage = JournalDamaged(KEY, DamagedPart.RECORD, "a test says so")
         cluster[B].journal.damaged[KEY, DamagedPart.RECORD, 0] = damage
         await cluster.settle(60)
@@ -249,8 +236,7 @@ async def test_a_lost_acceptor_record_is_no_longer_reported_after_a_rejoin() -> 
 @simulated
 async def test_a_damaged_journal_is_rebuilt_before_the_node_rejoins() -> None:
     """If the node rejoined using the damaged journal, every scrub pass would trigger another rejoin until a restart."""
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         box = cluster[B]
         tried = box.journal.epochs.member_record.tried
         rebuild, seen = box.journal.integrity.rebuild, list[int]()
@@ -274,8 +260,7 @@ async def test_a_damaged_journal_is_rebuilt_before_the_node_rejoins() -> None:
 @simulated
 async def test_the_journal_is_checked_even_if_its_repository_list_is_unreadable() -> None:
     """Otherwise every scrub pass would fail at its first query, and the damage would go unnoticed until a vote failed."""
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         integrity = cluster[B].journal.integrity
         keys = integrity.keys
 
@@ -294,8 +279,7 @@ async def test_the_journal_is_checked_even_if_its_repository_list_is_unreadable(
 @simulated
 async def test_a_journal_damaged_during_a_rejoin_is_checked_again_afterwards() -> None:
     """The retried check must not treat the journal as a repository with an empty name, or it would find no damage."""
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         box = cluster[B]
         cluster.network.down |= {A, C}
         box.journal.epochs.member_record = replace(
@@ -315,8 +299,7 @@ async def test_a_journal_damaged_during_a_rejoin_is_checked_again_afterwards() -
 @simulated
 async def test_no_repair_runs_during_a_rejoin() -> None:
     """Otherwise an operator's repair would modify rows while they are being restored."""
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         runtime = cluster[B].runtime
         cluster[B].store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
         cluster.network.down |= {A, C}
@@ -331,8 +314,7 @@ async def test_no_repair_runs_during_a_rejoin() -> None:
 
 @simulated
 async def test_a_scrub_pass_stops_when_the_node_starts_rejoining() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         await cluster.create(A, RepositoryName("zoe", "last"))
         await cluster.settle(3)
         box = cluster[B]
@@ -351,8 +333,7 @@ async def test_a_scrub_pass_stops_when_the_node_starts_rejoining() -> None:
 
 @simulated
 async def test_a_dry_run_reports_what_a_repair_would_do() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         box = cluster[B]
         integrity = box.runtime.integrity
         assert (await integrity.examine(KEY)) == RepairPlan((), "")
@@ -372,8 +353,7 @@ async def test_a_dry_run_reports_what_a_repair_would_do() -> None:
 
 @simulated
 async def test_a_bug_in_one_repository_does_not_stop_the_scrub_of_others() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         await cluster.create(A, RepositoryName("zoe", "last"))
         await cluster.settle(3)
         box = cluster[B]
@@ -393,8 +373,7 @@ async def test_a_bug_in_one_repository_does_not_stop_the_scrub_of_others() -> No
 @simulated
 async def test_an_internal_error_is_still_reported_after_a_restart() -> None:
     """After a restart, the health report must still list the replica, and a repair must be able to readmit it."""
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         handle = (await cluster[B].replica()).voter.handle
 
         def broken(event: object, now: float) -> Any:
@@ -426,8 +405,7 @@ def test_a_set_aside_replica_is_rechecked_soon_after_a_failed_check(fault: Excep
 
     @simulated
     async def run() -> None:
-        async with InProcessCluster(**FAST) as cluster:
-            await pushed(cluster)
+        async with cluster_with_pushes() as cluster:
             box = cluster[B]
             await box.crash()
             await box.journal.set_aside(KEY, SetAside(Cause.DAMAGED, "replay found something"))
@@ -450,8 +428,7 @@ def test_a_set_aside_replica_is_rechecked_soon_after_a_failed_check(fault: Excep
 @simulated
 async def test_a_failing_git_check_is_retried_with_growing_delays() -> None:
     """Without growing delays, the repository would be read in full every ten minutes, indefinitely."""
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         box = cluster[B]
 
         async def beyond(name: str) -> Finding | None:
@@ -467,9 +444,7 @@ async def test_a_failing_git_check_is_retried_with_growing_delays() -> None:
 @simulated
 async def test_the_scrub_repairs_a_replica_that_was_set_aside_during_a_short_rejoin() -> None:
     """The scrub polls once a second, and must also notice a rejoin that begins and ends between two polls."""
-    async with InProcessCluster(**FAST) as cluster:
-        await cluster.create()
-        await cluster.settle(3)
+    async with cluster_with_repository(settle_s=3, **FAST) as cluster:
         box = cluster[B]
         box.store.failures["apply"] = DiskFull("disk full")
         assert (await cluster.push(A, 1, content=b"first")).kind is OutcomeKind.COMMITTED
@@ -489,8 +464,7 @@ async def test_the_scrub_repairs_a_replica_that_was_set_aside_during_a_short_rej
 @simulated
 async def test_a_requested_check_of_one_repository_is_not_throttled() -> None:
     """With throttling, an operator would wait six minutes for the check of a 3 GB repository."""
-    async with InProcessCluster(scrub_bytes_per_s=1024.0) as cluster:
-        await cluster.create()
+    async with cluster_with_repository(scrub_bytes_per_s=1024.0) as cluster:
         assert (await cluster.push(A, 1, content=b"L" * 8_000_000)).kind is OutcomeKind.COMMITTED
         await cluster.settle(5)
         runtime = cluster[B].runtime
@@ -528,8 +502,7 @@ async def test_urgent_checks_do_not_wait_for_a_full_scrub_pass_to_finish() -> No
 
 @simulated
 async def test_a_repository_is_never_checked_twice_concurrently() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         box = cluster[B]
         verify, looking, most = box.store.checker.verify_objects, 0, 0
 
@@ -556,8 +529,7 @@ async def test_a_repository_is_never_checked_twice_concurrently() -> None:
 @simulated
 async def test_a_failed_full_pass_is_retried_with_backoff() -> None:
     """Damage that is not tied to a repository starts a full pass. A failed pass must not restart every second."""
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         integrity, asked = cluster[B].journal.integrity, list[str]()
 
         async def broken(after: str, limit: int) -> Sequence[RepoId]:
@@ -577,8 +549,7 @@ async def test_a_failed_full_pass_is_retried_with_backoff() -> None:
 @simulated
 async def test_a_repair_is_suspended_during_a_rejoin() -> None:
     """A concurrent repair would write refs during the restore, and would readmit the replica before the rejoin was done."""
-    async with InProcessCluster(**FAST) as cluster:
-        await pushed(cluster)
+    async with cluster_with_pushes() as cluster:
         box = cluster[B]
         membership, repair, ended = box.runtime.membership, box.store.repairer.repair_refs, list[str]()
 

@@ -16,7 +16,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from tests.support.in_process.insides import registry
-from tests.support.in_process.runtime import NAME, A, B, InProcessCluster, oid, simulated
+from tests.support.in_process.runtime import NAME, A, B, cluster_with_repository, oid, simulated
 from tests.support.waiting import until
 
 COMMITTED = OutcomeKind.COMMITTED
@@ -29,8 +29,7 @@ WRONG = Request(TxnId("wrong"), "nobody", B, 1)
 @simulated
 async def test_an_abandoned_rejoin_attempt_stops_before_the_next_attempt_begins() -> None:
     """Otherwise a slow rescue in the first attempt would drop rows already restored and counted by the second attempt."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await cluster.create(A, OTHER)
         assert (await cluster.push(A, 1)).kind is COMMITTED
         await cluster.settle(2)
@@ -67,9 +66,7 @@ async def test_an_abandoned_rejoin_attempt_stops_before_the_next_attempt_begins(
 @simulated
 async def test_a_rescued_copy_includes_pushes_stored_only_in_the_journal() -> None:
     """Packs that exist only in the journal must be written to the repository before it is rescued."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(2)
+    async with cluster_with_repository(settle_s=2) as cluster:
         box = cluster[B]
         outcome = await cluster.push(B, 1, content=b"only in the journal")
         assert outcome.kind is COMMITTED
@@ -90,9 +87,7 @@ async def test_a_rescued_copy_includes_pushes_stored_only_in_the_journal() -> No
 @simulated
 async def test_an_operator_override_writes_the_rejoin_marker_again() -> None:
     """The override cancels the running attempt, which may still clear the marker. A crash would then skip the rejoin."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(2)
+    async with cluster_with_repository(settle_s=2) as cluster:
         box, told = cluster[B], list[str]()
         epochs, runtime = box.journal.epochs, box.runtime
         mark = epochs.mark_rejoining
@@ -117,9 +112,7 @@ async def test_an_operator_override_writes_the_rejoin_marker_again() -> None:
 
 @simulated
 async def test_the_rejoin_continues_if_an_operator_override_fails_to_write_to_disk() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(2)
+    async with cluster_with_repository(settle_s=2) as cluster:
         box, runtime = cluster[B], cluster[B].runtime
         cluster.network.rule = lambda sender, to, message: None if B in (sender, to) else 0.001
         runtime.membership.lose("a test says so")
@@ -135,9 +128,7 @@ async def test_the_rejoin_continues_if_an_operator_override_fails_to_write_to_di
 @simulated
 async def test_an_operator_override_is_refused_until_the_node_is_ready_to_restore() -> None:
     """Otherwise the node would restore data into a damaged journal that is still being rebuilt."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(2)
+    async with cluster_with_repository(settle_s=2) as cluster:
         runtime, journal, done = cluster[B].runtime, cluster[B].journal, asyncio.Event()
 
         async def first() -> None:
@@ -159,9 +150,7 @@ async def test_an_operator_override_is_refused_until_the_node_is_ready_to_restor
 @simulated
 async def test_a_replica_is_reloaded_if_a_rejoin_happens_while_it_is_loading() -> None:
     """A slow journal read may span a whole rejoin, and its stale result must be discarded."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(2)
+    async with cluster_with_repository(settle_s=2) as cluster:
         box = cluster[B]
         await box.crash()
         await box.start()

@@ -32,7 +32,7 @@ from node.protocol.recovery.epochs import MemberState
 from node.service.read.reads import Consistency
 from tests.support.fakes.journal import MemoryJournal
 from tests.support.in_process.insides import peers, registry
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, simulated
 from tests.support.waiting import until
 
 COMMITTED, ABORTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED
@@ -69,8 +69,7 @@ async def test_a_cluster_is_founded_when_all_its_nodes_are_present() -> None:
 
 @simulated
 async def test_a_wiped_node_restores_its_data_and_then_votes_again() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await pushed(cluster, 5)
         await cluster.settle(2)
         await cluster[B].crash()
@@ -90,8 +89,7 @@ async def test_a_wiped_node_restores_its_data_and_then_votes_again() -> None:
 @simulated
 async def test_files_are_downloaded_again_at_once_if_they_are_deleted_during_a_rejoin(monkeypatch: pytest.MonkeyPatch) -> None:
     """``rm -rf`` deletes the journal first. By the time it deletes the repository, the node has already restored it (R4.4)."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await pushed(cluster, 3)
         await cluster.settle(2)
         await cluster[B].crash()
@@ -113,8 +111,7 @@ async def test_files_are_downloaded_again_at_once_if_they_are_deleted_during_a_r
 
 @simulated
 async def test_a_rejoining_node_answers_no_requests() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await pushed(cluster, 1)
         await cluster[B].crash()
         await cluster[C].crash()
@@ -143,8 +140,7 @@ async def test_a_rejoining_node_answers_no_requests() -> None:
 @simulated
 async def test_an_acknowledged_push_survives_one_crashed_voter_and_one_wiped_voter() -> None:
     """node-1 and node-2 acknowledge a push that node-3 misses. Then node-1 goes down, and node-2 returns with an empty disk."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         cluster.network.rule = lambda sender, to, message: None if C in (sender, to) and _protocol(message) else 0.001
         assert (await cluster.push(A, 1)).kind is COMMITTED
         await cluster[A].crash()
@@ -169,8 +165,7 @@ def _protocol(message: object) -> bool:
 
 @simulated
 async def test_peers_detect_an_old_disk_copy_by_its_epoch() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await pushed(cluster, 2)
         await cluster.settle(2)
         await cluster[B].crash()
@@ -193,8 +188,7 @@ async def test_a_rollback_that_loses_a_vote_is_detected_without_a_heartbeat() ->
     """B could commit a push with its own vote and A's vote, answer the client, and crash before it sends a heartbeat.
     If a rollback of B's disk went undetected, two changes could be decided for one version.
     """
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await pushed(cluster, 2)
         await cluster.settle(2)
         old = cluster[B].copy_disk()
@@ -272,9 +266,7 @@ async def test_a_rejoining_node_stores_the_peer_epochs_reported_by_its_sources()
 
 @simulated
 async def test_a_source_reports_the_epochs_of_all_nodes_except_the_requester() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(2)
+    async with cluster_with_repository(settle_s=2) as cluster:
         serving, epochs = cluster[A].runtime.serving, cluster[A].journal.epochs
         granted = await serving.on_question(B, Enrol(2, "life"))
         assert isinstance(granted, Enrolment)
@@ -290,8 +282,7 @@ async def test_a_source_reports_the_epochs_of_all_nodes_except_the_requester() -
 
 @simulated
 async def test_a_request_from_a_rolled_back_disk_changes_nothing() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await pushed(cluster, 2)
         await cluster.settle(2)
         epoch = replace(cluster[B].journal.epochs.epoch, writes=1, boot=0)
@@ -309,8 +300,7 @@ async def test_a_request_from_a_rolled_back_disk_changes_nothing() -> None:
 
 @simulated
 async def test_a_rolled_back_disk_is_detected_even_after_all_nodes_restart() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await pushed(cluster, 2)
         await cluster.settle(2)
         await cluster[B].crash()
@@ -330,8 +320,7 @@ async def test_a_rolled_back_disk_is_detected_even_after_all_nodes_restart() -> 
 
 @simulated
 async def test_exactly_one_of_two_processes_with_the_same_identity_survives() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await pushed(cluster, 3)
         await cluster.settle(2)
         await cluster[B].crash()
@@ -354,8 +343,7 @@ async def test_exactly_one_of_two_processes_with_the_same_identity_survives() ->
 
 @simulated
 async def test_an_interrupted_rejoin_restarts_with_a_higher_incarnation() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await pushed(cluster, 3)
         await cluster.settle(2)
         await cluster[B].crash()
@@ -377,8 +365,7 @@ async def test_an_interrupted_rejoin_restarts_with_a_higher_incarnation() -> Non
 
 @simulated
 async def test_losing_a_majority_of_disks_blocks_writes_until_an_operator_intervenes() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await pushed(cluster, 3)
         await cluster.settle(2)
         for node in (B, C):
@@ -400,8 +387,7 @@ async def test_losing_a_majority_of_disks_blocks_writes_until_an_operator_interv
 
 @simulated
 async def test_a_journal_with_damaged_records_is_restored_while_the_node_runs() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await pushed(cluster, 3)
         await cluster.settle(2)
         cluster[B].runtime.membership.lose("its journal is damaged")
@@ -418,8 +404,7 @@ def test_a_bug_in_any_step_restarts_the_rejoin(broken: str, monkeypatch: pytest.
 
     @simulated
     async def rejoins() -> None:
-        async with InProcessCluster() as cluster:
-            await cluster.create(A)
+        async with cluster_with_repository() as cluster:
             runtime, left = cluster[B].runtime, [2]
 
             def failing(method: Callable[..., Awaitable[object]]) -> Callable[..., Awaitable[object]]:
@@ -449,8 +434,7 @@ def test_a_rejoin_does_not_wait_for_a_peer_whose_replica_is_set_aside(ahead: boo
 
     @simulated
     async def rejoins() -> None:
-        async with InProcessCluster() as cluster:
-            await cluster.create(A)
+        async with cluster_with_repository() as cluster:
             await pushed(cluster, 1)
             await cluster.settle(2)
             base = (await cluster[A].replica()).register.position
@@ -476,8 +460,7 @@ def test_a_rejoin_does_not_wait_for_a_peer_whose_replica_is_set_aside(ahead: boo
 @simulated
 async def test_a_rejoin_restores_a_change_that_a_set_aside_replica_accepted() -> None:
     """A push that node-1 and node-2 accepted may have been decided, even if node-1's history is faulty."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await pushed(cluster, 1)
         await cluster.settle(2)
         cluster.network.rule = lambda sender, to, message: None if C in (sender, to) and _protocol(message) else 0.001
@@ -507,8 +490,7 @@ async def test_a_node_rejoins_after_being_superseded_by_a_short_lived_duplicate(
     """A second process enrolls with node-2's identity and an empty disk, and stops before it has restored anything. From then
     on, node-1 and node-3 ignore the answers of the healthy node-2.
     """
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await pushed(cluster, 2)
         await cluster.settle(2)
         for node in (A, C):  # simulates the enrolment requests of the duplicate process
@@ -524,8 +506,7 @@ async def test_a_node_rejoins_after_being_superseded_by_a_short_lived_duplicate(
 @simulated
 async def test_a_queued_push_is_answered_when_a_rejoin_begins() -> None:
     """The rejoin closes the replica, so the replica's state machine can no longer answer the push or release its write slot."""
-    async with InProcessCluster(writes_max=1, repository_writes_max=1) as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository(writes_max=1, repository_writes_max=1) as cluster:
         await pushed(cluster, 1)
         cluster.network.rule = lambda sender, to, message: None if _protocol(message) else 0.001
         first = asyncio.create_task(cluster.push(B, 2, 1))
@@ -563,9 +544,7 @@ async def test_concurrent_operator_overrides_start_only_one_rejoin_attempt() -> 
 @simulated
 async def test_a_node_that_is_fenced_twice_stops_and_lists_the_possible_causes() -> None:
     """The peers grant a newer incarnation again after the first rejoin, although no duplicate process is running."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(2)
+    async with cluster_with_repository(settle_s=2) as cluster:
         for _ in range(2):
             newer = cluster[B].journal.identity.incarnation + 1
             for node in (A, C):
@@ -582,8 +561,7 @@ async def test_a_node_that_is_fenced_twice_stops_and_lists_the_possible_causes()
 
 @simulated
 async def test_a_rejoin_completes_despite_missing_objects_if_the_operator_accepts_data_loss() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with cluster_with_repository() as cluster:
         assert (await cluster.push(A, 1, content=b"L" * 200_000)).kind is COMMITTED
         await cluster.settle(5)
         await cluster[C].crash()
@@ -604,8 +582,7 @@ async def test_a_rejoin_completes_despite_missing_objects_if_the_operator_accept
 @simulated
 async def test_a_node_that_lost_only_its_journal_reuses_the_data_on_its_disk() -> None:
     """Reapplying the last deletion would remove the recreated repository and force a full download."""
-    async with InProcessCluster() as cluster:
-        await cluster.create()
+    async with cluster_with_repository() as cluster:
         await cluster.delete(A)
         await cluster.create()
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
@@ -626,8 +603,7 @@ async def test_a_node_that_lost_only_its_journal_reuses_the_data_on_its_disk() -
 
 @simulated
 async def test_a_node_stops_answering_and_reports_why_if_its_journal_is_removed() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await pushed(cluster, 1)
         runtime, journal = cluster[B].runtime, cluster[B].journal
         journal.gone, journal.failure = "it was removed", StorageError("it was removed")

@@ -17,7 +17,7 @@ from node.protocol.messages import Ping
 from node.protocol.model.ids import NodeId
 from tests.support.fakes.fakes import LoopClock
 from tests.support.in_process.insides import peers
-from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
+from tests.support.in_process.runtime import A, B, C, InProcessCluster, cluster_with_repository, simulated
 from tests.support.waiting import until
 
 
@@ -51,9 +51,7 @@ async def test_a_failing_background_task_keeps_running_and_its_logging_is_rate_l
 @simulated
 async def test_a_broken_replica_does_not_stop_the_failure_detector() -> None:
     """If a state machine raises an exception when a peer is suspected, the node's heartbeats must continue."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(2)
+    async with cluster_with_repository(settle_s=2) as cluster:
         replica = await cluster[A].replica()
 
         handle = replica.voter.handle
@@ -135,8 +133,7 @@ async def _outlasts(what: str) -> None:
 @pytest.mark.slow
 @simulated
 async def test_a_rejoin_interrupted_by_a_bug_begins_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await cluster[B].crash()
         cluster[B].wipe()
         with monkeypatch.context() as patch:

@@ -11,7 +11,7 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Message, Ping, Pong, Prepare, Query
 from node.protocol.model.ids import NodeId, RefName
 from tests.support.in_process.insides import breakers, peers
-from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
+from tests.support.in_process.runtime import A, B, C, InProcessCluster, cluster_with_repository, simulated
 from tests.support.waiting import until
 
 
@@ -190,8 +190,7 @@ async def push_for(cluster: InProcessCluster, seconds: float, numbers: "list[int
 async def test_a_slow_or_frozen_peer_delays_only_the_first_few_pushes(delay_s: float | None) -> None:
     """A delay of 0.6 s is below the heartbeat timeout, so only the circuit breaker can detect the delay."""
     numbers: list[int] = []
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         well = statistics.median(await push_for(cluster, 1.0, numbers))
         cluster.network.rule = lambda sender, to, message: delay_s if C in (sender, to) else 0.001
         took = await push_for(cluster, 10.0, numbers)
@@ -214,9 +213,7 @@ async def test_a_slow_or_frozen_peer_delays_only_the_first_few_pushes(delay_s: f
 
 @simulated
 async def test_reads_do_not_wait_for_a_slow_peer() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         cluster.network.rule = lambda sender, to, message: 3.0 if C in (sender, to) else 0.001
         for _ in range(100):
             began_at = asyncio.get_running_loop().time()
@@ -228,9 +225,7 @@ async def test_reads_do_not_wait_for_a_slow_peer() -> None:
 @simulated
 async def test_a_read_asks_a_slow_peer_while_the_other_is_frozen() -> None:
     """C has recovered from being slow, but its circuit is still open. B has just frozen, and is not suspected yet."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         slow = breakers(cluster[A].runtime)
         cluster.network.rule = lambda sender, to, message: 3.0 if C in (sender, to) else 0.001
         while C not in slow.open:
@@ -246,9 +241,7 @@ async def test_a_read_asks_a_slow_peer_while_the_other_is_frozen() -> None:
 @simulated
 async def test_a_peer_that_answers_only_pings_is_skipped_and_rarely_retried() -> None:
     """A skipped peer does not lower the quorum. If the other peer fails too, nothing is committed."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
 
         def deaf(sender: NodeId, to: NodeId, message: Message) -> float | None:
             return None if C in (sender, to) and not isinstance(message, Ping | Pong) else 0.001

@@ -17,7 +17,7 @@ from node.protocol.recovery.epochs import MemberState
 from node.service.read.reads import Consistency
 from tests.support.in_process.insides import registry, repair, rows
 from tests.support.in_process.maintenance import FAST, KEY
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, simulated
 
 COMMITTED = OutcomeKind.COMMITTED
 
@@ -166,9 +166,7 @@ async def test_a_gap_survives_a_rejoin_and_is_closed_afterwards() -> None:
 @simulated
 async def test_a_reloaded_replica_rewrites_its_files_after_a_failed_sync() -> None:
     """A rejoin reloads the replica. After a failed fsync, the files are durable only if they are rewritten and synced again."""
-    async with InProcessCluster(**FAST) as cluster:
-        await cluster.create()
-        await cluster.settle(3)
+    async with cluster_with_repository(settle_s=3, **FAST) as cluster:
         box = cluster[B]
         calls: list[str] = []
         lay, sync = box.store.write_objects, box.store.sync
@@ -199,9 +197,7 @@ async def test_a_reloaded_replica_rewrites_its_files_after_a_failed_sync() -> No
 @simulated
 async def test_a_deletion_is_not_reapplied_over_later_changes_after_a_full_disk() -> None:
     """Reapplying the deletion would discard the only local copy of later packs, and stop reads and syncs."""
-    async with InProcessCluster(**FAST) as cluster:
-        await cluster.create()
-        await cluster.settle(3)
+    async with cluster_with_repository(settle_s=3, **FAST) as cluster:
         box = cluster[B]
         box.store.failures["sync"] = DiskFull("disk full")
         assert (await cluster.delete(A)).kind is COMMITTED
@@ -221,9 +217,7 @@ async def test_a_deletion_is_not_reapplied_over_later_changes_after_a_full_disk(
 
 @simulated
 async def test_a_missing_pack_is_fetched_before_it_is_rewritten() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await cluster.create()
-        await cluster.settle(3)
+    async with cluster_with_repository(settle_s=3, **FAST) as cluster:
         box = cluster[B]
         box.store.failures["sync"] = DiskFull("disk full")
         assert (await cluster.push(A, 1, content=b"L" * 200_000)).kind is COMMITTED
@@ -244,8 +238,7 @@ async def test_a_missing_pack_is_fetched_before_it_is_rewritten() -> None:
 @simulated
 async def test_a_change_committed_during_a_repair_is_not_assumed_to_be_applied() -> None:
     """The replica learns a change while it is being repaired. The disk is full, so the change commits but is not applied."""
-    async with InProcessCluster(**FAST) as cluster:
-        await cluster.create()
+    async with cluster_with_repository(**FAST) as cluster:
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         await cluster.settle(3)
         box, go = cluster[B], asyncio.Event()
@@ -284,9 +277,7 @@ async def test_a_change_committed_during_a_repair_is_not_assumed_to_be_applied()
 
 @simulated
 async def test_a_replica_stays_set_aside_despite_a_concurrent_load() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await cluster.create()
-        await cluster.settle(3)
+    async with cluster_with_repository(settle_s=3, **FAST) as cluster:
         box = cluster[B]
         await registry(box.runtime).leave("a test")
         stop = box.journal.set_aside
@@ -303,8 +294,7 @@ async def test_a_replica_stays_set_aside_despite_a_concurrent_load() -> None:
 @simulated
 async def test_a_repair_rewrites_its_files_if_a_full_disk_caused_a_failed_fsync() -> None:
     """After a failed fsync, the files are readable but not durable. A second fsync cannot help, because no page is dirty."""
-    async with InProcessCluster(**FAST) as cluster:
-        await cluster.create()
+    async with cluster_with_repository(**FAST) as cluster:
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         await cluster.settle(3)
         box = cluster[B]
@@ -335,8 +325,7 @@ async def test_a_repair_rewrites_its_files_if_a_full_disk_caused_a_failed_fsync(
 
 @simulated
 async def test_a_failed_fsync_during_a_repair_stops_voting_and_is_not_retried() -> None:
-    async with InProcessCluster(**FAST) as cluster:
-        await cluster.create()
+    async with cluster_with_repository(**FAST) as cluster:
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         await cluster.settle(3)
         box = cluster[B]
@@ -355,8 +344,7 @@ async def test_a_failed_fsync_during_a_repair_stops_voting_and_is_not_retried() 
 @simulated
 async def test_a_state_repair_does_not_delete_a_recreated_repository(alone: bool) -> None:
     """The repair resets the synced version, but must not replay the old deletion, which would remove the only local packs."""
-    async with InProcessCluster(**FAST) as cluster:
-        await cluster.create()
+    async with cluster_with_repository(**FAST) as cluster:
         await cluster.delete(A)
         await cluster.create()
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED

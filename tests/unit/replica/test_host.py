@@ -11,7 +11,7 @@ from node.protocol.effects import Effect
 from node.protocol.events import Event, Received, Requested, Submitted, Tick
 from node.replica.host import ReplicaHost
 from tests.support.in_process.insides import rows, unanswered
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
+from tests.support.in_process.runtime import NAME, A, B, C, cluster_with_repository, simulated
 
 COMMITTED, ABORTED, UNKNOWN = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN
 
@@ -33,9 +33,7 @@ def test_a_request_is_answered_even_if_it_caused_an_exception_in_the_voter(also:
 
     @simulated
     async def answered() -> None:
-        async with InProcessCluster() as cluster:
-            await cluster.create()
-            await cluster.settle(3)
+        async with cluster_with_repository(settle_s=3) as cluster:
             replica = await cluster[B].replica()
             breaks(replica, "voter", Requested, also)
             assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
@@ -56,9 +54,7 @@ def test_a_client_gets_an_unknown_outcome_if_its_coordinator_raises(event: type,
 
     @simulated
     async def answered() -> None:
-        async with InProcessCluster() as cluster:
-            await cluster.create()
-            await cluster.settle(3)
+        async with cluster_with_repository(settle_s=3) as cluster:
             replica = await cluster[B].replica()
             breaks(replica, "coordinator", event, also)
             outcome = await asyncio.wait_for(cluster.push(B, 1), 10)

@@ -16,7 +16,7 @@ from node.replica.applier import SYNC_DELAY_S
 from node.service.read.reads import Consistency
 from node.service.read.upload_pack import UploadPackRequest
 from tests.support.in_process.insides import rows
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, oid, simulated
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, oid, simulated
 
 COMMITTED = OutcomeKind.COMMITTED
 MAIN = RefName("refs/heads/main")
@@ -30,11 +30,6 @@ def written(cluster: InProcessCluster, node: NodeId) -> int:
 
 def on_disk(cluster: InProcessCluster, node: NodeId) -> Oid | None:
     return cluster[node].store.repositories[str(NAME)].refs.get(MAIN)
-
-
-async def created(cluster: InProcessCluster) -> None:
-    await cluster.create(A)
-    await cluster.settle(3)
 
 
 async def fetched(cluster: InProcessCluster, node: NodeId, consistency: Consistency = Consistency.LINEARIZABLE) -> None:
@@ -56,8 +51,7 @@ def full_after_accepting(cluster: InProcessCluster, node: NodeId) -> None:
 
 @simulated
 async def test_j1_consecutive_pushes_cost_each_node_one_transaction() -> None:
-    async with InProcessCluster() as cluster:
-        await created(cluster)
+    async with cluster_with_repository(settle_s=3) as cluster:
         before = [cluster[node].journal.commits for node in NODES]
         for number in range(1, 11):
             assert (await cluster.push(A, number, number - 1, content=b"%d" % number)).kind is COMMITTED
@@ -70,8 +64,7 @@ async def test_j1_consecutive_pushes_cost_each_node_one_transaction() -> None:
 
 @simulated
 async def test_j1_an_acknowledged_push_survives_if_all_nodes_crash_before_journaling_the_commit() -> None:
-    async with InProcessCluster() as cluster:
-        await created(cluster)
+    async with cluster_with_repository(settle_s=3) as cluster:
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         for node in NODES:
             cluster[node].journal._queue.clear()
@@ -90,8 +83,7 @@ async def test_j1_an_acknowledged_push_survives_if_all_nodes_crash_before_journa
 
 @simulated
 async def test_j2_f1_a_full_disk_delays_both_the_commit_and_its_ref_updates() -> None:
-    async with InProcessCluster() as cluster:
-        await created(cluster)
+    async with cluster_with_repository(settle_s=3) as cluster:
         full_after_accepting(cluster, C)
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         await cluster.settle(5)
@@ -107,8 +99,7 @@ async def test_j2_f1_a_full_disk_delays_both_the_commit_and_its_ref_updates() ->
 
 @simulated
 async def test_j2_a_replica_stops_voting_if_a_commit_fails_with_a_storage_error() -> None:
-    async with InProcessCluster() as cluster:
-        await created(cluster)
+    async with cluster_with_repository(settle_s=3) as cluster:
         journal, write = cluster[C].journal, cluster[C].journal._write
 
         def failing(op: object, *args: Any) -> Any:
@@ -127,8 +118,7 @@ async def test_j2_a_replica_stops_voting_if_a_commit_fails_with_a_storage_error(
 
 @simulated
 async def test_j3_a_peer_can_fetch_all_announced_history() -> None:
-    async with InProcessCluster() as cluster:
-        await created(cluster)
+    async with cluster_with_repository(settle_s=3) as cluster:
         await cluster.push(A, 1, content=b"first")
         assert written(cluster, A) == 1
         page = await cluster[A].runtime.serving.on_question(C, History(NAME.key, 1, 10))
@@ -137,8 +127,7 @@ async def test_j3_a_peer_can_fetch_all_announced_history() -> None:
 
 @simulated
 async def test_f2_every_node_can_serve_a_fetch_right_after_a_push() -> None:
-    async with InProcessCluster() as cluster:
-        await created(cluster)
+    async with cluster_with_repository(settle_s=3) as cluster:
         await cluster.push(A, 1, content=b"first")
         for node in NODES:
             assert on_disk(cluster, node) is None
@@ -148,8 +137,7 @@ async def test_f2_every_node_can_serve_a_fetch_right_after_a_push() -> None:
 
 @simulated
 async def test_f2_files_are_written_while_a_client_reads_the_refs() -> None:
-    async with InProcessCluster() as cluster:
-        await created(cluster)
+    async with cluster_with_repository(settle_s=3) as cluster:
         await cluster.push(A, 1, content=b"first")
         cluster[B].service.fetches.expect_fetch(await cluster.read(B))
         await cluster.settle(SYNC_DELAY_S / 10)
@@ -158,8 +146,7 @@ async def test_f2_files_are_written_while_a_client_reads_the_refs() -> None:
 
 @simulated
 async def test_f2_a_fetch_is_refused_if_the_repository_files_cannot_be_written() -> None:
-    async with InProcessCluster() as cluster:
-        await created(cluster)
+    async with cluster_with_repository(settle_s=3) as cluster:
         cluster[B].store.failures["apply"] = DiskFull("disk full")
         await cluster.push(A, 1, content=b"first")
         with pytest.raises(ReadUnavailable, match="cannot write the files"):
@@ -168,8 +155,7 @@ async def test_f2_a_fetch_is_refused_if_the_repository_files_cannot_be_written()
 
 @simulated
 async def test_f1_f2_git_can_check_a_push_before_earlier_ref_updates_reach_the_disk() -> None:
-    async with InProcessCluster() as cluster:
-        await created(cluster)
+    async with cluster_with_repository(settle_s=3) as cluster:
         await cluster.push(A, 1, content=b"first")
         store, receive, seen = cluster[A].store, cluster[A].store.receive, []
 
@@ -186,8 +172,7 @@ async def test_f1_f2_git_can_check_a_push_before_earlier_ref_updates_reach_the_d
 
 @simulated
 async def test_f1_objects_of_a_change_in_doubt_are_not_written_out() -> None:
-    async with InProcessCluster() as cluster:
-        await created(cluster)
+    async with cluster_with_repository(settle_s=3) as cluster:
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) else 0.001
         await cluster.push(A, 1, content=b"first")
         replica = await cluster[B].replica()
@@ -198,8 +183,7 @@ async def test_f1_objects_of_a_change_in_doubt_are_not_written_out() -> None:
 
 @simulated
 async def test_f3_the_journal_keeps_packs_until_the_repository_is_synced() -> None:
-    async with InProcessCluster() as cluster:
-        await created(cluster)
+    async with cluster_with_repository(settle_s=3) as cluster:
         store, apply, runs = cluster[B].store, cluster[B].store.apply, []
 
         async def counted(changes: Any, *args: Any) -> None:
@@ -220,8 +204,7 @@ async def test_f3_the_journal_keeps_packs_until_the_repository_is_synced() -> No
 
 @simulated
 async def test_a_node_updates_its_repositories_on_disk_before_it_stops() -> None:
-    async with InProcessCluster() as cluster:
-        await created(cluster)
+    async with cluster_with_repository(settle_s=3) as cluster:
         await cluster.push(A, 1, content=b"first")
         await cluster[A].release().stop()
         assert on_disk(cluster, A) == oid(1)
@@ -229,8 +212,7 @@ async def test_a_node_updates_its_repositories_on_disk_before_it_stops() -> None
 
 @simulated
 async def test_a_push_is_rejected_if_its_repository_is_recreated_during_the_upload() -> None:
-    async with InProcessCluster() as cluster:
-        await created(cluster)
+    async with cluster_with_repository(settle_s=3) as cluster:
         await cluster.push(A, 1, content=b"first")
         store, receive = cluster[A].store, cluster[A].store.receive
 
@@ -246,8 +228,7 @@ async def test_a_push_is_rejected_if_its_repository_is_recreated_during_the_uplo
 
 @simulated
 async def test_j2_a_busy_journal_does_not_cause_a_replica_to_be_set_aside() -> None:
-    async with InProcessCluster() as cluster:
-        await created(cluster)
+    async with cluster_with_repository(settle_s=3) as cluster:
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         cluster[A].journal.failure = DiskRefused("journal overloaded")
         await cluster.settle(30)

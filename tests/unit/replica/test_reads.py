@@ -18,7 +18,7 @@ from node.protocol.model.ids import NodeId, RefName
 from node.protocol.model.quorum import VoterSet
 from node.service.read.reads import Consistency
 from tests.support.in_process.insides import late_answers
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, SimulatedLoop, simulated
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, SimulatedLoop, cluster_with_repository, simulated
 from tests.support.waiting import until
 
 Got = TypeVar("Got")
@@ -40,9 +40,7 @@ def late(delay_s: float, *kinds: type[Message]) -> Rule:
 )
 @simulated
 async def test_a_read_on_another_node_sees_an_acknowledged_push(rule: Rule) -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         cluster.network.rule = rule
         for number in range(1, 6):
             writer, *readers = random.Random(number).sample((A, B, C), 3)
@@ -54,8 +52,7 @@ async def test_a_read_on_another_node_sees_an_acknowledged_push(rule: Rule) -> N
 
 @simulated
 async def test_a_node_that_missed_everything_serves_no_stale_data() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
         for number in range(1, 100):
             assert (await cluster.push(A, number, number - 1, content=b"%d" % number)).kind is OutcomeKind.COMMITTED
@@ -68,9 +65,7 @@ async def test_a_node_that_missed_everything_serves_no_stale_data() -> None:
 @simulated
 async def test_a_lagging_node_catches_up_from_the_peer_that_answered(frozen: NodeId) -> None:
     """A push waits only briefly for this read. If the node asked the frozen peer first, git would be shown stale refs."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         cluster.network.rule = lambda sender, to, message: None if A in (sender, to) else 0.001
         await cluster.push(B, 1)
         await cluster.settle(1)
@@ -82,8 +77,7 @@ async def test_a_lagging_node_catches_up_from_the_peer_that_answered(frozen: Nod
 
 @simulated
 async def test_a_read_succeeds_with_one_peer_down() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await cluster.push(A, 1)
         await cluster[C].crash()
         began = asyncio.get_running_loop().time()
@@ -96,9 +90,7 @@ async def test_a_non_voter_does_not_count_its_own_answer_toward_a_read_majority(
     """This node is a member, but not one of the repository's three voters. If it counted itself, it would need only one
     voter's answer. The read could then miss a change that the other two voters have decided.
     """
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         for node in cluster.nodes:
             replica = await cluster[node].replica()
             replica._machine.register = replace(replica.register, voters=VoterSet.of((A, B, NodeId("node-0"))))
@@ -112,8 +104,7 @@ async def test_a_non_voter_does_not_count_its_own_answer_toward_a_read_majority(
 @simulated
 async def test_a_read_does_not_see_a_change_that_is_being_aborted() -> None:
     """The reader's node has accepted the change, but does not know the outcome. The abort ends before the read times out."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         cluster.network.rule = lost(Prepare)
         pushing = asyncio.create_task(cluster.push(A, 1))
         await asyncio.sleep(0.2)
@@ -124,8 +115,7 @@ async def test_a_read_does_not_see_a_change_that_is_being_aborted() -> None:
 @simulated
 async def test_a_read_waits_for_a_change_in_doubt_and_sees_its_outcome() -> None:
     """Node A crashes before it decides a change that B has accepted. A read on C then queries B."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         cluster.network.rule = lambda sender, to, message: None if sender == B and to == A else 0.001
         pushing = asyncio.create_task(cluster.push(A, 1, content=b"x"))
         await asyncio.sleep(0.02)
@@ -145,9 +135,7 @@ async def test_a_read_waits_for_a_change_in_doubt_and_sees_its_outcome() -> None
 @simulated
 async def test_a_reader_settles_an_undecided_change_if_the_accepting_voter_is_cut_off() -> None:
     """B has accepted the change, but cannot send anything through the broker. So the reader's node settles the change (C3)."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         cluster.network.rule = lambda sender, to, message: None if to == C and isinstance(message, Prepare | Claim) else 0.001
         holder = await cluster[B].replica()
         pushing = asyncio.create_task(cluster.push(A, 1, content=b"x"))
@@ -164,8 +152,7 @@ async def test_a_reader_settles_an_undecided_change_if_the_accepting_voter_is_cu
 
 @simulated
 async def test_a_read_without_a_majority_fails_promptly_and_lists_the_unreachable_peers() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
         began = asyncio.get_running_loop().time()
         with pytest.raises(ReadUnavailable, match=r"no answer from node-1, node-2"):
@@ -180,8 +167,7 @@ async def test_a_read_without_a_majority_fails_promptly_and_lists_the_unreachabl
 
 @simulated
 async def test_reads_continue_while_the_broker_is_down() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await cluster.push(A, 1)
         cluster.network.without_broker(A, B, C)
         await cluster.settle(2)
@@ -195,8 +181,7 @@ async def test_reads_continue_while_the_broker_is_down() -> None:
 
 @simulated
 async def test_a_node_cut_off_from_the_broker_refuses_writes_without_delaying_other_nodes() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         cluster.network.without_broker(C)
         await cluster.settle(2)
         assert (await cluster.push(C, 1)).sent is False
@@ -213,8 +198,7 @@ async def test_no_read_is_ever_older_than_an_acknowledged_push(seed: int) -> Non
     """All nodes serve writes and reads. Meanwhile the network loses and delays messages, and isolates one node at a time."""
     chance = random.Random(seed)
     acknowledged = 0
-    async with InProcessCluster(read_timeout_s=3.0) as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository(read_timeout_s=3.0) as cluster:
 
         def rule(sender: NodeId, to: NodeId, message: Message) -> float | None:
             if chance.random() < 0.08:
@@ -281,9 +265,7 @@ async def test_no_read_is_ever_older_than_an_acknowledged_push(seed: int) -> Non
 @simulated
 async def test_a_read_queries_a_second_peer_only_if_the_first_is_slow() -> None:
     """A read neither cancels nor awaits its query to the slower peer. Later reads never reuse that query (R5)."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         cluster.network.rule = lambda sender, to, message: 0.5 if isinstance(message, Query) and to == C else 0.001
         cluster.network.sent.clear()
         for _ in range(10):
@@ -298,9 +280,7 @@ async def test_a_read_queries_a_second_peer_only_if_the_first_is_slow() -> None:
 @simulated
 async def test_a_lost_query_counts_as_one_failure_even_if_several_reads_share_it() -> None:
     """Five failures in a row would open the circuit breaker, so reads that share a query must count as one failure (M7)."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         cluster.network.down.add(C)
         await cluster.settle(5)
         cluster.network.rule = lambda sender, to, message: 5.0 if isinstance(message, Query) else 0.001
@@ -331,9 +311,7 @@ async def test_a_read_queries_another_peer_immediately_if_one_fails() -> None:
 
 @simulated
 async def test_abandoned_queries_are_limited_in_number_and_dropped_at_shutdown() -> None:
-    async with InProcessCluster(reads_max=1000, repository_reads_max=1000) as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1, reads_max=1000, repository_reads_max=1000) as cluster:
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Query) and to == C else 0.001
         await asyncio.gather(*(cluster.main(A) for _ in range(LATE_MAX + 50)))
         runtime = cluster[A].runtime
@@ -347,9 +325,7 @@ async def test_abandoned_queries_are_limited_in_number_and_dropped_at_shutdown()
 
 @simulated
 async def test_a_local_read_asks_no_peer_and_may_be_stale() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
         await cluster.push(A, 1)
         cluster.network.sent.clear()
@@ -361,9 +337,7 @@ async def test_a_local_read_asks_no_peer_and_may_be_stale() -> None:
 @simulated
 async def test_a_read_with_a_minimum_version_sees_that_version_on_every_node(consistency: Consistency) -> None:
     """The read must see the version even on a node that missed the commit, must fetch history, or was partitioned."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         for number, rule in enumerate((lost(Commit), lost(Commit, Prepare), late(1.5, Commit), late(0.3, History)), start=1):
             cluster.network.rule = rule if number != 2 else lambda sender, to, message: None if to == C else 0.001
             outcome = await cluster.push(A, number, number - 1, content=b"%d" % number)
@@ -377,9 +351,7 @@ async def test_a_read_with_a_minimum_version_sees_that_version_on_every_node(con
 
 @simulated
 async def test_a_local_read_with_a_minimum_version_triggers_catch_up_after_a_partition() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
         for number in range(1, 30):
             await cluster.push(A, number, number - 1, content=b"%d" % number)
@@ -394,9 +366,7 @@ async def test_a_local_read_with_a_minimum_version_triggers_catch_up_after_a_par
 @pytest.mark.parametrize("consistency", Consistency)
 @simulated
 async def test_a_read_of_a_version_unknown_to_a_majority_is_refused_after_one_query(consistency: Consistency) -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         cluster.network.sent.clear()
         began_at = asyncio.get_running_loop().time()
         for version in (2, 2**53 - 1):
@@ -415,9 +385,7 @@ async def test_a_read_of_a_version_unknown_to_a_majority_is_refused_after_one_qu
 async def test_a_read_without_a_majority_sends_few_queries_while_waiting_for_a_version(
     cut: bool,
 ) -> None:
-    async with InProcessCluster(read_timeout_s=20.0) as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1, read_timeout_s=20.0) as cluster:
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Query | Status) else 0.001
         if cut:
             cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
@@ -433,9 +401,7 @@ async def test_a_read_without_a_majority_sends_few_queries_while_waiting_for_a_v
 @simulated
 async def test_a_read_that_waits_for_a_pending_version_fails_if_the_change_is_aborted() -> None:
     for end, seen in ((0.2, 1), (100.0, None)):
-        async with InProcessCluster() as cluster:
-            await cluster.create(A)
-            await cluster.settle(1)
+        async with cluster_with_repository(settle_s=1) as cluster:
             cluster.network.rule = lost(Prepare)
             pushing = asyncio.create_task(cluster.push(A, 1, content=b"x"))
             await asyncio.sleep(0.1)
@@ -453,9 +419,7 @@ async def test_a_read_that_waits_for_a_pending_version_fails_if_the_change_is_ab
 @pytest.mark.parametrize("consistency", Consistency)
 @simulated
 async def test_a_replica_that_is_set_aside_serves_no_reads(consistency: Consistency) -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         replica = await cluster[A].replica()
         replica.alarm("its digest is another one", set_aside=True)
         for at_least in (0, 1, 5):
@@ -469,9 +433,7 @@ async def test_a_replica_that_is_set_aside_serves_no_reads(consistency: Consiste
 
 @simulated
 async def test_a_waiting_reader_is_notified_when_its_replica_is_set_aside() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Query | Status) else 0.001
         reading = asyncio.create_task(cluster.main(C, Consistency.LOCAL, 7))
         await asyncio.sleep(2)
@@ -513,8 +475,7 @@ async def test_a_client_never_sees_an_older_version_despite_crashes_and_partitio
     """
     chance = random.Random(seed)
     crashes = cuts = served = 0
-    async with InProcessCluster(read_timeout_s=2.0) as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository(read_timeout_s=2.0) as cluster:
         cluster.network.rule = lambda sender, to, message: None if chance.random() < 0.03 else chance.random() * 0.02
         acknowledged = 0
         ended = asyncio.Event()
@@ -593,8 +554,7 @@ async def test_a_client_never_sees_an_older_version_despite_crashes_and_partitio
 @simulated
 async def test_a_suspended_node_serves_immediately_when_it_is_resumed() -> None:
     """After SIGSTOP, the node's heartbeat timers have expired. The node must not suspect all its peers and refuse reads."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await cluster.push(A, 1)
         await cluster.settle(2)
         cluster.network.rule = late(3.0, Pong)

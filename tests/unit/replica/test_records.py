@@ -8,7 +8,7 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Abort, Commit, Message, Prepare, Vote
 from node.protocol.model.ids import NodeId, RefName, TxnId
 from tests.support.in_process.insides import transactions
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, simulated
 from tests.support.waiting import until
 
 COMMITTED, ABORTED, UNKNOWN = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN
@@ -29,8 +29,7 @@ async def vanish(cluster: InProcessCluster, push: "asyncio.Task[object]", node: 
 
 @simulated
 async def test_every_node_reports_a_committed_transaction_with_its_votes_and_phases() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         outcome = await cluster.push(A, 1, content=b"x")
         await cluster.settle(1)
         for node in (A, B, C):
@@ -65,8 +64,7 @@ async def test_a_recreated_repository_does_not_show_the_transactions_of_its_pred
 
 @simulated
 async def test_a_running_transaction_has_no_outcome_yet_on_any_node() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         cluster.network.rule = lambda sender, to, message: 0.3 if isinstance(message, Prepare) else QUICK
         txn = cluster[A].next_txn
         pushing = asyncio.create_task(cluster.push(A, 1))
@@ -78,8 +76,7 @@ async def test_a_running_transaction_has_no_outcome_yet_on_any_node() -> None:
 
 @simulated
 async def test_the_receiving_node_eventually_records_the_outcome_of_an_undecided_push() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare | Abort) else QUICK
         outcome = await cluster.push(A, 1, content=b"x")
         assert outcome.kind is UNKNOWN
@@ -97,8 +94,7 @@ async def test_the_receiving_node_eventually_records_the_outcome_of_an_undecided
 
 @simulated
 async def test_a_push_commits_everywhere_if_its_coordinator_dies_after_the_votes() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         cluster.network.rule = lambda sender, to, message: None if to == A else QUICK
         txn = cluster[A].next_txn
         pushing: asyncio.Task[object] = asyncio.create_task(cluster.push(A, 1, content=b"x"))
@@ -119,9 +115,7 @@ async def test_a_push_commits_everywhere_if_its_coordinator_dies_after_the_votes
 
 @simulated
 async def test_a_push_known_only_to_a_dead_coordinator_is_not_reported_as_aborted() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         cluster.network.rule = lambda sender, to, message: None if sender == A else QUICK
         txn = cluster[A].next_txn
         pushing: asyncio.Task[object] = asyncio.create_task(cluster.push(A, 1, content=b"x"))
@@ -144,9 +138,7 @@ async def test_a_push_known_only_to_a_dead_coordinator_is_not_reported_as_aborte
 @simulated
 async def test_a_restarted_coordinator_learns_the_outcome_settled_by_other_nodes() -> None:
     """A crashes with a change that only it has accepted. After its restart, every node reports the same outcome."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         # A's own acceptance is durable, but its prepare reaches no peer before the crash.
         cluster.network.rule = lambda sender, to, message: None if sender == A and isinstance(message, Prepare) else QUICK
         txn = cluster[A].next_txn
@@ -168,9 +160,7 @@ async def test_a_restarted_coordinator_learns_the_outcome_settled_by_other_nodes
 @simulated
 async def test_an_abort_can_be_looked_up_while_the_original_node_is_down() -> None:
     """C accepted the change, but B accepted an abort at a higher ballot. Only B and C learn the final outcome."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
 
         def rule(sender: NodeId, to: NodeId, message: Message) -> float | None:
             lost = {(Prepare, B), (Abort, C), (Vote, A)}
@@ -198,9 +188,7 @@ async def test_an_abort_can_be_looked_up_while_the_original_node_is_down() -> No
 
 @simulated
 async def test_the_outcome_is_unknown_if_a_node_crashes_before_proposing_a_push() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
         txn = cluster[A].next_txn
         await cluster.push(B, 5, content=b"another node owns the round now")
@@ -216,8 +204,7 @@ async def test_the_outcome_is_unknown_if_a_node_crashes_before_proposing_a_push(
 
 @simulated
 async def test_a_retried_push_can_be_looked_up_by_its_first_and_last_ids() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         outcomes = await asyncio.gather(cluster.push(A, 1), cluster.push(B, 2), cluster.push(C, 3))
         retried = [outcome for outcome in outcomes if "." in outcome.txn]
         await cluster.settle(2)
@@ -234,9 +221,7 @@ async def test_a_retried_push_can_be_looked_up_by_its_first_and_last_ids() -> No
 async def test_a_retried_push_can_be_looked_up_by_its_first_id_after_a_crash(monkeypatch) -> None:
     """A retry gets a new ID, but the client knows only the first ID (C6). The test stops node A from delegating the retry."""
     monkeypatch.setattr("node.replica.delegation.HAND_OFF_UPDATES_MAX", 0)
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         replica = await cluster[A].replica()
         txn = cluster[A].next_txn
         moved = False
@@ -277,9 +262,7 @@ async def test_a_retried_push_can_be_looked_up_by_its_first_id_after_a_crash(mon
 
 @simulated
 async def test_the_record_still_names_the_settling_node_after_the_coordinator_answers_late() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
 
         def rule(sender: NodeId, to: NodeId, message: Message) -> float | None:
             return None if to == A or isinstance(message, Commit | Abort) else QUICK

@@ -15,7 +15,7 @@ from node.protocol.consensus.outcome import HANDED, Base, Outcome, OutcomeKind
 from node.protocol.messages import Abort, Claim, Commit, Message, Prepare, Query, Vote
 from node.protocol.model.ids import NodeId, RefName, RepoId, TxnId
 from node.replica.transactions.settling import SETTLE_EVERY_S
-from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, simulated
 from tests.support.waiting import until
 
 COMMITTED, ABORTED, UNKNOWN = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN
@@ -48,8 +48,7 @@ async def unknown_that_nobody_got(cluster: InProcessCluster) -> Outcome:
 
 @simulated
 async def test_a_push_is_aborted_for_good_if_no_surviving_node_received_it() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         told = await unknown_that_nobody_got(cluster)
         assert told.base == Base(NAME.key, 1)
         assert await cluster[B].service.outcomes.transaction(told.txn, by=Credential()) is None
@@ -67,8 +66,7 @@ async def test_a_push_is_aborted_for_good_if_no_surviving_node_received_it() -> 
 
 @simulated
 async def test_a_displaced_push_is_reported_as_aborted_even_without_a_majority() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         told = await unknown_that_nobody_got(cluster)
         await cluster.push(B, 2, ref=OTHER)
         await cluster[C].crash()
@@ -78,8 +76,7 @@ async def test_a_displaced_push_is_reported_as_aborted_even_without_a_majority()
 
 @simulated
 async def test_without_a_majority_the_outcome_stays_unknown() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         told = await unknown_that_nobody_got(cluster)
         await cluster[C].crash()
         record = await ask(cluster, B, told)
@@ -88,9 +85,7 @@ async def test_without_a_majority_the_outcome_stays_unknown() -> None:
 
 @simulated
 async def test_a_push_is_reported_as_committed_if_one_surviving_voter_accepted_it() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         lose(cluster, lambda sender, to, m: isinstance(m, Abort | Vote | Claim) or (isinstance(m, Prepare) and to == B))
         told = await cluster.push(A, 1, content=b"x")
         await lose_disk(cluster, A)
@@ -102,9 +97,7 @@ async def test_a_push_is_reported_as_committed_if_one_surviving_voter_accepted_i
 @simulated
 async def test_an_abort_of_an_earlier_push_does_not_prove_that_a_later_push_was_aborted() -> None:
     """B and C accepted an earlier abort on the same base. A is down but still has the push, which is committed later."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         earlier = await ask(cluster, B, Outcome(UNKNOWN, TxnId("earlier"), base=Base(NAME.key, 1)))
         assert earlier.outcome is ABORTED
         lose(cluster, lambda sender, to, message: isinstance(message, Prepare | Abort))
@@ -124,8 +117,7 @@ async def test_an_abort_of_an_earlier_push_does_not_prove_that_a_later_push_was_
 
 @simulated
 async def test_an_abort_accepted_only_locally_does_not_settle_a_push() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         told = await unknown_that_nobody_got(cluster)
         lose(cluster, lambda sender, to, message: isinstance(message, Abort))
         assert (await ask(cluster, B, told)).outcome is UNKNOWN
@@ -138,9 +130,7 @@ async def test_an_abort_accepted_only_locally_does_not_settle_a_push() -> None:
 @simulated
 async def test_a_retried_push_reports_the_id_and_base_of_its_last_attempt(how: str) -> None:
     """The first try is aborted on base 1, and the second is committed on base 2."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
-        await cluster.settle(1)
+    async with cluster_with_repository(settle_s=1) as cluster:
         first = cluster[A].next_txn
         lose(cluster, lambda sender, to, m: (isinstance(m, Prepare) and sender == A) or (isinstance(m, Vote) and to == A))
         pushing = asyncio.create_task(cluster.push(A, 1, content=b"x"))
@@ -160,8 +150,7 @@ async def test_a_retried_push_reports_the_id_and_base_of_its_last_attempt(how: s
 
 @simulated
 async def test_looking_up_a_committed_push_with_a_wrong_base_never_reports_an_abort() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         await cluster.push(A, 1)
         done = await cluster.push(A, 2, 1)
         assert (await ask(cluster, B, replace(done, base=Base(NAME.key, 1)))).outcome is COMMITTED
@@ -195,8 +184,7 @@ async def test_unknown_outcomes_can_be_resolved_across_creations_and_deletions()
 
 @simulated
 async def test_many_concurrent_lookups_cause_few_proposals() -> None:
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         began_at = cluster[B].clock.now()
         for batch in range(5):
             asked = [Outcome(UNKNOWN, TxnId(f"t{batch}-{number}"), base=Base(NAME.key, 1)) for number in range(20)]

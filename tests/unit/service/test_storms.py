@@ -17,7 +17,7 @@ from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
 from tests.support.in_process.insides import registry, unanswered
 from tests.support.in_process.messaging import reply_to
-from tests.support.in_process.runtime import NAME, A, B, InProcessCluster, simulated
+from tests.support.in_process.runtime import NAME, A, B, InProcessCluster, cluster_with_repository, simulated
 
 LIMITS = {"writes_max": 8, "repository_writes_max": 4, "writes_waiting_max": 40, "turn_wait_s": 1.0}
 STORM = 200
@@ -50,8 +50,7 @@ async def latency(cluster: InProcessCluster, first: int) -> float:
 @pytest.mark.parametrize("votes_s", [0.001, 0.7], ids=["quick votes", "slow votes"])
 @simulated
 async def test_every_push_in_a_burst_is_answered_and_no_resources_leak(repositories: int, votes_s: float) -> None:
-    async with InProcessCluster(**LIMITS) as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository(**LIMITS) as cluster:
         names = [NAME, *(repository(number) for number in range(1, repositories))]
         for name in names[1:]:
             await cluster.create(A, name)
@@ -89,8 +88,7 @@ async def test_every_push_in_a_burst_is_answered_and_no_resources_leak(repositor
 
 @simulated
 async def test_a_burst_of_pushes_to_one_repository_does_not_block_other_repositories() -> None:
-    async with InProcessCluster(**LIMITS) as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository(**LIMITS) as cluster:
         await cluster.create(A, repository(1))
         await cluster.settle(1)
 
@@ -149,8 +147,7 @@ async def test_retries_to_a_silent_peer_stay_within_the_budget() -> None:
 @simulated
 async def test_a_queued_push_is_answered_even_if_its_replica_is_reloaded() -> None:
     """A repair reloads the replica. A push submitted to the closed replica would wait for ever and never release its slot."""
-    async with InProcessCluster(repository_writes_max=1, turn_wait_s=5.0) as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository(repository_writes_max=1, turn_wait_s=5.0) as cluster:
         cluster.network.rule = lambda sender, to, message: 0.5 if isinstance(message, Prepare) else 0.001
         first = asyncio.create_task(push(cluster, 1, NAME))
         await asyncio.sleep(0.1)
@@ -167,8 +164,7 @@ async def test_a_queued_push_is_answered_even_if_its_replica_is_reloaded() -> No
 @simulated
 async def test_requesting_a_replica_during_a_reload_returns_the_reloaded_replica() -> None:
     """If the new replica were loaded while the old one was still writing a commit, the new replica would miss that commit."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         replicas, old = registry(cluster[A].runtime), await cluster[A].replica()
         loading = asyncio.create_task(replicas.reload(NAME.key, "this replica is being repaired"))
         await asyncio.sleep(0)
@@ -185,8 +181,7 @@ async def test_requesting_a_replica_during_a_reload_returns_the_reloaded_replica
 @simulated
 async def test_a_closed_replica_refuses_requests_immediately() -> None:
     """A rejoin closes all replicas. A caller that has just obtained a replica must not wait for ever for an answer."""
-    async with InProcessCluster() as cluster:
-        await cluster.create(A)
+    async with cluster_with_repository() as cluster:
         replica, runtime = await cluster[A].replica(), cluster[A].runtime
         assert runtime is not None
         await replica.close("this node rejoins")

@@ -2,7 +2,6 @@
 
 import json
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +15,8 @@ from node.command.access import groups, jobs, log, records, settings, tokens, tr
 from node.command.access.records import change
 from node.command.access.tokens import Holder, whose
 from node.command.client import NodeSilent, acting_with
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Exit, Output
+from tests.support.exits import refused
 from tests.support.fakes.access_node import AccessNode
 from tests.support.fakes.canned_server import answering
 from tests.support.fakes.command_cluster import Recorder
@@ -53,13 +53,6 @@ def node() -> Iterator[AccessNode]:
     with answering(AccessNode(WORLD, "alice/project", "carol/old", "Team/Shop")) as made, acting_with(Secrets()):
         assert isinstance(made, AccessNode)
         yield made
-
-
-@contextmanager
-def refused(code: Exit, match: str) -> Iterator[None]:
-    with pytest.raises(CommandError, match=match) as error:
-        yield
-    assert error.value.code is code
 
 
 # ---------------------------------------------------------------- people

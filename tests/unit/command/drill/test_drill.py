@@ -26,6 +26,7 @@ from node.command.drill.round import DrillLimits, Round, run_round
 from node.command.drill.targets import Fault, Target, why_not
 from node.command.local.home import Home
 from node.command.output import CommandError, Exit
+from tests.support.exits import refused
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.waiting import wait
 
@@ -343,9 +344,8 @@ def test_an_unresolved_push_counts_as_uncommitted_only_if_all_replicas_agree(mon
     [((None, "kill,bomb", 5), "bomb"), ((0, None, 5), "--rounds"), ((101, None, 5), "--rounds"), ((1, None, 51), "--hold")],
 )
 def test_an_invalid_plan_is_refused(arguments: tuple[Any, ...], word: str) -> None:
-    with pytest.raises(CommandError, match=word) as refused:
+    with refused(Exit.USAGE, word):
         drill.Plan.of(*arguments, DrillLimits())
-    assert refused.value.code == Exit.USAGE
 
 
 def test_no_fault_is_injected_into_a_remote_or_unreachable_node() -> None:
@@ -384,9 +384,8 @@ def test_a_drill_refuses_to_run_on_an_unhealthy_cluster(ready: int, health: dict
             asked.append(question)
             return True
 
-        with pytest.raises(CommandError, match=word) as refused:
+        with refused(Exit.UNAVAILABLE, word):
             drill.drill(Home(Path("/nonexistent/drill")), targets, drill.Plan(), Recorder(), confirm)
-        assert refused.value.code == Exit.UNAVAILABLE
         assert not asked
 
 
