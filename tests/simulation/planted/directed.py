@@ -19,8 +19,7 @@ SCENARIOS: dict[str, str] = {
         cluster 3
         drop prepare node-1 node-2 99
         drop vote node-3 node-1 99
-        drop abort node-1 node-2 99
-        drop abort node-1 node-3 99
+        drop abort node-1 node-2,node-3 99
         push node-1 t1 main - a
         run 0.1
         cut node-3
@@ -41,8 +40,7 @@ SCENARIOS: dict[str, str] = {
     # node-3 accepts t1. node-1 must ignore the delayed vote, because only two disks store t1, and node-4's claim misses both.
     "old vote": """
         cluster 5 amnesia
-        drop prepare node-1 node-4 99
-        drop prepare node-1 node-5 99
+        drop prepare node-1 node-4,node-5 99
         drop prepare node-1 node-3
         hold vote node-2 node-1
         push node-1 t1 main - a
@@ -54,16 +52,12 @@ SCENARIOS: dict[str, str] = {
         run 0.1
         heal
         drop prepare node-1 node-2 99
-        drop commit node-1 node-2 99
-        drop commit node-1 node-3 99
-        drop commit node-1 node-4 99
-        drop commit node-1 node-5 99
+        drop commit node-1 node-2,node-3 99
+        drop commit node-1 node-4,node-5 99
         release
         run 0.5
-        drop claim node-4 node-1 99
-        drop claim node-4 node-3 99
-        drop prepare node-4 node-1 99
-        drop prepare node-4 node-3 99
+        drop claim node-4 node-1,node-3 99
+        drop prepare node-4 node-1,node-3 99
         push node-4 t2 topic - b
         run 0.2
     """,
@@ -71,8 +65,7 @@ SCENARIOS: dict[str, str] = {
     # node-2 must adopt what node-3 has accepted. Otherwise node-4 would miss t1 when it claims with node-2 and node-5.
     "accepted taken over": """
         cluster 5 amnesia
-        drop prepare node-1 node-4 99
-        drop prepare node-1 node-5 99
+        drop prepare node-1 node-4,node-5 99
         crash node-1 before send commit
         push node-1 t1 main - a
         run 0.1
@@ -89,18 +82,13 @@ SCENARIOS: dict[str, str] = {
     # node-2 must also adopt the promise. Otherwise it would vote both for t1 and for node-4's t2.
     "promise taken over": """
         cluster 5 amnesia
-        drop prepare node-1 node-3 99
-        drop prepare node-1 node-4 99
-        hold prepare node-1 node-2
-        hold prepare node-1 node-5
+        drop prepare node-1 node-3,node-4 99
+        hold prepare node-1 node-2,node-5
         push node-1 t1 main - a
         run 0.05
-        drop claim node-4 node-1 99
-        drop claim node-4 node-5 99
-        drop prepare node-4 node-1 99
-        drop prepare node-4 node-5 99
-        hold prepare node-4 node-2
-        hold prepare node-4 node-3
+        drop claim node-4 node-1,node-5 99
+        drop prepare node-4 node-1,node-5 99
+        hold prepare node-4 node-2,node-3
         push node-4 t2 topic - b
         run 0.05
         wipe node-2
@@ -109,10 +97,8 @@ SCENARIOS: dict[str, str] = {
         cut node-4
         run 0.1
         heal
-        drop commit node-1 node-2
-        drop commit node-1 node-3
-        drop commit node-1 node-4
-        drop commit node-1 node-5
+        drop commit node-1 node-2,node-3
+        drop commit node-1 node-4,node-5
         release
         run 0.2
     """,
@@ -121,16 +107,12 @@ SCENARIOS: dict[str, str] = {
     # when it claims with node-1 and node-2, and commit it.
     "highest taken over": """
         cluster 5 amnesia
-        drop prepare node-1 node-2 99
-        drop prepare node-1 node-3 99
-        drop prepare node-1 node-4 99
+        drop prepare node-1 node-2,node-3,node-4 99
         drop vote node-5 node-1 99
         push node-1 t1 main - a
         run 0.05
-        drop claim node-4 node-1 99
-        drop claim node-4 node-5 99
-        drop prepare node-4 node-1 99
-        drop prepare node-4 node-5 99
+        drop claim node-4 node-1,node-5 99
+        drop prepare node-4 node-1,node-5 99
         crash node-4 before send commit
         push node-4 t2 topic - b
         run 0.1
@@ -147,18 +129,14 @@ SCENARIOS: dict[str, str] = {
     # lower ballots, but must keep the objects for node-3's proposal.
     "stage in use": """
         cluster 5
-        drop prepare node-1 node-4 99
-        drop prepare node-1 node-5 99
+        drop prepare node-1 node-4,node-5 99
         drop vote node-2 node-1 99
         drop vote node-3 node-1 99
-        drop abort node-1 node-3 99
-        drop abort node-1 node-4 99
-        drop abort node-1 node-5 99
+        drop abort node-1 node-3,node-4,node-5 99
         hold abort node-1 node-2
         push node-1 t1 main - a pack
         run 2.01
-        drop claim node-3 node-1 99
-        drop claim node-3 node-2 99
+        drop claim node-3 node-1,node-2 99
         hold prepare node-3 node-2
         push node-3 t2 topic - b
         run 0.06
@@ -167,9 +145,7 @@ SCENARIOS: dict[str, str] = {
     # node-2 has accepted t1 for version 2, but the others committed t2. The base of t3 proves that t2 was committed, not t1.
     "base of another": """
         cluster 5
-        drop prepare node-1 node-3 99
-        drop prepare node-1 node-4 99
-        drop prepare node-1 node-5 99
+        drop prepare node-1 node-3,node-4,node-5 99
         push node-1 t1 main - a
         run 0.1
         crash node-1
@@ -186,15 +162,11 @@ SCENARIOS: dict[str, str] = {
     # which then dies. node-1 must not mistake node-2's accepted t1 for the committed version.
     "history unproved": """
         cluster 5
-        drop prepare node-1 node-3 99
-        drop prepare node-1 node-4 99
-        drop prepare node-1 node-5 99
+        drop prepare node-1 node-3,node-4,node-5 99
         push node-1 t1 main - a
         run 0.1
-        drop claim node-3 node-1
-        drop claim node-3 node-2
-        drop prepare node-3 node-1
-        drop prepare node-3 node-2
+        drop claim node-3 node-1,node-2
+        drop prepare node-3 node-1,node-2
         drop commit node-3 node-2
         push node-3 t2 topic - b
         run 0.057
@@ -224,8 +196,7 @@ SCENARIOS: dict[str, str] = {
         run 1
         snapshot node-2
         drop prepare node-2 node-1 99
-        drop commit node-2 node-1 99
-        drop commit node-2 node-3 99
+        drop commit node-2 node-1,node-3 99
         push node-2 t1 main - a
         run 0.1
         restore node-2
@@ -240,8 +211,7 @@ SCENARIOS: dict[str, str] = {
     # node-2's prepare for t2 also proves t1, so node-3 must learn t1 from node-2. Otherwise both nodes would be stuck.
     "proved by a base": """
         cluster 3
-        drop commit node-1 node-2 99
-        drop commit node-1 node-3 99
+        drop commit node-1 node-2,node-3 99
         drop prepare node-1 node-3 99
         push node-1 t1 main - a
         run 0.1
@@ -274,8 +244,7 @@ SCENARIOS: dict[str, str] = {
     # node-3 must wait only until that node's turn ends. The earlier failures must not add a second of backoff.
     "old contention": """
         cluster 3
-        drop claim node-3 node-1 99
-        drop claim node-3 node-2 99
+        drop claim node-3 node-1,node-2 99
         push node-3 t1 main - a
         run 3
         push node-3 t2 main - a
@@ -368,8 +337,7 @@ SCENARIOS: dict[str, str] = {
     "missed handover": """
         placed 4 3
         drop prepare node-1 node-2 9
-        drop commit node-1 node-2
-        drop commit node-1 node-4
+        drop commit node-1 node-2,node-4
         handover node-1 h1 1 2 4
         run 0.5
         crash node-1
@@ -381,8 +349,7 @@ SCENARIOS: dict[str, str] = {
     "read across a handover": """
         placed 4 3
         hold commit node-1 node-2
-        drop commit node-1 node-2
-        drop commit node-1 node-3
+        drop commit node-1 node-2,node-3
         handover node-1 h1 1 2 4
         run 0.2
         drop claim node-1 node-2 9
@@ -427,9 +394,7 @@ SCENARIOS: dict[str, str] = {
     # node-3 hands over its voter role, but its commit messages are lost. node-1 dies, so only node-3 can inform node-2.
     "only the replaced voter knows": """
         placed 4 3
-        drop commit node-3 node-1
-        drop commit node-3 node-2
-        drop commit node-3 node-4
+        drop commit node-3 node-1,node-2,node-4
         drop prepare node-3 node-2
         handover node-3 h1 1 2 4
         run 0.5
@@ -470,8 +435,7 @@ SCENARIOS: dict[str, str] = {
     "replaced and lost": """
         placed 5 3 amnesia
         drop prepare node-2 node-3
-        drop commit node-2 node-3
-        drop commit node-2 node-4
+        drop commit node-2 node-3,node-4
         handover node-2 h1 1 3 4
         run 0.5
         wipe node-2
@@ -569,8 +533,7 @@ SCENARIOS: dict[str, str] = {
         handing
         push node-1 t1 main - a
         run 0.04
-        drop prepare node-1 node-2
-        drop prepare node-1 node-3
+        drop prepare node-1 node-2,node-3
         drop prepare node-2 node-3 99
         push node-2 t2 topic - b
         run 0.02
@@ -601,8 +564,7 @@ SCENARIOS: dict[str, str] = {
         handing
         push node-1 t1 main - a
         run 0.04
-        drop prepare node-1 node-2
-        drop prepare node-1 node-3
+        drop prepare node-1 node-2,node-3
         push node-2 t2 topic - b
         run 0.02
         crash node-1

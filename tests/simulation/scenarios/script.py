@@ -20,6 +20,7 @@ comments. A message takes 10 ms, a journal write 1 ms, and a direct query 5 ms. 
     spoil NODE                    corrupt the value in the node's memory by adding a branch that is not in the history
     run SECONDS                   let time pass
     drop|hold|double KIND FROM TO [COUNT]   lose, hold back or duplicate the next COUNT (default 1) messages of that kind
+                                  TO may be a list, such as node-2,node-3
     echo KIND FROM TO             deliver the next message of that kind, and hold back a duplicate
     release [reversed]            deliver the messages that were held back
     crash NODE [before WHAT]      crash now, or just before the next effect named WHAT (decide, send commit, reply vote …)
@@ -244,7 +245,7 @@ class Script:
         self.sim.run(round(self.sim.now + float(seconds), 6))
 
     def _rule(self, what: str, kind: str, sender: str, to: str, count: str) -> None:
-        self._conditions.rules.append(Rule(what, kind, sender, to, int(count)))
+        self._conditions.rules += (Rule(what, kind, sender, each, int(count)) for each in to.split(","))
 
     def _do_drop(self, kind: str, sender: str, to: str, count: str = "1") -> None:
         self._rule("drop", kind, sender, to, count)
