@@ -272,9 +272,6 @@ class Change(_Remembered):
         """Returns the voter set that decided this change. ``after`` is the voter set in force after the change (P12)."""
         return handover.old if (handover := self.handover) else after
 
-    def voters_after(self, before: VoterSet) -> VoterSet:
-        return handover.new if (handover := self.handover) else self.voters or before
-
     @property
     def position(self) -> Position:
         """The position after this change: ``digest[v] = H(digest[v-1], change)``.
