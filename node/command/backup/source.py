@@ -115,13 +115,9 @@ class Source:
     def snapshot(self, repository: RepoId, unless: Register | None = None) -> tuple[Register, Iterable[bytes]] | None:
         """Returns the verified register and the snapshot's lines, or ``None`` if the repository does not exist. The lines are
         valid only until the next call. They are empty if the register equals the ``unless`` argument."""
-        try:
-            query = f"?unless={unless.position.digest}" if unless else ""
-            size = self._get(f"/{repository}{query}", repository, self._receive)
-        except CommandError as error:
-            if error.code is Exit.NOT_FOUND:
-                return None
-            raise
+        query = f"?unless={unless.position.digest}" if unless else ""
+        if (size := self._find(f"/{repository}{query}", repository, self._receive)) is None:
+            return None
         if unless and not size:
             return unless, ()
         with suppress(HistoryRefused):
@@ -162,13 +158,8 @@ class Source:
     def has_committed(self, repository: RepoId, position: Position) -> bool:
         """Whether the repository's history has this position, even if the repository was deleted later. The node must have
         served a snapshot of the repository first, because only that makes it catch up."""
-        try:
-            line = self._get(f"/{repository}/changes?since={position.version - 1}&limit=1", repository, Response.read)
-        except CommandError as error:
-            if error.code is Exit.NOT_FOUND:
-                return False
-            raise
-        return bool(line) and msgspec.json.decode(line, type=Change).position == position
+        line = self._find(f"/{repository}/changes?since={position.version - 1}&limit=1", repository, Response.read)
+        return msgspec.json.decode(line, type=Change).position == position if line else False
 
     def creation(self, register: Register) -> Creation:
         """Reads the change that created the repository. Handovers and labels may precede it."""
@@ -187,7 +178,7 @@ class Source:
             whole = all(folder.put(_pieces(answer, size), kind, digest) == digest for size, kind, digest in parts)
             return whole and not answer.read()
 
-        return self._copy(f"/{repository}/packs/{pack.name}", repository, store)
+        return bool(self._find(f"/{repository}/packs/{pack.name}", repository, store))
 
     def copy_file(self, repository: RepoId, file: LargeFile, folder: Folder) -> bool:
         """Copies a large file. Returns whether it arrived intact."""
@@ -195,14 +186,15 @@ class Source:
         def store(answer: Response) -> bool:
             return folder.put(_pieces(answer, file.size_bytes), "lfs", file.sha256) == file.sha256 and not answer.read()
 
-        return self._copy(f"/{repository}/files/{file.sha256}", repository, store)
+        return bool(self._find(f"/{repository}/files/{file.sha256}", repository, store))
 
-    def _copy(self, path: str, repository: RepoId, store: Callable[[Response], bool]) -> bool:
+    def _find(self, path: str, repository: RepoId, read: Callable[[Response], Got]) -> Got | None:
+        """Like ``_get``, but returns ``None`` if the node has no such item."""
         try:
-            return self._get(path, repository, store)
+            return self._get(path, repository, read)
         except CommandError as error:
             if error.code is Exit.NOT_FOUND:
-                return False
+                return None
             raise
 
     def _get(self, path: str, what: str, read: Callable[[Response], Got]) -> Got:

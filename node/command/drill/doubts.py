@@ -12,7 +12,7 @@ import threading
 import time
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 
 from node.command.client import NodeSilent, get
@@ -66,12 +66,6 @@ class NodeHistory:
         return False
 
 
-@dataclass(slots=True)
-class _Shared:
-    lock: threading.Lock = field(default_factory=threading.Lock)
-    doubts: list[PushInDoubt] = field(default_factory=list)
-
-
 class Doubts(threading.Thread):
     """Polls the healthy ``watchers`` about pushes in doubt. ``forgotten`` names a killed node, which lost its open pushes."""
 
@@ -80,17 +74,18 @@ class Doubts(threading.Thread):
         self._watchers = list(watchers)
         self._histories = [NodeHistory(watcher, repository) for watcher in self._watchers]
         self._forgotten = forgotten
-        self._shared = _Shared()
+        self._lock = threading.Lock()
+        self._doubts: list[PushInDoubt] = []
         self._ended = threading.Event()
 
     def add(self, pushed: Pushed) -> None:
         """May be called from any thread."""
-        with self._shared.lock:
-            self._shared.doubts.append(PushInDoubt(pushed))
+        with self._lock:
+            self._doubts.append(PushInDoubt(pushed))
 
     def all(self) -> list[PushInDoubt]:
-        with self._shared.lock:
-            return list(self._shared.doubts)
+        with self._lock:
+            return list(self._doubts)
 
     def run(self) -> None:
         while not self._ended.wait(POLL_S):

@@ -82,8 +82,7 @@ class Client:
         self.node = node
         self._url = url
         self._path = f"/{repository}.git/git-receive-pack"
-        self._timeout_s = timeout_s
-        self._connection: Connection | None = None
+        self._connection = Connection(url, timeout_s)
 
     def push(self, ref: str, old: str, new: str, pack: bytes) -> Pushed:
         """Sends one push. Node and network errors are reported in the result rather than raised."""
@@ -92,12 +91,9 @@ class Client:
         return Pushed(self.node, ref, old, new, began_at, time.monotonic(), fate, transaction_in(said), said)
 
     def close(self) -> None:
-        if self._connection is not None:
-            self._connection.close()
-            self._connection = None
+        self._connection.close()
 
     def _push(self, ref: str, old: str, new: str, pack: bytes) -> tuple[Fate, str]:
-        self._connection = self._connection or Connection(self._url, self._timeout_s)
         command = f"{old} {new} {ref}\0{CAPABILITIES}".encode()
         headers = {
             "Content-Type": "application/x-git-receive-pack-request",

@@ -310,10 +310,23 @@ class _Docker:
         self._container.redefine(_definitions(self._home, self._cluster))
 
 
-class _Given:
-    """An externally managed broker or RabbitMQ cluster. It is never started or stopped. One responding broker is enough."""
+class _NotOurs:
+    """Common to the kinds for which this cluster runs no broker."""
 
     ours = False
+
+    def stop(self) -> None:
+        """There is nothing to stop."""
+
+    def kill(self) -> None:
+        """There is nothing to kill."""
+
+    def stop_for_new_users(self) -> None:
+        """The nodes share one user, or need none."""
+
+
+class _Given(_NotOurs):
+    """An externally managed broker or RabbitMQ cluster. It is never started or stopped. One responding broker is enough."""
 
     def __init__(self, url: str) -> None:
         self._url = url
@@ -329,20 +342,9 @@ class _Given:
         host, port, _ = self._addresses[0]
         return BrokerChoice("url", self._url, port, host=host)
 
-    def stop(self) -> None:
-        """Does nothing, because this cluster does not own the broker."""
 
-    def kill(self) -> None:
-        """Does nothing, because this cluster does not own the broker."""
-
-    def stop_for_new_users(self) -> None:
-        """Does nothing, because all nodes share one user."""
-
-
-class _Direct:
+class _Direct(_NotOurs):
     """The direct transport, which has no broker to run."""
-
-    ours = False
 
     def __init__(self, wanted: str) -> None:
         self._wanted = wanted
@@ -352,15 +354,6 @@ class _Direct:
 
     def start(self) -> BrokerChoice:
         return BrokerChoice("direct", self._wanted)
-
-    def stop(self) -> None:
-        """Nothing to stop."""
-
-    def kill(self) -> None:
-        """Nothing to kill."""
-
-    def stop_for_new_users(self) -> None:
-        """There are no users."""
 
 
 def _address(url: str) -> tuple[str, int, bool]:

@@ -7,7 +7,6 @@ that a killed container comes back at the address that the nodes know.
 
 import hashlib
 import json
-import shutil
 import subprocess
 import tarfile
 import time
@@ -32,20 +31,10 @@ _CONF = "management.load_definitions = /etc/rabbitmq/gitquorum.json\nload_defini
 
 def engine() -> bool:
     """Whether a Docker engine responds. An installed ``docker`` command is not enough."""
-    if shutil.which("docker") is None:
-        return False
     try:
-        asked = subprocess.run(
-            ["docker", "info", "--format", "{{.ServerVersion}}"],
-            capture_output=True,
-            text=True,
-            timeout=10,
-            check=False,
-            stdin=subprocess.DEVNULL,
-        )
-    except (OSError, subprocess.TimeoutExpired):
+        return _docker("info", "--format", "{{.ServerVersion}}", timeout_s=10).strip() != ""
+    except CommandError:
         return False
-    return asked.returncode == 0 and asked.stdout.strip() != ""
 
 
 class Container:
