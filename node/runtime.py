@@ -68,7 +68,7 @@ from node.replica.alarms import Alarms
 from node.replica.damage_signs import DamageSigns
 from node.replica.dirty_set import DirtySet
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transactions.lookup import Records
 from node.replica.transactions.recorder import Transactions
 from node.replica.transactions.report import Report
@@ -175,7 +175,7 @@ class Runtime:
         self.service = _client_service(base, replication, repairs, placement, health, git, admin, housekeeping)
         self.serving = _peer_service(base, replication, repairs, placement, health, git, housekeeping, adapters.host_keys)
         self.messages = PeerMessages(
-            self.cluster.peers.outbox, self.storage.fence, base.disk, replication.registry, placement.read_replicas, base.tasks
+            self.cluster.peers.outbox, self.storage.fence, base.disk, replication.replicas, placement.read_replicas, base.tasks
         )
         self.nodes, self.membership, self.readiness = self.cluster.nodes, replication.membership, health.readiness
         self.integrity, self.hooks = repairs.scrub, placement.hooks
@@ -186,9 +186,9 @@ class Runtime:
     def _subscribe(self) -> None:
         """Connects lower layers to higher ones. Subscribers are notified in the order given here, and not before ``start``."""
         repairs, placement, admin, peers = self.repairs, self.placement, self.admin, self.cluster.peers
-        registry, restorer, rebalancer = self.replication.registry, self.membership.restorer, placement.rebalancer
+        replicas, restorer, rebalancer = self.replication.replicas, self.membership.restorer, placement.rebalancer
 
-        fenced = registry, restorer, repairs.large_files, repairs.scrub, self.activity.alarms, repairs.backfill, rebalancer
+        fenced = replicas, restorer, repairs.large_files, repairs.scrub, self.activity.alarms, repairs.backfill, rebalancer
         self.storage.fence.subscribe(self.membership, restorer, *fenced)
         for follower in peers, self.membership.upgrade, admin.node_list, admin.addresses, admin.outposts, rebalancer:
             self.nodes.subscribe(follower.on_nodes_changed)
@@ -201,7 +201,7 @@ class Runtime:
         )
         self.cluster.locator.subscribe(self.git.directory.locations)
         peers.heartbeats.subscribe(placement.lag_detector.since)
-        peers.subscribe_to_suspicion(registry.suspect)
+        peers.subscribe_to_suspicion(replicas.suspect)
         peers.subscribe_to_pongs(self.membership.on_heartbeat)
         for listener in self.adapters.host_keys, placement.access, placement.lag_detector, repairs.anti_entropy:
             if listener is not None:
@@ -211,7 +211,7 @@ class Runtime:
         """Replay the journal, remove leftover files, and connect to the peers. Then settle the changes that are in doubt.
         A rejoining node restores its journal before it replays it. Raises ``StorageError``."""
         if self.storage.journal.epochs.member_record.state is not MemberState.REJOINING:
-            await self.replication.registry.replay_once()
+            await self.replication.replicas.replay_once()
         peers, spawn, supervisor = self.cluster.peers, self.base.tasks.spawn, self.base.supervisor.run
         await peers.outbox.start(self.messages)
         spawn(peers.heartbeats.run())
@@ -264,7 +264,7 @@ class Runtime:
             service.bundles.close,
             self.repairs.read_repair.close,
             self.membership.close,
-            self.replication.registry.close,
+            self.replication.replicas.close,
             self.activity.files.close,
             *([] if bucket is None else [bucket.close]),
             cluster.peers.stop,
@@ -278,7 +278,7 @@ class Runtime:
     def readings(self) -> Iterator[Reading]:
         config, report, access = self.env.config, self.activity.report, self.placement.access
         yield from readings.of_requests(report, self.service)
-        yield from readings.of_state(self.env, self.storage, self.readiness, self.membership, self.replication.registry)
+        yield from readings.of_state(self.env, self.storage, self.readiness, self.membership, self.replication.replicas)
         yield from readings.of_credentials(access, self.adapters.certificate)
         yield from readings.of_peers(report, self.cluster.peers)
         yield from readings.of_trouble(self.activity.alarms, access, self.readiness.ssh, self.base.traces)
@@ -334,11 +334,11 @@ class Replication:
 
     def __init__(self, base: Base, show_voucher: ShowVoucher | None, grace_s: float) -> None:
         env, storage, cluster, activity = base.parts
-        self.registry = Registry(env, storage, cluster, activity)
+        self.replicas = Replicas(env, storage, cluster, activity)
         self.records = Records(storage.journal, cluster.peers, activity.transactions)
         self.distributor = Distributor(env, cluster)
         self.relays = Relays(env.config, storage.store, cluster, activity.files)
-        self.membership = Membership(env, storage, cluster, activity, self.registry, base.tasks, show_voucher, grace_s)
+        self.membership = Membership(env, storage, cluster, activity, self.replicas, base.tasks, show_voucher, grace_s)
 
 
 class Repairs:
@@ -346,14 +346,14 @@ class Repairs:
 
     def __init__(self, base: Base, replication: Replication) -> None:
         env, storage, cluster, activity = base.parts
-        registry, membership = replication.registry, replication.membership
-        checker = ReplicaChecker(env, storage, registry)
-        repair = Repair(env, storage, cluster, activity.alarms, registry, checker, membership)
+        replicas, membership = replication.replicas, replication.membership
+        checker = ReplicaChecker(env, storage, replicas)
+        repair = Repair(env, storage, cluster, activity.alarms, replicas, checker, membership)
         self.large_files = LfsReconciler(env, storage, activity.files)
-        self.scrub = Scrub(env, storage, cluster.catalog, activity.alarms, registry, checker, repair, self.large_files)
-        self.read_repair = ReadRepair(env.clock, storage, registry, checker, self.scrub)
-        self.anti_entropy = AntiEntropy(env, storage.journal, cluster, registry, membership, base.tasks)
-        self.backfill = Backfill(env, storage, cluster, activity.transfers, registry)
+        self.scrub = Scrub(env, storage, cluster.catalog, activity.alarms, replicas, checker, repair, self.large_files)
+        self.read_repair = ReadRepair(env.clock, storage, replicas, checker, self.scrub)
+        self.anti_entropy = AntiEntropy(env, storage.journal, cluster, replicas, membership, base.tasks)
+        self.backfill = Backfill(env, storage, cluster, activity.transfers, replicas)
 
 
 class Placement:
@@ -361,13 +361,13 @@ class Placement:
 
     def __init__(self, base: Base, replication: Replication, repairs: Repairs, adapters: Adapters) -> None:
         env, storage, cluster, activity = base.parts
-        registry, followed = replication.registry, storage.journal.followed
-        self.access = Access(env, storage, cluster, registry, repairs.read_repair, adapters.access_stamp, adapters.index_folder)
-        self.hooks = Sender(env, storage, cluster, registry, self.access, self.access.changed, adapters.hooks)
-        self.copies = IncomingCopies(env, storage, activity, registry, self.hooks.copy_marks, base.tasks)
-        self.read_replicas = ReadReplicas(env.config, cluster, activity.transfers, registry, self.copies)
-        self.rebalancer = Rebalancer(env, storage, cluster, activity, registry, self.read_replicas)
-        self.lag_detector = LagDetector(cluster.peers, registry, self.read_replicas, followed, env.clock, base.tasks)
+        replicas, followed = replication.replicas, storage.journal.followed
+        self.access = Access(env, storage, cluster, replicas, repairs.read_repair, adapters.access_stamp, adapters.index_folder)
+        self.hooks = Sender(env, storage, cluster, replicas, self.access, self.access.changed, adapters.hooks)
+        self.copies = IncomingCopies(env, storage, activity, replicas, self.hooks.copy_marks, base.tasks)
+        self.read_replicas = ReadReplicas(env.config, cluster, activity.transfers, replicas, self.copies)
+        self.rebalancer = Rebalancer(env, storage, cluster, activity, replicas, self.read_replicas)
+        self.lag_detector = LagDetector(cluster.peers, replicas, self.read_replicas, followed, env.clock, base.tasks)
 
 
 class Health:
@@ -392,21 +392,21 @@ class GitServices:
 
     def __init__(self, base: Base, replication: Replication, repairs: Repairs, access: Access, bucket: Bucket | None) -> None:
         env, storage, cluster, activity = base.parts
-        disk, registry, read_repair = base.disk, replication.registry, repairs.read_repair
-        self.directory = Directory(env, storage, cluster, registry)
-        self.reads = reads = Reads(env, cluster, registry, read_repair)
+        disk, replicas, read_repair = base.disk, replication.replicas, repairs.read_repair
+        self.directory = Directory(env, storage, cluster, replicas)
+        self.reads = reads = Reads(env, cluster, replicas, read_repair)
         self.fetches = Fetches(env.config.fetches_max, env.clock, storage.store, env.config.free_bytes_min)
-        self.contents = RepositoryContents(env, storage, cluster, registry, read_repair, self.fetches)
+        self.contents = RepositoryContents(env, storage, cluster, replicas, read_repair, self.fetches)
         self.writes = writes = Writes(
-            env, storage, cluster, activity.transactions, registry, replication.records, disk, read_repair, reads, access
+            env, storage, cluster, activity.transactions, replicas, replication.records, disk, read_repair, reads, access
         )
         self.quotas = quotas = QuotaService(env.clock, storage, cluster, access)
         relatives = Relatives(storage.journal, cluster.catalog, access, reads)
         files, relays, distributor = activity.files, replication.relays, replication.distributor
         self.lfs = LargeFileService(env, storage, files, relays, bucket, disk, writes, access, quotas, relatives)
         self.bucket = BucketUpkeep(env, storage, cluster, bucket)
-        self.pushes = Pushes(env, storage, registry, distributor, disk, read_repair, reads, writes, quotas, self.lfs)
-        self.protector = Protector(env.config, registry, access)
+        self.pushes = Pushes(env, storage, replicas, distributor, disk, read_repair, reads, writes, quotas, self.lfs)
+        self.protector = Protector(env.config, replicas, access)
 
 
 class Administration:
@@ -416,14 +416,14 @@ class Administration:
         self, base: Base, replication: Replication, placement: Placement, git: GitServices, probe: Probe | None
     ) -> None:
         env, storage, cluster, activity = base.parts
-        config, registry, access, reads, writes = env.config, replication.registry, placement.access, git.reads, git.writes
+        config, replicas, access, reads, writes = env.config, replication.replicas, placement.access, git.reads, git.writes
         self.writer = writer = ListWriter(env, storage, cluster, access, reads, writes, git.pushes)
         issuers = [issuer.name for issuer in config.issuers]
         self.edits = AccessEdits(access, reads, writes, writer, issuers, placement.hooks.exchange, storage.journal.levels)
         self.names = NameService(env, cluster, access, reads, writes, self.edits, writer, git.quotas)
         distributor, relays = replication.distributor, replication.relays
-        self.carrier = Carrier(env, storage.store, activity.files, registry, distributor, relays, writes, git.pushes)
-        for_outposts = ReconcilerServices(registry, access, reads, self.carrier, git.protector, self.names.transitions)
+        self.carrier = Carrier(env, storage.store, activity.files, replicas, distributor, relays, writes, git.pushes)
+        for_outposts = ReconcilerServices(replicas, access, reads, self.carrier, git.protector, self.names.transitions)
         self.outposts = Scheduler(env, storage, cluster, for_outposts)
         self.node_list = NodeListKeeper(env, storage.fence, cluster, writer)
         self.shared_keys = SharedKeyService(config, cluster.nodes, env.signer, self.node_list)
@@ -436,11 +436,11 @@ class Housekeeping:
 
     def __init__(self, base: Base, replication: Replication, git: GitServices) -> None:
         env, storage, cluster, activity = base.parts
-        registry, report = replication.registry, activity.report
+        replicas, report = replication.replicas, activity.report
         self.usage = Usage(env.clock, storage, base.tasks)
-        self.old_history = HistoryCompaction(env, storage.journal, report, registry)
-        replacing = PackReplacement(env, storage, cluster, registry, replication.distributor)
-        self.packing = PackScheduler(env, storage, cluster, report, registry, replacing, git.writes.limiter, base.tasks)
+        self.old_history = HistoryCompaction(env, storage.journal, report, replicas)
+        replacing = PackReplacement(env, storage, cluster, replicas, replication.distributor)
+        self.packing = PackScheduler(env, storage, cluster, report, replicas, replacing, git.writes.limiter, base.tasks)
 
 
 def _client_service(
@@ -456,23 +456,23 @@ def _client_service(
     """Builds the services that only the API calls, and lists them with those of the lower layers."""
     env, storage, cluster, activity = base.parts
     journal, disk, transfers, access = storage.journal, base.disk, activity.transfers, placement.access
-    registry, records, distributor = replication.registry, replication.records, replication.distributor
+    replicas, records, distributor = replication.replicas, replication.records, replication.distributor
     reads, writes, contents, quotas = git.reads, git.writes, git.contents, git.quotas
     writer, edits, names = admin.writer, admin.edits, admin.names
     return Service(
         status=health.status,
         access=access,
-        routing=NodeRouting(env, storage.fence, cluster, transfers, registry, writes.limiter, disk),
+        routing=NodeRouting(env, storage.fence, cluster, transfers, replicas, writes.limiter, disk),
         reads=reads,
-        fetches=FetchService(storage.store, registry, repairs.read_repair, git.fetches),
-        bundles=BundleCache(env, storage.store, cluster.nodes, registry, contents, repairs.read_repair),
+        fetches=FetchService(storage.store, replicas, repairs.read_repair, git.fetches),
+        bundles=BundleCache(env, storage.store, cluster.nodes, replicas, contents, repairs.read_repair),
         contents=contents,
         directory=git.directory,
         sign_ins=SignIns(env.config, journal.levels, access, edits, git.directory),
-        inspector=Inspector(env.config, storage, cluster, registry, reads),
+        inspector=Inspector(env.config, storage, cluster, replicas, reads),
         writes=writes,
         pushes=ClientPushes(journal, cluster.catalog, access, git.protector, git.pushes),
-        outcomes=Outcomes(env, journal, cluster, registry, records, access, reads.limiter),
+        outcomes=Outcomes(env, journal, cluster, replicas, records, access, reads.limiter),
         quotas=quotas,
         files=git.lfs,
         bucket=git.bucket,
@@ -481,16 +481,16 @@ def _client_service(
         locks=LockService(env, reads, writes, access),
         metadata=MetadataStore(env, storage, distributor, contents, reads, writes, access, quotas),
         names=names,
-        forks=Forks(env, storage, cluster.catalog, registry, distributor, reads, writes, access, names, quotas),
-        snapshots=NodeSnapshots(env, storage, cluster, transfers, registry, reads, writes),
+        forks=Forks(env, storage, cluster.catalog, replicas, distributor, reads, writes, access, names, quotas),
+        snapshots=NodeSnapshots(env, storage, cluster, transfers, replicas, reads, writes),
         edits=edits,
-        access_log=AccessLogReader(journal, registry, reads),
+        access_log=AccessLogReader(journal, replicas, reads),
         hooks=HookService(env.clock, cluster, access, edits, placement.hooks),
-        overview=NodeOverview(env, journal, cluster, activity, registry, records, disk, housekeeping.usage),
+        overview=NodeOverview(env, journal, cluster, activity, replicas, records, disk, housekeeping.usage),
         nodes=NodeService(env, storage, cluster, transfers, writer, admin.node_list, disk, health.readiness, admin.probe),
         upgrade=replication.membership.upgrade,
         outposts=OutpostService(env.entropy, cluster, access, writer, names.transitions, admin.outposts),
-        recovery=RecoveryService(env, storage, cluster, transfers, registry, access, reads, writes, writer, admin.carrier),
+        recovery=RecoveryService(env, storage, cluster, transfers, replicas, access, reads, writes, writer, admin.carrier),
     )
 
 
@@ -506,19 +506,19 @@ def _peer_service(
 ) -> PeerService:
     env, storage, cluster, activity = base.parts
     config, disk, files, anti_entropy = env.config, base.disk, activity.files, repairs.anti_entropy
-    registry, membership, distributor = replication.registry, replication.membership, replication.distributor
+    replicas, membership, distributor = replication.replicas, replication.membership, replication.distributor
     journal, transfers, readiness, packing = storage.journal, activity.transfers, health.readiness, housekeeping.packing
     return PeerService(
         storage.fence,
         PeerHeartbeats(
-            journal, cluster, transfers, disk, registry, membership, anti_entropy, placement.access, readiness, host_keys
+            journal, cluster, transfers, disk, replicas, membership, anti_entropy, placement.access, readiness, host_keys
         ),
-        PeerHistory(config, storage, cluster, registry, replication.records, anti_entropy, base.tasks),
-        PeerTransfers(config, storage, cluster.nodes, files, disk, registry, distributor, replication.relays, packing),
+        PeerHistory(config, storage, cluster, replicas, replication.records, anti_entropy, base.tasks),
+        PeerTransfers(config, storage, cluster.nodes, files, disk, replicas, distributor, replication.relays, packing),
         placement.copies,
-        DelegatedWrites(env, storage, files, registry, disk, base.tasks),
+        DelegatedWrites(env, storage, files, replicas, disk, base.tasks),
         git.directory,
-        RejoinSource(storage, cluster, registry),
+        RejoinSource(storage, cluster, replicas),
         membership.vouchers,
         placement.hooks,
     )

@@ -14,7 +14,7 @@ from api.github.request import ApiRequest
 from api.problems import problem
 from api.rest.parameters import PAGE_MAX
 from node.access.reach import PUBLIC
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Right, right_to_record
 from node.hooks.github import number_of
 from node.ports.errors import HistorySkipped
@@ -131,7 +131,9 @@ async def _names(
     req: ApiRequest, owner: str, related_to: str | None, after: str
 ) -> AsyncGenerator[list[tuple[RepoId, RepoId]], None]:
     access, directory = req.snapshot, req.service.directory
-    unlisted = REGISTER.key if req.service.access.open and access.lists.enabled else None  # also hidden in the native API
+    unlisted = (
+        ACCESS_REPOSITORY.key if req.service.access.open and access.lists.enabled else None
+    )  # also hidden in the native API
     reach = await (directory.reach(access, req.who) if related_to is None else directory.related(access, related_to))
     async with aclosing(directory.names(owner and f"{owner}/", reach, after)) as pages:
         async for page in pages:

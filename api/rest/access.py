@@ -31,7 +31,7 @@ from api.rest.schemas.common import at
 from api.rest.schemas.outcomes import Unsettled
 from api.rest.tagged import TaggedRoute
 from node.access.log import RecordChange, concerns, makers_of
-from node.access.records import REGISTER, Record, as_json, check_name, encode, for_logs
+from node.access.records import ACCESS_REPOSITORY, Record, as_json, check_name, encode, for_logs
 from node.access.records import Name as RecordName
 from node.access.ref_patterns import LIMIT_PATTERNS_MAX
 from node.access.rules import CLUSTER, Right, Who, right_of, right_to_record, roles_of
@@ -275,7 +275,7 @@ def not_committed(outcome: Outcome) -> Response | None:
         case OutcomeKind.COMMITTED:
             return None
         case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
-            return unconfirmed(REGISTER, outcome)
+            return unconfirmed(ACCESS_REPOSITORY, outcome)
         case OutcomeKind.REJECTED:
             raise problem("bad-record", f"Not written: {outcome.reason}.")
 

@@ -63,7 +63,7 @@ from api.rest.schemas.repositories import (
     SweepState,
 )
 from api.rest.tagged import TaggedRoute
-from node.access.records import REGISTER, RecordRefused
+from node.access.records import ACCESS_REPOSITORY, RecordRefused
 from node.access.rules import Right, Who, right_of
 from node.catalog.repositories import requested_name
 from node.config import Config
@@ -309,7 +309,7 @@ class RepositoryRoutes:
 
         def readable(repository: RepoId) -> bool:
             access = self._service.access
-            if repository == REGISTER.key and access.open and access.snapshot.lists.enabled:
+            if repository == ACCESS_REPOSITORY.key and access.open and access.snapshot.lists.enabled:
                 return False  # hide this internal repository: clients of an open cluster expect only the ones they created
             return right_of(access.snapshot, who, repository) >= Right.FETCH
 

@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 from api.freshness import VERSION_MAX
 from api.rest.transactions import base_of, find, is_at_outpost, state_of
 from api.web.page_request import NotFound, Page, PageRequest
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import CLUSTER, Right
 from node.common import timeline
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
@@ -62,7 +62,7 @@ def _restore_link(req: PageRequest, push: Push, update: RefUpdate) -> str:
     if update.old in (ZERO_OID, current and current.oid) or (push.version or 0) <= register.deleted_at_version:
         return ""
     archived = req.service.access.snapshot.repository(register.repository).archived
-    if archived or register.repository == REGISTER.key or not req.may(Right.WRITE, register.repository):
+    if archived or register.repository == ACCESS_REPOSITORY.key or not req.may(Right.WRITE, register.repository):
         return ""
     return f"{req.links('restore')}?{urlencode({'ref': update.ref, 'to': update.old})}"
 
@@ -113,7 +113,7 @@ async def one(req: PageRequest) -> Page:
         width_ms=max((step.at_ms + step.ms for step in steps), default=0.0) or 1.0,
         causes=timeline.causes(body),
         base=base,
-        of_access=record.repository == REGISTER.key,
+        of_access=record.repository == ACCESS_REPOSITORY.key,
         **await _for_readers(req, record, admin),
     )
 
@@ -128,7 +128,7 @@ def _base(req: PageRequest) -> Base | None:
 async def _for_readers(req: PageRequest, record: TransactionRecord, admin: bool) -> dict[str, Any]:
     """Loads the push's refs and signatures from history. As in REST, they require read access, even for the push's sender."""
     found: dict[str, Any] = {"links": None, "push": None, "flaw": None}
-    if record.repository == REGISTER.key or not req.may(Right.READ, record.repository):
+    if record.repository == ACCESS_REPOSITORY.key or not req.may(Right.READ, record.repository):
         return found
     name = RepositoryName.parse(record.repository)
     found["links"] = await _links(req, name)

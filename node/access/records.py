@@ -38,7 +38,7 @@ Topic = Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9-]{0,49}\Z")]
 SYSTEM = "gitquorum"
 """The owner name of gitquorum's internal repositories. Only operators may write to them."""
 
-REGISTER = RepositoryName(SYSTEM, "access")
+ACCESS_REPOSITORY = RepositoryName(SYSTEM, "access")
 """The repository that stores the records. It is written only through ``edit.py``."""
 
 RESERVED = frozenset(

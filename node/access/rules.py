@@ -13,7 +13,7 @@ from shlex import quote
 from typing import NamedTuple
 
 from node.access.hooks import OPERATOR, PREFIX
-from node.access.records import REGISTER, RESERVED, SYSTEM, Name, keys_of, tokens_of
+from node.access.records import ACCESS_REPOSITORY, RESERVED, SYSTEM, Name, keys_of, tokens_of
 from node.access.snapshot import Snapshot
 from node.access.ssh_keys import Key
 from node.access.tokens import Token, sha256_of
@@ -88,7 +88,9 @@ def rights(access: Snapshot, holder: str, on: Name) -> Iterator[tuple[Right, str
 
 def _closed(access: Snapshot, holder: str, right: Right, on: Name) -> str:
     """Returns why the request is refused regardless of the client's rights, or an empty string."""
-    if right > Right.READ and (on == REGISTER.key or (holder != CLUSTER and (on in RESERVED or on.startswith(f"{SYSTEM}/")))):
+    if right > Right.READ and (
+        on == ACCESS_REPOSITORY.key or (holder != CLUSTER and (on in RESERVED or on.startswith(f"{SYSTEM}/")))
+    ):
         return f"the name {on} is reserved: choose another one"
     if right is Right.WRITE and access.named(on).archived:
         return f"the repository {on} is archived, and accepts no pushes until an admin unarchives it"

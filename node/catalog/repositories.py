@@ -15,7 +15,7 @@ from typing import Any, Literal, Protocol, Self
 import msgspec
 from msgspec.structs import replace
 
-from node.access.records import KEYS_TAG, REGISTER, RepositoryRecord
+from node.access.records import ACCESS_REPOSITORY, KEYS_TAG, RepositoryRecord
 from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, RefName, RepoId
 from node.protocol.model.names import RepositoryName
@@ -253,7 +253,7 @@ class Lists:
     def is_live(self, repository: str) -> bool:
         """Whether clients may use this id."""
         listing = self.entries.get(repository, NO_ENTRY).listing
-        return listing.state == "live" if listing else not self.complete or repository == REGISTER.key
+        return listing.state == "live" if listing else not self.complete or repository == ACCESS_REPOSITORY.key
 
     def subject(self, repository: str) -> RepoId:
         """Returns the name used to look up a repository's rights (N4). A deleted repository's name may be reused, so only the

@@ -32,7 +32,7 @@ from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.reads import Reader
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 
 WRITE_OUT_S = 10.0
 DELIVERED_MAX = 10_000
@@ -71,14 +71,14 @@ class Delivery:
         env: Environment,
         storage: Storage,
         cluster: ClusterView,
-        registry: Registry,
+        replicas: Replicas,
         access: AccessRecords,
         edges: HookEdges,
     ) -> None:
         self.results = Counter({"ok": 0, "failed": 0})
         """Event counts by result, excluding test events."""
         self._config, self._storage, self._cluster = env.config, storage, cluster
-        self._registry = registry
+        self._replicas = replicas
         self._access = access
         self._edges = edges
         self._reader = Reader(env, cluster)
@@ -132,7 +132,7 @@ class Delivery:
         listing, is_foreign = self._cluster.catalog.get(repository), partial(self._is_foreign, hook, repository, taken > 0)
         if listing and listing.last and listing.pending and is_foreign(listing.last.previous):
             raise Superseded  # the history may not contain the repository's change of owner yet
-        register = await self._reader.linearizable(await self._registry.get(repository))
+        register = await self._reader.linearizable(await self._replicas.get(repository))
         deleted_at = register.deleted_at_version
         if deleted_at > version or (deleted_at == version and register.exists):
             raise Superseded
@@ -216,11 +216,11 @@ class Delivery:
             event = f"{key} {moved.start} {ref} {new} {at_ms}"
             if (id_of(name, hook), event) in self._delivered:
                 continue
-            if not await (await self._registry.get(key)).write_out(register.position.version, WRITE_OUT_S, patient=True):
+            if not await (await self._replicas.get(key)).write_out(register.position.version, WRITE_OUT_S, patient=True):
                 raise ReadUnavailable(f"this node cannot write the files of {key} now")
             base = register.refs[head].oid if ref != head and head in register.refs else ZERO_OID
             added = await commits.added(self._storage.store.reader, register.name, old, new, base)
-            deleted = (await self._registry.get(key)).register.deleted_at_version != register.deleted_at_version
+            deleted = (await self._replicas.get(key)).register.deleted_at_version != register.deleted_at_version
             if deleted or self._access.snapshot.hooks.get(name) != hook or not self._may_read(hook, key):
                 raise Superseded
             access = self._access.snapshot

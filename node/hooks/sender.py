@@ -32,7 +32,7 @@ from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
 from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 
 ROUND_S = 0.5
 AT_ONCE, FAILING_AT_ONCE = 16, 8
@@ -54,18 +54,18 @@ class Sender:
         env: Environment,
         storage: Storage,
         cluster: ClusterView,
-        registry: Registry,
+        replicas: Replicas,
         access: AccessRecords,
         records_changed: asyncio.Event,
         edges: HookEdges,
     ) -> None:
-        self.delivery = Delivery(env, storage, cluster, registry, access, edges)
+        self.delivery = Delivery(env, storage, cluster, replicas, access, edges)
         self.exchange = Exchange(cluster.peers, self._mark, self._merge_pause)
         self.backlogs: dict[str, Backlog] = {}
         """The backlogs by hook id. The hook that sent most recently comes last."""
         self._records_changed = records_changed
         self._env, self._journal, self._cluster = env, storage.journal, cluster
-        self._registry = registry
+        self._replicas = replicas
         self._access = access
         self._receivers = edges.receivers
         self._marks = Marks(edges.file)
@@ -210,7 +210,7 @@ class Sender:
     async def _round(self) -> None:
         for backlog in self.backlogs.values():
             backlog.turns.clear()
-        self._registry.check()
+        self._replicas.check()
         await self._follow_journal()
         if not any(backlog.waiting for backlog in self.backlogs.values()):
             self._voters.clear()

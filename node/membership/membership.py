@@ -38,7 +38,7 @@ from node.protocol.recovery.epochs import MemberRecord, MemberState
 from node.protocol.recovery.founding import Found, Lost, foreign, founding, has_been_member
 from node.protocol.unset import UNSET, Unset
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 
 log = structlog.get_logger()
 
@@ -76,7 +76,7 @@ class Membership:
         storage: Storage,
         cluster: ClusterView,
         activity: NodeActivity,
-        registry: Registry,
+        replicas: Replicas,
         tasks: Tasks,
         show: ShowVoucher | None = None,
         grace_s: float = 0.0,
@@ -89,7 +89,7 @@ class Membership:
         self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
         self.upgrade = Upgrade(env, storage, cluster)
         self._seen = cluster.peers.epochs
-        self._registry = registry
+        self._replicas = replicas
         self._tasks = tasks
         self._epochs = storage.journal.epochs
         self.restorer = Restorer(env, storage, cluster, activity)
@@ -447,7 +447,7 @@ class Membership:
                 self._storage,
                 self._cluster,
                 self._activity,
-                self._registry,
+                self._replicas,
                 known=lambda: self._known_incarnation,
                 sources=sources,
             )

@@ -38,7 +38,7 @@ from node.protocol.recovery.rejoin import (
 )
 from node.protocol.recovery.rejoin_states import RejoinStep
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 
 log = structlog.get_logger()
 
@@ -57,7 +57,7 @@ class Rejoining:
         storage: Storage,
         cluster: ClusterView,
         activity: NodeActivity,
-        registry: Registry,
+        replicas: Replicas,
         *,
         known: Callable[[], int],
         sources: frozenset[NodeId] | None = None,
@@ -65,7 +65,7 @@ class Rejoining:
         """The ``known`` callback returns this node's newest incarnation, according to the peers' heartbeats."""
         self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
         self._seen = cluster.peers.epochs
-        self._registry = registry
+        self._replicas = replicas
         self._known = known
         self._sources = sources
         self._members = grantors(cluster.nodes)
@@ -223,7 +223,7 @@ class Rejoining:
                 if damage.repository is not None and damage.part is DamagedPart.RECORD:  # no other node has this record
                     await self._storage.journal.epochs.forget(damage.repository)
                     self._storage.journal.repaired(damage)
-            await self._registry.replay_once()
+            await self._replicas.replay_once()
             await self._storage.journal.integrity.erase_deleted()  # the restore may have brought back deleted small packs (K3)
             await check_packs(self._env.config, self._storage)
             await self._seen.keep_all()

@@ -13,7 +13,7 @@ from node.protocol.model.ids import NO_BALLOT, ORIGIN, NodeId, RepoId
 from node.protocol.recovery.incarnations import newest
 from node.protocol.recovery.rejoin import RECORDS_PAGE
 from node.replica.parts import ClusterView, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 
 log = structlog.get_logger()
 
@@ -21,23 +21,23 @@ log = structlog.get_logger()
 class RejoinSource:
     """Answers rejoining peers. ``enrol`` and ``records`` raise ``NotAMember`` unless this node is a member."""
 
-    def __init__(self, storage: Storage, cluster: ClusterView, registry: Registry) -> None:
+    def __init__(self, storage: Storage, cluster: ClusterView, replicas: Replicas) -> None:
         self._fence, self._cluster = storage.fence, cluster
-        self._registry = registry
+        self._replicas = replicas
         self._epochs = storage.journal.epochs
 
     async def enrol(self, node: NodeId, incarnation: int, epoch: str) -> Enrolment:
         """Grants an incarnation. Returns only after the grant is durable and known to every state machine (R4, step 1)."""
-        self._registry.check()
+        self._replicas.check()
         known = newest(self._epochs.incarnations, node)
         seen = self._cluster.peers.epochs.of(node)
         if self._cluster.nodes.listed and seen is not None and seen.incarnation > known:
             await self._epochs.enrol(node, seen.incarnation, "")  # store it here, as the nodes that granted it may be gone
         enrolment = await self._epochs.enrol(node, incarnation, epoch)
-        self._registry.enrolled(node, enrolment.newest)
+        self._replicas.enrolled(node, enrolment.newest)
         if enrolment.newest > known:
             log.warning("incarnation granted", peer=node, incarnation=enrolment.newest)
-        self._registry.check()
+        self._replicas.check()
         return replace(enrolment, life=self._epochs.epoch)
 
     async def records(self, node: NodeId, message: AcceptorRecords) -> AcceptorPage:
@@ -50,7 +50,7 @@ class RejoinSource:
         if granted:
             page = await self._filled(page, message)
             page = replace(page, seen=tuple(each for each in self._cluster.peers.epochs.all if each[0] != node))
-        self._registry.check()
+        self._replicas.check()
         held = tuple(map(self._as_it_answers, page.records))
         return replace(page, records=held, incarnations=epochs.incarnations, life=epochs.epoch)
 
@@ -77,5 +77,5 @@ class RejoinSource:
 
     def _as_it_answers(self, record: HeldRecord) -> HeldRecord:
         """Flags the record if its replica is set aside. The stored record lacks that flag if writing the flag failed."""
-        replica = self._registry.peek(record.repository)
+        replica = self._replicas.peek(record.repository)
         return replace(record, set_aside=True) if replica is not None and replica.aside else record

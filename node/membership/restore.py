@@ -10,7 +10,7 @@ from contextlib import aclosing
 
 import structlog
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.ports.errors import DiskFailed, JournalDamaged, NodeError, StorageError, WrongKind
 from node.ports.journal import Loaded
 from node.protocol.consensus.acceptor import CommitOp, RejoinOp, SnapshotOp, WriteVerdict
@@ -181,9 +181,11 @@ class Restoring:
         for step, (verdict, _) in zip(steps, await asyncio.gather(*writes), strict=True):
             if verdict not in (WriteVerdict.DONE, WriteVerdict.REPEATED):
                 raise StorageError(f"version {step.change.position.version} was not written: {verdict.value}")
-            if self._repository != REGISTER.key:
+            if self._repository != ACCESS_REPOSITORY.key:
                 self._register = self._register.applied(step.change)
-        if self._repository == REGISTER.key:  # reload from the journal, which keeps a long repository list on disk (N7)
+        if (
+            self._repository == ACCESS_REPOSITORY.key
+        ):  # reload from the journal, which keeps a long repository list on disk (N7)
             self._register = (await self._storage.journal.load(self._repository, self._first_voters)).register
 
     async def _skip(self, holders: tuple[NodeId, ...]) -> None:

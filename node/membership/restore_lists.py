@@ -7,7 +7,7 @@ listed as ``joining`` has never been a voter, and has nothing to restore.
 import asyncio
 from itertools import chain, islice
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.nodes import decode_nodes
 from node.catalog.repositories import COMPLETE_TAG, cluster_tag, key_of
 from node.common.offload import offloaded
@@ -38,8 +38,8 @@ async def restore_lists(
     """Returns why the step failed, or an empty string. Raises ``StorageError``."""
     founders = cluster.nodes.founders
     for _ in range(TRIES_MAX):
-        verdict = (await survey(env.config, storage.journal, cluster, incarnation, {REGISTER.key: founders}, sources))[
-            REGISTER.key
+        verdict = (await survey(env.config, storage.journal, cluster, incarnation, {ACCESS_REPOSITORY.key: founders}, sources))[
+            ACCESS_REPOSITORY.key
         ]
         if not isinstance(verdict, Restore):
             problem = verdict.reason
@@ -49,28 +49,28 @@ async def restore_lists(
             await _record_unrestored(env.config, storage, cluster.nodes, verdict)
             return ""
         await asyncio.sleep(RESEND_S)
-    return f"{REGISTER}: {problem}"
+    return f"{ACCESS_REPOSITORY}: {problem}"
 
 
 async def may_be_complete(journal: Journal, nodes: Nodes) -> bool:
     """Whether the local copy, or its in-doubt change, marks the lists as complete. The peers may not have that change."""
-    loaded = await journal.load(REGISTER.key, nodes.founders)
+    loaded = await journal.load(ACCESS_REPOSITORY.key, nodes.founders)
     return COMPLETE_TAG in loaded.register.refs or COMPLETE_TAG in _tags(loaded.record.in_doubt)
 
 
 async def _record_unrestored(config: Config, storage: Storage, nodes: Nodes, restored: Restore) -> None:
     """Records the unrestored repositories page by page. After a crash the rejoin mark is still set, so the rejoin restarts."""
     journal, accepted = storage.journal, restored.accepted
-    register = (await journal.load(REGISTER.key, nodes.founders)).register
+    register = (await journal.load(ACCESS_REPOSITORY.key, nodes.founders)).register
     in_doubt = _tags(accepted.change if accepted and accepted.base == register.position else None)
     await journal.epochs.set_unrestored(())
     if NODES_TAG not in in_doubt and await _is_joining(config, storage.store, nodes, register):
         return
     listed, after = filter(None, map(key_of, chain(register.refs, in_doubt))), ""
     while keys := await offloaded(register.refs, lambda: set(islice(listed, KEYS_PAGE))):
-        await journal.epochs.add_unrestored(keys - {REGISTER.key})
+        await journal.epochs.add_unrestored(keys - {ACCESS_REPOSITORY.key})
     while page := await journal.integrity.keys(after, KEYS_PAGE):
-        await journal.epochs.add_unrestored(set(page) - {REGISTER.key})
+        await journal.epochs.add_unrestored(set(page) - {ACCESS_REPOSITORY.key})
         after = page[-1]
 
 

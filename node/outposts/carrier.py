@@ -29,7 +29,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.replica.parts import Environment
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transfer.distribute import Distributor
 from node.replica.transfer.file_copies import FileCopies
 from node.replica.transfer.relay import Relays
@@ -79,14 +79,14 @@ class Carrier:
         env: Environment,
         store: ObjectStore,
         files: FileCopies,
-        registry: Registry,
+        replicas: Replicas,
         distributor: Distributor,
         relays: Relays,
         writes: Writes,
         pushes: Pushes,
     ) -> None:
         self._env, self._store, self._files = env, store, files
-        self._registry = registry
+        self._replicas = replicas
         self._distributor = distributor
         self._relays = relays
         self._writes = writes
@@ -116,7 +116,7 @@ class Carrier:
             log.info("backlog piece sent", repository=target.repository, bytes_before=piece.left_bytes)
             held.add(piece.commit)
             if outcome.position:  # this node validates the next piece against its own copy of the target
-                await (await self._registry.get(target.repository)).wait_applied(outcome.position.version, HEAL_S)
+                await (await self._replicas.get(target.repository)).wait_applied(outcome.position.version, HEAL_S)
         return held
 
     async def _run(
@@ -153,7 +153,7 @@ class Carrier:
     async def write_out(self, *registers: Register) -> None:
         """Waits until the registers' objects are on disk, because git is about to read them (F2)."""
         for register in registers:
-            replica = await self._registry.get(register.repository)
+            replica = await self._replicas.get(register.repository)
             if not await replica.write_out(register.position.version, HEAL_S, patient=True):
                 raise ReadUnavailable(f"this node cannot write the files of {register.name} now")
 
@@ -163,7 +163,7 @@ class Carrier:
         if not 0 < len(packs) <= PACKS_PER_REQUEST_MAX:
             return
         await self.write_out(source)
-        own = (await self._registry.get(target.repository)).packs
+        own = (await self._replicas.get(target.repository)).packs
         problem = await own.stage(await own.link(packs, source.repository), (), source=source.repository)
         if problem := problem or await self._distributor.on_peers(target, packs, lambda _: None, parent=source.repository):
             raise ReadUnavailable(problem)
@@ -171,7 +171,7 @@ class Carrier:
 
     async def upload(self, files: Collection[LargeFile], target: Register) -> None:
         """Uploads the given large files, skipping any that the target already has (H9)."""
-        listed = (await self._registry.get(target.repository)).register.files
+        listed = (await self._replicas.get(target.repository)).register.files
         lacking = [file for file in files if file.sha256 not in listed]
         for first in range(0, len(lacking), FILES_PER_CHANGE):
             batch = tuple(lacking[first : first + FILES_PER_CHANGE])

@@ -9,7 +9,7 @@ from contextlib import aclosing
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from node.access.records import REGISTER, Record, RecordRefused, decode, name_of, tag_of
+from node.access.records import ACCESS_REPOSITORY, Record, RecordRefused, decode, name_of, tag_of
 from node.access.rules import Credential
 from node.access.succession import Held, expired, held, successor
 from node.config import Config
@@ -19,7 +19,7 @@ from node.ports.journal import Journal
 from node.protocol.model.change import RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.register import Register
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.service.access.authorizer import Access
 
 
@@ -31,10 +31,10 @@ class _RecordChange(NamedTuple):
 
 class Credentials:
     def __init__(
-        self, config: Config, journal: Journal, peers: Peers, registry: Registry, access: Access, home: RepoId
+        self, config: Config, journal: Journal, peers: Peers, replicas: Replicas, access: Access, home: RepoId
     ) -> None:
         self._config, self._journal, self._peers = config, journal, peers
-        self._registry = registry
+        self._replicas = replicas
         self._access = access
         self._home = home
 
@@ -62,7 +62,7 @@ class Credentials:
 
     async def _changes(self, tag: RefName, admission: Admission) -> AsyncGenerator[_RecordChange, None]:
         """Yields each change made to a record after the push was admitted, oldest first. Tracks the record across renames."""
-        register = (await self._registry.get(REGISTER.key)).applied_register
+        register = (await self._replicas.get(ACCESS_REPOSITORY.key)).applied_register
         since = admission.access_version or await self._version_at(register, admission.at_ms)
         while since < (last := register.position.version):
             entries = await history_page(self._config, self._journal, self._peers, register, since, min(PAGE_MAX, last - since))
@@ -91,7 +91,7 @@ class Credentials:
         """Raises ``RecordRefused`` for a record that is lost or damaged."""
         if oid == ZERO_OID:
             return None
-        blobs = await (await self._registry.get(REGISTER.key)).read_blobs(register, {oid})
+        blobs = await (await self._replicas.get(ACCESS_REPOSITORY.key)).read_blobs(register, {oid})
         return decode(name_of(tag), blobs.get(oid, b""))
 
 

@@ -37,7 +37,7 @@ from node.protocol.model.refs import EMPTY, RefTable
 from node.protocol.model.register import Register
 from node.protocol.outpost_reports import OutpostReport
 from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
 from node.service.repositories.transitions import Transitions
@@ -54,7 +54,7 @@ log = structlog.get_logger()
 class ReconcilerServices:
     """The services that all reconcilers of a node share."""
 
-    registry: Registry
+    replicas: Replicas
     access: Access
     reads: Reads
     carrier: Carrier
@@ -83,7 +83,7 @@ class Reconciler:
         self._unsent, self._unequal = DifferingRefs(1), DifferingRefs(2)
         self._moves = Moves(env.config, storage.journal, cluster.peers)
         self._credentials = Credentials(
-            env.config, storage.journal, cluster.peers, parts.registry, parts.access, self._home.key
+            env.config, storage.journal, cluster.peers, parts.replicas, parts.access, self._home.key
         )
         self._files = FileSync(env.config, storage.journal, cluster.peers, parts.carrier)
         self._verdicts = Verdicts(storage.store, parts.carrier)
@@ -118,7 +118,7 @@ class Reconciler:
                 self._env.config,
                 self._storage.journal,
                 self._cluster.peers,
-                self._parts.registry,
+                self._parts.replicas,
                 self._parts.access,
                 self._home.key,
             )
@@ -206,7 +206,7 @@ class Reconciler:
         return Ends(settings.region, settings.policy, outpost, home, self._receipt)
 
     async def _receipts(self, home: Register, oids: Collection[Oid]) -> Mapping[Oid, Receipt]:
-        blobs = await (await self._parts.registry.get(home.repository)).read_blobs(home, oids)
+        blobs = await (await self._parts.replicas.get(home.repository)).read_blobs(home, oids)
         return {oid: Receipt.parse(blob, home.object_format) for oid, blob in blobs.items()}
 
     # ------------------------------------------------------------ to home

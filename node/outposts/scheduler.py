@@ -130,7 +130,7 @@ class Scheduler:
     async def _work(self) -> None:
         """Reconciles each due outpost once. Later pushes wait for the next tick, so that they are sent in batches."""
         done: set[RepoId] = set()
-        while self._parts.registry.open:
+        while self._parts.replicas.open:
             now = self._env.clock.now()
             ready = (key for key in self._due if key not in done and self._pauses.get(key, (0, 0))[0] <= now)
             if (outpost := next((key for key in ready if key not in self._running), None)) is None:
@@ -161,7 +161,7 @@ class Scheduler:
 
     async def _leads(self, outpost: RepoId) -> bool:
         """Whether this node is the outpost's first live voter. Pushes are forwarded to it, so they do not race the job."""
-        replica = await self._parts.registry.get(outpost)
+        replica = await self._parts.replicas.get(outpost)
         if not replica.votes:
             await self._require_voter(outpost)
         return replica.votes and self._cluster.locator.first(outpost, replica.voters.nodes) == self._env.config.me

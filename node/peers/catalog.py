@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Mapping
 from typing import Protocol
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.index import Index, Kind, changes_between
 from node.catalog.repositories import Listing, Lists, Resolved, key_of
 from node.common.bounded_dict import BoundedDict
@@ -188,7 +188,7 @@ class Catalog:
 
     async def first_voters(self, repository: RepoId) -> VoterSet | None:
         """Returns the voters that decide the repository's creation (N2), or ``None`` if it is unknown. Raises ``NodeError``."""
-        if repository == REGISTER.key:
+        if repository == ACCESS_REPOSITORY.key:
             return self.founders
         if listing := await self.find(repository):
             return listing.voters

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 import structlog
 from msgspec.structs import replace
 
-from node.access.records import REGISTER, RecordRefused
+from node.access.records import ACCESS_REPOSITORY, RecordRefused
 from node.catalog.nodes import NodeList, NodeRecord, NodeStanding, decode_nodes, encode_nodes
 from node.config import Config
 from node.placement.voter_choice import Candidate, place
@@ -106,7 +106,7 @@ class Nodes:
 
     def quorum_rule(self, repository: RepoId) -> str:
         """Returns the quorum rule. Access rights need only a majority, so that one dead node cannot block revoking a token."""
-        return "majority" if repository == REGISTER.key else self._config.quorum
+        return "majority" if repository == ACCESS_REPOSITORY.key else self._config.quorum
 
     def quorum(self, repository: RepoId, voters: VoterSet) -> int:
         return voters.quorum(self.quorum_rule(repository))
@@ -142,7 +142,7 @@ class Nodes:
         """Returns the target voters for this placement id, best first. If the region has no active node, the voters are chosen
         from the home region."""
         region = region if region in self._candidates else self.home
-        return place(key, self._candidates[region], max(self._copies(region), ACCESS_VOTERS * (key == REGISTER.key)))
+        return place(key, self._candidates[region], max(self._copies(region), ACCESS_VOTERS * (key == ACCESS_REPOSITORY.key)))
 
     def place_read_replicas(self, key: str, region: str) -> tuple[NodeId, ...]:
         """The nodes of that region that should keep a non-voting copy."""

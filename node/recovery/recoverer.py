@@ -20,7 +20,7 @@ from dataclasses import dataclass, replace
 
 import structlog
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.access.snapshot import Snapshot
 from node.catalog import recovery_edits as edits
 from node.catalog.index import Kind
@@ -43,7 +43,7 @@ from node.recovery.reports import RecoveryRefused, RecoveryReport, Stored
 from node.recovery.successor import Successors
 from node.recovery.survey import Survey, recover_command
 from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transfer.moves import Transfers
 from node.service.access.authorizer import Access
 from node.service.admin.lists import ListWriter
@@ -80,7 +80,7 @@ class RecoveryService:
         storage: Storage,
         cluster: ClusterView,
         transfers: Transfers,
-        registry: Registry,
+        replicas: Replicas,
         access: Access,
         reads: Reads,
         writes: Writes,
@@ -89,14 +89,14 @@ class RecoveryService:
     ) -> None:
         self._env, self._store, self._cluster, self._transfers = env, storage.store, cluster, transfers
         self._catalog = cluster.catalog
-        self._registry = registry
+        self._replicas = replicas
         self._access = access
         self._reads = reads
         self._writes = writes
         self._writer = writer
         self._carrier = carrier
-        self._successors = Successors(env, cluster, registry, writes, writer)
-        self._survey = Survey(env.config, storage, cluster, registry)
+        self._successors = Successors(env, cluster, replicas, writes, writer)
+        self._survey = Survey(env.config, storage, cluster, replicas)
         self.stranded, self.stored = self._survey.stranded, self._survey.stored
 
     async def recover(self, actor: str, name: RepositoryName, *, accept_loss: bool, by_id: bool = False) -> RecoveryReport:
@@ -138,12 +138,12 @@ class RecoveryService:
 
     async def _find(self, name: RepositoryName, by_id: bool) -> tuple[RepoId, Listing]:
         catalog = self._catalog
-        if not catalog.complete or name.key == REGISTER.key:
+        if not catalog.complete or name.key == ACCESS_REPOSITORY.key:
             raise RecoveryRefused(f"every node stores {name}: start the lost nodes with empty disks, and use gitquorum rejoin")
         try:
             await catalog.refresh()
         except ReadUnavailable as error:
-            raise ReadUnavailable(f"{REGISTER}: {error}; if its voters are permanently lost, use --all") from error
+            raise ReadUnavailable(f"{ACCESS_REPOSITORY}: {error}; if its voters are permanently lost, use --all") from error
         listing = catalog.get(repository := name.key if by_id else catalog.id_of(name.key))
         if listing is None and by_id:
             raise RepositoryAbsent(f"no repository has the ID {repository}")
@@ -202,7 +202,7 @@ class RecoveryService:
             raise RecoveryRefused(f"the copy on {own.node} is set aside: {own.set_aside}; use --from {holder.source}")
         if own is None or own.version < holder.version:
             raise RecoveryRefused(f"{holder.source} has a newer copy, at version {holder.version}: use --from {holder.source}")
-        replica = await self._registry.get(holder.id)
+        replica = await self._replicas.get(holder.id)
         source, doubt = replica.register, replica.voter.record.in_doubt
         missing = await self._store.files.lacking([each.file for each in source.files.values() if not each.file.upload])
         in_doubt = tuple(update.ref for request in (doubt.requests if doubt else ()) for update in request.updates)
@@ -251,7 +251,7 @@ class RecoveryService:
         report = replace(job.report, refs=unsent, kept_in=stored.name if unsent else "")
         if unsent and self._survey.successors(stored.id):
             return None
-        replica = await self._registry.get(stored.home_id)
+        replica = await self._replicas.get(stored.home_id)
         if not (replica.has_copy or replica.votes or self._catalog.keeps_read_replica(stored.home_id)):
             return None if unsent else await self._give_up(job)
         if not job.accept_loss:

@@ -24,7 +24,7 @@ from node.protocol.model.register import Register
 from node.protocol.unset import UNSET
 from node.recovery.reports import RecoveryRefused
 from node.replica.parts import ClusterView, Environment
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.service.admin.lists import ListWriter
 from node.service.repositories.fork import portions
 from node.service.write.writes import Writes, always
@@ -33,10 +33,10 @@ from node.service.write.writes import Writes, always
 class Successors:
     """Creates the new repositories for this node's recoveries. Methods raise ``NodeError``."""
 
-    def __init__(self, env: Environment, cluster: ClusterView, registry: Registry, writes: Writes, writer: ListWriter) -> None:
+    def __init__(self, env: Environment, cluster: ClusterView, replicas: Replicas, writes: Writes, writer: ListWriter) -> None:
         self._env, self._locator = env, cluster.locator
         self._catalog = cluster.catalog
-        self._registry = registry
+        self._replicas = replicas
         self._writes = writes
         self._writer = writer
 
@@ -74,7 +74,7 @@ class Successors:
             if outcome.kind is not OutcomeKind.COMMITTED:
                 raise ReadUnavailable(f"could not finish copying the repository: {outcome.reason}; try again")
 
-        replica = await self._registry.get(new_id)
+        replica = await self._replicas.get(new_id)
         new = replica.register
         if not new.exists:
             await submit(ChangeKind.CREATE, head=old.head if old.exists else None, object_format=old.chosen_format or UNSET)
@@ -86,7 +86,7 @@ class Successors:
         if not refs:
             return
         packs = tuple(pack for pack in old.needs(0).packs if pack.name not in new.packs)
-        await (await self._registry.get(old.repository)).write_out()
+        await (await self._replicas.get(old.repository)).write_out()
         if problem := await replica.packs.stage(await replica.packs.link(packs, old.repository), ()):
             raise RecoveryRefused(f"the copy on {self._env.config.me} is incomplete: {problem}")
         while len(packs) > PACKS_PER_REQUEST_MAX:

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.recovery_edits import successor_prefix
 from node.catalog.references import reference_in
 from node.config import Config
@@ -23,7 +23,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.reasons import Reason
 from node.recovery.reports import Stored, StoredCopy, StoredPage
 from node.replica.parts import ClusterView, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 
 ANSWER_S = 3.0
 AT_ONCE = 16
@@ -36,10 +36,10 @@ EXAMINED_MAX = 512
 class Survey:
     """Finds the repositories that have lost their majority, and locates the copies that remain."""
 
-    def __init__(self, config: Config, storage: Storage, cluster: ClusterView, registry: Registry) -> None:
+    def __init__(self, config: Config, storage: Storage, cluster: ClusterView, replicas: Replicas) -> None:
         self._config, self._storage, self._cluster = config, storage, cluster
         self._catalog = cluster.catalog
-        self._registry = registry
+        self._replicas = replicas
 
     async def stranded(self, after: str = "", *, voter: NodeId | None = None) -> StoredPage:
         """Returns the repositories that have no majority or that have ``voter`` as a voter, starting after the ID ``after``.
@@ -48,7 +48,7 @@ class Survey:
         await self._load(refresh=not after)
         if not catalog.complete:
             return StoredPage((), None)
-        own = [REGISTER.key] if after < REGISTER.key else []
+        own = [ACCESS_REPOSITORY.key] if after < ACCESS_REPOSITORY.key else []
         ids = sorted(catalog.ids(after, EXAMINED_MAX) + own)[:EXAMINED_MAX]
         suspects = await self._screen([each for each in ids if not catalog.is_abandoned(each)], voter)
         found: list[Stored] = []
@@ -60,13 +60,13 @@ class Survey:
     async def stored(self, repository: RepoId) -> Stored:
         """Returns one repository, whether or not it has a majority. Raises ``RepositoryAbsent``."""
         await self._load(refresh=True)
-        if self._catalog.complete and repository != REGISTER.key and self._catalog.get(repository) is None:
+        if self._catalog.complete and repository != ACCESS_REPOSITORY.key and self._catalog.get(repository) is None:
             raise RepositoryAbsent(f"no repository has the ID {repository}")
         return await self._advised(repository)
 
     async def _load(self, *, refresh: bool) -> None:
         """Loads the newest list if a majority answers quickly. Otherwise loads this node's own copy of the list."""
-        self._registry.check()
+        self._replicas.check()
         await self._catalog.source.load()
         if refresh and self._catalog.enabled:
             with suppress(NodeError, TimeoutError):
@@ -141,9 +141,9 @@ class Survey:
                 if node != self._config.me:
                     statuses[node] = await self._cluster.peers.request(node, Query(repository), timeout_s=ANSWER_S)
                 elif self._storage.fence.unrestored(repository):
-                    statuses[node] = await RejoinSource(self._storage, self._cluster, self._registry).abstain(repository)
+                    statuses[node] = await RejoinSource(self._storage, self._cluster, self._replicas).abstain(repository)
                 else:
-                    statuses[node] = (await self._registry.get(repository)).status()
+                    statuses[node] = (await self._replicas.get(repository)).status()
 
         skipped = frozenset() if silent_too else self._cluster.peers.heartbeats.unanswering
         await asyncio.gather(*(query(node) for node in (self._config.me, *self._cluster.nodes.others) if node not in skipped))
@@ -187,7 +187,7 @@ class Survey:
         return await self._with_commands(await self.examine(repository))
 
     async def _with_commands(self, stored: Stored) -> Stored:
-        if stored.has_majority or stored.state == "abandoned" or stored.id == REGISTER.key:
+        if stored.has_majority or stored.state == "abandoned" or stored.id == ACCESS_REPOSITORY.key:
             return stored
         if stored.source is None and (successor := await self.best_successor(stored.id)):
             stored = replace(stored, source=successor.source)

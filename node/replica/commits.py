@@ -3,7 +3,7 @@
 from contextlib import suppress
 from typing import Protocol
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.common.fault_points import FaultPoint
 from node.common.tasks import Tasks
 from node.ports.errors import HistorySkipped, ListUnreadable, NodeError
@@ -62,7 +62,7 @@ class Commits:
             self.certified = certificate.position
             if certificate.ballot.node == me:
                 self._env.faults.hit(FaultPoint.BEFORE_COMMIT_SENT)
-                if change.repository == REGISTER.key:
+                if change.repository == ACCESS_REPOSITORY.key:
                     self._send_to_followers(self._cluster.peers.others, certificate, effect.register.voters)
                 elif read_replicas := self._read_replicas(change.repository):
                     self._send_to_followers(

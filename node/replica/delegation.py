@@ -10,7 +10,7 @@ A voter calls ``hand_off`` if the repository is busy (C9). The voter recalls the
 import asyncio
 from dataclasses import replace
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.config import Config
 from node.peers.peers import Peers
 from node.ports.errors import NoAnswer, TransportError
@@ -39,7 +39,7 @@ def may_hand_off(storage: Storage, repository: RepoId, submitted: Submitted) -> 
     request = submitted.request
     return (
         submitted.kind is ChangeKind.UPDATE
-        and repository != REGISTER.key
+        and repository != ACCESS_REPOSITORY.key
         and storage.journal.levels.current.allows(Feature.DELEGATED_PUSHES)
         and request.head is None
         and not request.lfs

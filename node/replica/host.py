@@ -18,7 +18,7 @@ from dataclasses import replace
 
 import structlog
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.common.fault_points import FaultPoint
 from node.common.tasks import Tasks
 from node.peers.majority import VotersChanged
@@ -527,7 +527,7 @@ class ReplicaHost:
         if submitted and submitted.in_round is None and submitted.kind not in MAINTENANCE - {ChangeKind.LABEL, ChangeKind.MARK}:
             self._activity.transactions.delegated(txn)
             outcome = await delegate(self._env.config, self._storage.store, self._cluster, self.register, submitted, outcome)
-        if outcome.position is not None and (self.has_copy or self.repository == REGISTER.key):
+        if outcome.position is not None and (self.has_copy or self.repository == ACCESS_REPOSITORY.key):
             self.catch_up(outcome.position.version, tuple(vote.node for vote in outcome.votes), outcome.position)
             self._answers.answer_when_visible(txn, outcome)
         else:

@@ -17,7 +17,7 @@ A replica that is set aside serves no reads, because its data may be wrong rathe
 import asyncio
 from collections.abc import Mapping
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.common.backoff import Backoff
 from node.peers.majority import VotersChanged
 from node.ports.errors import BeingRepaired, NotAVoter, ReadUnavailable, VersionNotReached
@@ -227,7 +227,7 @@ class _LocalRead(_Read):
 
 def refuse_if_set_aside(replica: ReplicaHost) -> None:
     """Raise ``ReadUnavailable`` if this replica's data may be wrong, or if this node has no copy."""
-    if replica.voter.abstains and not replica.has_copy and replica.repository != REGISTER.key:
+    if replica.voter.abstains and not replica.has_copy and replica.repository != ACCESS_REPOSITORY.key:
         raise NotAVoter(replica.voters)
     if replica.aside:
         raise BeingRepaired(f"this replica is set aside ({replica.aside}); another node can serve the read")

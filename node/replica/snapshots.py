@@ -11,7 +11,7 @@ from functools import partial
 
 import structlog
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.repositories import ENTRY_PREFIX, belongs_on_disk
 from node.peers.peers import Peers
 from node.ports.errors import NodeError, PackRefused, TransportError
@@ -96,7 +96,11 @@ async def _received(
         async for page in arriving:
             pages.append(page)
             refs += len(page.refs)
-            if incoming is None and here.repository == REGISTER.key and belongs_on_disk(journal.levels.current.active, refs):
+            if (
+                incoming is None
+                and here.repository == ACCESS_REPOSITORY.key
+                and belongs_on_disk(journal.levels.current.active, refs)
+            ):
                 incoming = await journal.receive_list()
             while incoming is not None and stripped < len(pages):
                 pages[stripped] = await _without_list(pages[stripped], incoming)

@@ -12,7 +12,7 @@ import asyncio
 
 import structlog
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.config import Config
 from node.ports.journal import Journal
 from node.ports.objects import ObjectStore
@@ -59,7 +59,7 @@ class Disk:
         """Return why a change of this kind is refused, or "". A nearly full disk still accepts labels, deletions (which free
         space), and changes of access rights (since locking a user out must always work)."""
         return self.failed or (
-            "" if kind in (ChangeKind.DELETE, ChangeKind.LABEL) or repository == REGISTER.key else self.short
+            "" if kind in (ChangeKind.DELETE, ChangeKind.LABEL) or repository == ACCESS_REPOSITORY.key else self.short
         )
 
     async def watch(self) -> None:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from hashlib import sha256
 from typing import Self
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.access.signed import Form
 from node.common.bounded_dict import BoundedDict
 from node.common.concurrency_limiter import ConcurrencyLimiter
@@ -18,7 +18,7 @@ from node.ports.errors import Busy, NodeError
 from node.protocol.model.ids import NodeId, RepoId, TxnId, as_forwarded
 from node.replica.host import ReplicaHost
 from node.replica.parts import ClusterView, Environment
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transfer.moves import Transfers
 from node.service.disk import Disk
 
@@ -55,7 +55,7 @@ class NodeRouting:
         fence: Fence,
         cluster: ClusterView,
         transfers: Transfers,
-        registry: Registry,
+        replicas: Replicas,
         writes: ConcurrencyLimiter,
         disk: Disk,
     ) -> None:
@@ -63,7 +63,7 @@ class NodeRouting:
         """Whether the node is shutting down. If so, it forwards new requests to other voters."""
         self._env, self._fence, self._cluster, self._transfers = env, fence, cluster, transfers
         self._locator = cluster.locator
-        self._registry = registry
+        self._replicas = replicas
         self._writes = writes
         self._disk = disk
         self._used = BoundedDict[str, None](USED_MAX)
@@ -88,7 +88,7 @@ class NodeRouting:
         forwarded, listing = request is not None and request.via is not None, self._cluster.catalog.get(repository)
         if (
             (listing is None and not forwarded)
-            or repository == REGISTER.key
+            or repository == ACCESS_REPOSITORY.key
             or (listing and listing.state in ("erased", "abandoned"))
         ):
             return True
@@ -96,7 +96,7 @@ class NodeRouting:
             self._fence.hasten(repository)
             return False
         try:
-            replica = await self._registry.get(repository)
+            replica = await self._replicas.get(repository)
         except NodeError:
             return not forwarded
         if self.stopping and not (request and request.pinned) and self._has_stand_in(replica):
@@ -114,7 +114,7 @@ class NodeRouting:
         if not self._cluster.catalog.source.known:
             return True
         try:
-            replica = await self._registry.get(repository)
+            replica = await self._replicas.get(repository)
             if not replica.votes:
                 return False
             voters, peers = replica.voters, self._cluster.peers
@@ -142,11 +142,11 @@ class NodeRouting:
 
     def lags(self, repository: RepoId) -> bool:
         """Whether this node is still fetching committed changes of the repository, as after a restart."""
-        return (replica := self._registry.peek(repository)) is not None and replica.lags
+        return (replica := self._replicas.peek(repository)) is not None and replica.lags
 
     def defers(self, repository: RepoId) -> bool:
         """Whether this node votes on the repository, and another live voter is ranked before it."""
-        replica = self._registry.peek(repository)
+        replica = self._replicas.peek(repository)
         if not self._cluster.catalog.enabled or replica is None or not replica.votes:
             return False
         return self._locator.first(repository, replica.voters.nodes) != self._env.config.me
@@ -178,10 +178,10 @@ class NodeRouting:
         """Returns the live read replicas that are closer to this node than the repository's home region is, closest first."""
         catalog, peers = self._cluster.catalog, self._cluster.peers
         live = peers.others - peers.silent
-        if not (replicas := live.intersection(catalog.read_replicas(repository))):
+        if not (readers := live.intersection(catalog.read_replicas(repository))):
             return []
         home = min(map(self._distance, live.intersection(catalog.wanted(repository))), default=(math.inf, True))
-        ranked = self._locator.ranked(repository, replicas)
+        ranked = self._locator.ranked(repository, readers)
         return sorted((node for node in ranked if self._distance(node) < home), key=self._distance)
 
     def _distance(self, node: NodeId) -> tuple[float, bool]:

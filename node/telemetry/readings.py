@@ -19,7 +19,7 @@ from node.peers.outpost_view import OutpostView
 from node.peers.peers import Peers
 from node.replica.alarms import Alarms
 from node.replica.parts import Environment, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transactions.report import Report
 from node.replica.transfer.moves import Transfers
 from node.service.access.authorizer import Access
@@ -42,7 +42,7 @@ def of_requests(counts: Report, service: Service) -> Iterator[Reading]:
 
 
 def of_state(
-    env: Environment, storage: Storage, readiness: NodeReadiness, membership: Membership, registry: Registry
+    env: Environment, storage: Storage, readiness: NodeReadiness, membership: Membership, replicas: Replicas
 ) -> Iterator[Reading]:
     ready = readiness.ready("read")
     yield from each("ready", {"read": ready, "write": readiness.ready("write")})
@@ -50,7 +50,7 @@ def of_state(
     levels = storage.journal.levels.current
     yield from each("level", {"supported": levels.supported, "prepared": levels.prepared, "active": levels.active})
     yield Reading("behind_seconds", readiness.behind_s)
-    yield Reading("doubt_seconds", registry.doubt_s)
+    yield Reading("doubt_seconds", replicas.doubt_s)
     yield Reading("clock_seconds", time.time())
     yield Reading("clock_skew_seconds", env.clock.skew_s)
 

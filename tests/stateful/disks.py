@@ -87,7 +87,7 @@ class DiskMachine(Machine):
         stopping = self.release()
         self._simulation.network.down.add(self.node)
         self.journal.fail("killed")
-        for replica in stopping._registry._replicas.values():
+        for replica in stopping._replicas._loaded.values():
             replica._applier._gave_up = True  # otherwise ``stop`` would write pending changes to the repository
         with suppress(StorageError):
             await stopping.stop()

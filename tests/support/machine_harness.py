@@ -25,7 +25,7 @@ from node.protocol.model.change import Change
 from node.protocol.model.ids import NodeId, Position, RefName
 from node.protocol.recovery.incarnations import Incarnations
 from tests.simulation.scenarios.values import REPOSITORY, founding_certificate
-from tests.support.values.machines import BASE, RECORD, REGISTER, TIMING, VOTERS, A, B, ballot, change
+from tests.support.values.machines import ACCESS_REPOSITORY, BASE, RECORD, TIMING, VOTERS, A, B, ballot, change
 
 
 class Harness:
@@ -93,18 +93,18 @@ class Harness:
 
 
 def voter_harness(record: AcceptorRecord = RECORD, me: NodeId = B) -> Harness:
-    return Harness(Voter(me, 1, record, REGISTER, TIMING, now=0.0), record)
+    return Harness(Voter(me, 1, record, ACCESS_REPOSITORY, TIMING, now=0.0), record)
 
 
 def coordinator_harness(record: AcceptorRecord = RECORD, quorum: str = "majority") -> Harness:
-    return Harness(Coordinator(A, record, REGISTER, TIMING, quorum_rule=quorum, spread=0.5), record)
+    return Harness(Coordinator(A, record, ACCESS_REPOSITORY, TIMING, quorum_rule=quorum, spread=0.5), record)
 
 
 def made(txn: str) -> Change:
     """Returns the change that the coordinator proposes for ``submitted(txn)``. The first branch also becomes HEAD."""
     plain = change(txn)
     first = replace(plain, requests=(replace(plain.requests[0], head=RefName(f"refs/heads/{txn}")),))
-    return replace(first, value=REGISTER.value_after(first))
+    return replace(first, value=ACCESS_REPOSITORY.value_after(first))
 
 
 def state(harness: Harness) -> State:

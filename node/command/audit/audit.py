@@ -19,7 +19,7 @@ import typer
 
 from node.access.hooks import Hook, patterns_of
 from node.access.log import RecordChange, blobs_of, changes_of, concerns, holder_of
-from node.access.records import REGISTER, for_logs
+from node.access.records import ACCESS_REPOSITORY, for_logs
 from node.catalog.nodes import NodeList
 from node.catalog.repositories import Event
 from node.command.access.log import words
@@ -68,7 +68,9 @@ class AuditFilter:
     def record(self, change: RecordChange) -> bool:
         mine = not self.account or concerns(change, self.account)
         hooked = {pattern for each in (change.before, change.after) if isinstance(each, Hook) for pattern in each.repos}
-        about = self.repository in ("", REGISTER.key, change.name) or not hooked.isdisjoint(patterns_of(self.repository))
+        about = self.repository in ("", ACCESS_REPOSITORY.key, change.name) or not hooked.isdisjoint(
+            patterns_of(self.repository)
+        )
         return self._then(change.at_ms) and mine and (about or change.name in self.ids)
 
     def _then(self, at_ms: int) -> bool:
@@ -164,7 +166,7 @@ def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Audit
 
 def _changes_rights(change: Change) -> bool:
     """Ignores changes without a ``value``. They date from release c5eb477, where anyone could create ``gitquorum/access``."""
-    return change.repository == REGISTER.key and change.kind is ChangeKind.UPDATE and bool(change.value)
+    return change.repository == ACCESS_REPOSITORY.key and change.kind is ChangeKind.UPDATE and bool(change.value)
 
 
 def _of_cluster(change: Change, blobs: Mapping[Oid, bytes], wanted: AuditFilter) -> Iterator[Line]:
@@ -216,7 +218,7 @@ def _of_request(change: Change, request: Request) -> Iterator[Line]:
 def _of_record(change: RecordChange) -> Line:
     """Describes a change to a record, both in words and in machine-readable form. Secrets are omitted."""
     before, after = (None if record is None else for_logs(record, hashes=True) for record in (change.before, change.after))
-    common = _line(change.at_ms, change.actor, change.node, REGISTER.key, change.version)
+    common = _line(change.at_ms, change.actor, change.node, ACCESS_REPOSITORY.key, change.version)
     said = "" if change.problem else "; ".join(words(before, after))  # a changed hash reveals a replaced secret
     before, after = (None if record is None else for_logs(record) for record in (change.before, change.after))
     return {**common, "what": change.name, "change": said, "problem": change.problem, "before": before, "after": after}
@@ -247,7 +249,7 @@ def records_of(data: Path) -> Iterator[ReadBlobs]:
     threads = Threads(1)
     with tempfile.TemporaryDirectory(prefix="gitquorum-git-") as nowhere:
         git = Git(Path(nowhere), GitLimits(), threads)
-        folder = data / REGISTER.owner / f"{REGISTER.name}.git"
+        folder = data / ACCESS_REPOSITORY.owner / f"{ACCESS_REPOSITORY.name}.git"
         try:
             yield lambda oids: read_blobs(git, folder, oids) if folder.is_dir() else {}
         finally:

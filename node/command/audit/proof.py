@@ -16,7 +16,7 @@ from itertools import count
 
 from nacl.signing import VerifyKey
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.nodes import NODES_KEY, NodeList, decode_nodes
 from node.catalog.repositories import Lists, cluster_tag
 from node.command.audit.cluster import list_updates
@@ -69,7 +69,7 @@ class Proofs:
         """Reads the repository lists. Call this before ``changes``, as a repository's changes may precede its list entry."""
         _unpack(db)
         oids: DiskMap[RefName, Oid] = DiskMap(Oid)
-        for row in self._checked(db, db.execute(_VERSIONS, (REGISTER.key,))):
+        for row in self._checked(db, db.execute(_VERSIONS, (ACCESS_REPOSITORY.key,))):
             for update in list_updates(row.change) if row.change and row.change.value else ():
                 oids[update.ref] = update.new
                 if update.ref == cluster_tag(NODES_KEY) and (blob := read([update.new]).get(update.new)):

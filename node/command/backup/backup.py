@@ -25,7 +25,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.access.records import REGISTER, tag_of
+from node.access.records import ACCESS_REPOSITORY, tag_of
 from node.catalog.references import reference_in
 from node.catalog.repositories import Lists, key_of
 from node.command.backup.folder import Backup, Creation, Damaged, Folder, Saved, writing
@@ -159,13 +159,13 @@ class Run:
         names = disk_set(self._source.repositories())
         for lost in (key for key in self._saved if key not in names):
             del self._saved[lost]
-        names.pop(REGISTER.key, None)
+        names.pop(ACCESS_REPOSITORY.key, None)
         due = names
         version = self._save_rights()
         for _ in range(ROUNDS_MAX):
             self._save_all(due)
             since, version = version, self._save_rights()
-            changes = self._source.changes(REGISTER.key, since, version)
+            changes = self._source.changes(ACCESS_REPOSITORY.key, since, version)
             moved = {update.ref for change in changes for request in change.requests for update in request.updates}
             relisted = {key: listing for key in map(key_of, moved) if key and (listing := self._lists.get(key))}
             successors = [key for key, listing in relisted.items() if listing.follows in names]
@@ -193,11 +193,11 @@ class Run:
         return self._lists.is_live(self._lists.home_id(key) if self._lists.outpost(key) else key)
 
     def _save_rights(self) -> int:
-        self._save(REGISTER.key)
-        if (saved := self._saved.get(REGISTER.key)) and saved.position.version != self._lists_version:
+        self._save(ACCESS_REPOSITORY.key)
+        if (saved := self._saved.get(ACCESS_REPOSITORY.key)) and saved.position.version != self._lists_version:
             try:
                 self._lists = lists_in(
-                    self._folder, saved, saved_value(self._folder, REGISTER.key, saved, self._source.signers)
+                    self._folder, saved, saved_value(self._folder, ACCESS_REPOSITORY.key, saved, self._source.signers)
                 )
             except Damaged as error:
                 raise CommandError(f"{error}; remove the file from {self._folder.path}, and run the backup again") from error
@@ -268,7 +268,7 @@ class Run:
     def _search_pointers(self, register: Register, searched: Register | None) -> bool:
         """Searches new packs for LFS pointers, and warns of missing uploads. Returns True if every file was uploaded."""
         name = register.repository
-        if name == REGISTER.key:
+        if name == ACCESS_REPOSITORY.key:
             return False
         if searched and not all(file in register.files for file in searched.files):
             searched = None

@@ -30,7 +30,7 @@ from typing import Literal, TypeVar
 
 import msgspec
 
-from node.access.records import REGISTER, SYSTEM
+from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.catalog.repositories import belongs_on_disk
 from node.command.disk_map import DiskMap
 from node.command.output import CommandError, Exit
@@ -119,7 +119,9 @@ class Backup:
     def contents(self) -> str:
         """A human-readable summary of the backup's contents."""
         count = sum(not self.key_of(each).startswith(f"{SYSTEM}/") for each in self.repositories if each not in self.outposts)
-        return f"{count} repositor{'y' if count == 1 else 'ies'}" + " and the accounts" * (REGISTER.key in self.repositories)
+        return f"{count} repositor{'y' if count == 1 else 'ies'}" + " and the accounts" * (
+            ACCESS_REPOSITORY.key in self.repositories
+        )
 
     unsure: tuple[RepoId, ...]
     """Repositories whose access records and refs may have been saved at different times. Their records are never restored."""

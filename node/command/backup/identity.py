@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Literal
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.recovery_edits import may_succeed, successor_prefix
 from node.command.backup.folder import Backup, Creation, Damaged, Folder
 from node.command.backup.objects import linked
@@ -51,7 +51,9 @@ def is_from(folder: Folder, backup: Backup, source: Source) -> bool:
         return False
     if backup.cluster_id and backup.cluster_id == source.cluster_id:
         return True
-    keys = [REGISTER.key] if backup.cluster_id and REGISTER.key in backup.repositories else backup.repositories
+    keys = (
+        [ACCESS_REPOSITORY.key] if backup.cluster_id and ACCESS_REPOSITORY.key in backup.repositories else backup.repositories
+    )
     for key in keys:
         if found := source.snapshot(key):
             if source.has_committed(key, backup.repositories[key].position):
@@ -66,7 +68,7 @@ def _began_alike(saved: Register, present: Register, source: Source) -> bool:
     """Whether both got the same pack in the same version. That proves nothing for ``gitquorum/access``, whose first records are
     alike in all clusters, nor for a restored repository."""
     shared = any(saved.packs.get(name) == listed for name, listed in present.packs.items())
-    return shared and present.repository != REGISTER.key and not source.creation(present).restored_from
+    return shared and present.repository != ACCESS_REPOSITORY.key and not source.creation(present).restored_from
 
 
 def _shares_keys(backup: Backup, source: Source) -> bool:

@@ -12,7 +12,7 @@ from dataclasses import replace
 from functools import cached_property, lru_cache
 from itertools import chain
 
-from node.access.records import REGISTER, RecordRefused
+from node.access.records import ACCESS_REPOSITORY, RecordRefused
 from node.command.access.records import Record
 from node.command.backup.folder import Backup, Damaged, Folder, OnlyCopy, Reason
 from node.command.backup.identity import CONTINUING, Identity, Relation
@@ -99,8 +99,8 @@ class Losses:
 
     def _reason(self, copy: OnlyCopy) -> Reason | None:
         backup = self._backup(copy.number)
-        if copy.repository == REGISTER.key:
-            if self._identity.continues(backup, REGISTER.key, served=True):
+        if copy.repository == ACCESS_REPOSITORY.key:
+            if self._identity.continues(backup, ACCESS_REPOSITORY.key, served=True):
                 return None
             return _REASONS.get(Rights(self._source, self._folder, backup, self._identity).relation(copy.number))
         if restored := self._restored.get(copy.position.digest):

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import msgspec
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.repositories import ENTRY_PREFIX
 from node.command.backup.folder import Backup, Damaged, Folder, Saved, file_of
 from node.crypto.keys import read_public, verify_by
@@ -38,7 +38,7 @@ def value_in(lines: Iterable[bytes], repository: RepoId, signers: Signers, *, wi
         return made
 
     for page in pages_in(lines):
-        if repository == REGISTER.key and not with_list:
+        if repository == ACCESS_REPOSITORY.key and not with_list:
             list_sum += sum(entry_hash(tag, Ref(oid, peeled)) for tag, oid, peeled in page.refs if tag.startswith(ENTRY_PREFIX))
             pages.append(replace(page, refs=tuple(row for row in page.refs if not row[0].startswith(ENTRY_PREFIX))))
         else:

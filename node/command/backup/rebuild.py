@@ -17,7 +17,7 @@ from dataclasses import replace
 from functools import cached_property
 from itertools import count
 
-from node.access.records import REGISTER, SYSTEM
+from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.catalog.repositories import Lists
 from node.catalog.repository_edits import SEGMENT_MAX
 from node.command.backup.folder import Backup, Damaged, Folder, file_of
@@ -318,6 +318,6 @@ class Rebuild:
 
     @cached_property
     def _lists(self) -> Lists:
-        if (saved := self._backup.repositories.get(REGISTER.key)) is None:
+        if (saved := self._backup.repositories.get(ACCESS_REPOSITORY.key)) is None:
             return Lists()
-        return lists_in(self._folder, saved, value_of(self._folder, self._backup, REGISTER.key))
+        return lists_in(self._folder, saved, value_of(self._folder, self._backup, ACCESS_REPOSITORY.key))

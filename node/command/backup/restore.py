@@ -13,7 +13,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.access.records import REGISTER, RecordRefused
+from node.access.records import ACCESS_REPOSITORY, RecordRefused
 from node.command.access.records import repository_key
 from node.command.backup.folder import Backup, Damaged, Folder, OnlyCopy, reading
 from node.command.backup.identity import CONTINUING, Identity, is_from
@@ -55,8 +55,8 @@ def restore(
     """Restore missing repositories from a backup, and on a new cluster the accounts. Never overwrites a repository."""
     if as_ is not None and len(only or ()) != 1:
         raise CommandError("--as needs exactly one repository: add --only OWNER/REPO", Exit.USAGE)
-    if as_ is not None and repository_name(as_).key == REGISTER.key:
-        raise CommandError(f"{REGISTER} is reserved: choose another name for --as", Exit.USAGE)
+    if as_ is not None and repository_name(as_).key == ACCESS_REPOSITORY.key:
+        raise CommandError(f"{ACCESS_REPOSITORY} is reserved: choose another name for --as", Exit.USAGE)
     if accounts and only:
         raise CommandError("--accounts restores no repository: omit --only", Exit.USAGE)
     names = tuple(sorted(set(map(repository_key, only or ()))))
@@ -99,8 +99,8 @@ class Run:
         copies = self._folder.only_copies(backup) if self._any_backup and not order.new_name else ()
         wanted = [each for each in copies if each.reason != "unverified" and (not order.only or each.name in order.only)]
         self.report.reserved.update(each.name for each in wanted)
-        absent = set(order.only).difference(backup.key_of(key) for key in backup.repositories if key != REGISTER.key)
-        if not resumed and (nowhere := absent.difference(each.name for each in wanted if each.name != REGISTER.key)):
+        absent = set(order.only).difference(backup.key_of(key) for key in backup.repositories if key != ACCESS_REPOSITORY.key)
+        if not resumed and (nowhere := absent.difference(each.name for each in wanted if each.name != ACCESS_REPOSITORY.key)):
             raise self._absent(order, min(nowhere))
         self._note(order, request)
         self._restore(order, backup, rights, skip=absent)
@@ -140,10 +140,10 @@ class Run:
             own = [each for each in copies if each.number == number]
             lacking = frozenset(each.name for each in own if each.reason == "large files")
             earlier = replace(order, number=number, only=tuple(each.name for each in own), lacking_files=lacking)
-            rights = self._from(earlier, skip=[REGISTER.key])
+            rights = self._from(earlier, skip=[ACCESS_REPOSITORY.key])
             if not order.only:
                 self._compare_accounts(number, rights)
-                if REGISTER.key in earlier.only and rights.relation(number) == "other":
+                if ACCESS_REPOSITORY.key in earlier.only and rights.relation(number) == "other":
                     command = Order(number, trust_names=True, accounts=True).command(self._folder)
                     self.report.left_out.append(
                         f"the accounts and rights that a rollback had lost, so revoked access may work again; to overwrite "
@@ -156,7 +156,7 @@ class Run:
         if not (order.trust_names or is_from(self._folder, backup, self._source)):
             raise CommandError("the backup is from another cluster, whose names may mean others: add --trust-names", Exit.USAGE)
         self.report.rights = rights.write_back()
-        if found := self._source.snapshot(REGISTER.key):
+        if found := self._source.snapshot(ACCESS_REPOSITORY.key):
             self._notes.wrote_accounts(order.number, found[0].position)
         self.report.left_out += rights.left_out(set(), accounts=True)
 
@@ -192,7 +192,9 @@ class Run:
         report.left_out += rebuild.relations()
         report.left_out += rights.left_out(rebuild.own.keys(), accounts=not order.only)
         if not order.only:
-            skipped = [name for name in rebuild.ids if is_system(name) and name not in (REGISTER.key, selfcheck.REPOSITORY)]
+            skipped = [
+                name for name in rebuild.ids if is_system(name) and name not in (ACCESS_REPOSITORY.key, selfcheck.REPOSITORY)
+            ]
             report.left_out += (f"{name}: its owner's name is reserved; restore it with --only {name}" for name in skipped)
             unread = (backup.key_of(key) for key in backup.missed if key not in backup.repositories)
             report.left_out += (f"{name}: the backup could not read it" for name in unread)
@@ -201,20 +203,20 @@ class Run:
 
     def _compare_accounts(self, number: int, rights: Rights) -> None:
         """Reports the accounts and rights that this cluster has lost in a rollback."""
-        if REGISTER.key in self.report.failed or (relation := rights.relation(number)) in (*CONTINUING, "other"):
+        if ACCESS_REPOSITORY.key in self.report.failed or (relation := rights.relation(number)) in (*CONTINUING, "other"):
             return
         command = Order(number, accounts=True).command(self._folder)
-        self.report.compared[REGISTER.key] = relation
+        self.report.compared[ACCESS_REPOSITORY.key] = relation
         self.report.commands.append(command)
-        self.report.failed[REGISTER.key] = (
+        self.report.failed[ACCESS_REPOSITORY.key] = (
             f"{'it is behind' if relation == 'behind' else 'it has diverged from'} backup {number}, so revoked access may work "
             f"again; overwrite the accounts and rights with the saved ones: {command}"
         )
-        self._output.warning(f"{REGISTER} is not restored: {self.report.failed[REGISTER.key]}")
+        self._output.warning(f"{ACCESS_REPOSITORY} is not restored: {self.report.failed[ACCESS_REPOSITORY.key]}")
 
     def _absent(self, order: Order, name: str) -> CommandError:
         advice = "check the name and --number"
-        for number, backup in self._folder.newest_first() if name != REGISTER.key else ():
+        for number, backup in self._folder.newest_first() if name != ACCESS_REPOSITORY.key else ():
             if any(backup.key_of(key) == name for key in backup.repositories):
                 advice = f"to use backup {number}, run: {replace(order, number=number, only=(name,)).command(self._folder)}"
                 break

@@ -16,7 +16,7 @@ from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
 
 from node.access.hooks import PREFIX
-from node.access.records import REGISTER, name_of
+from node.access.records import ACCESS_REPOSITORY, name_of
 from node.access.ssh_keys import fingerprint_of_line
 from node.catalog.repositories import is_right
 from node.command.access.records import Record, change, records
@@ -126,10 +126,12 @@ class Rights:
         if not is_from(self._folder, self._backup, self._source):
             return "other"
         written_at = Notes(self._folder).accounts_written_at(number)
-        if (written_at and self._source.has_committed(REGISTER.key, written_at)) or not self._lost(records(self._source.url)):
+        if (written_at and self._source.has_committed(ACCESS_REPOSITORY.key, written_at)) or not self._lost(
+            records(self._source.url)
+        ):
             return "ahead"
-        found = self._source.snapshot(REGISTER.key)
-        is_behind = found is None or self._identity.relation(self._backup, REGISTER.key, found[0]) == "behind"
+        found = self._source.snapshot(ACCESS_REPOSITORY.key)
+        is_behind = found is None or self._identity.relation(self._backup, ACCESS_REPOSITORY.key, found[0]) == "behind"
         return "behind" if is_behind else "diverged"
 
     def write_back(self) -> str:
@@ -203,17 +205,19 @@ class Rights:
 
         All records in the cluster's history are included, except those that only ``Protections`` wrote (once or twice).
         """
-        found = self._source.snapshot(REGISTER.key)
-        changes = self._source.changes(REGISTER.key, found[0].deleted_at_version, found[0].position.version) if found else ()
+        found = self._source.snapshot(ACCESS_REPOSITORY.key)
+        changes = (
+            self._source.changes(ACCESS_REPOSITORY.key, found[0].deleted_at_version, found[0].position.version) if found else ()
+        )
         tags = (update.ref for each in changes for request in each.requests for update in request.updates)
         writes = Counter(name_of(tag) for tag in tags if is_right(tag))
         return {name for name, count in writes.items() if count > 2 or not self.protections.wrote(name)}
 
 
 def saved_records(folder: Folder, backup: Backup) -> dict[str, Record]:
-    if REGISTER.key not in backup.repositories:
+    if ACCESS_REPOSITORY.key not in backup.repositories:
         return {}
-    register = value_of(folder, backup, REGISTER.key)
+    register = value_of(folder, backup, ACCESS_REPOSITORY.key)
     oids = {name_of(tag): str(ref.oid) for tag, ref in register.refs.items() if is_right(tag)}
     with objects_of(folder, register) as objects:
         return dict(zip(oids, map(json.loads, objects.blobs(list(oids.values()))), strict=True))
@@ -221,5 +225,5 @@ def saved_records(folder: Folder, backup: Backup) -> dict[str, Record]:
 
 def _is_same(source: Source, backup: Backup) -> bool:
     """Whether the cluster's history contains the saved access records. Names and keys can match even after a disk loss."""
-    saved, found = backup.repositories.get(REGISTER.key), source.snapshot(REGISTER.key)
-    return bool(saved and found and source.has_committed(REGISTER.key, saved.position))
+    saved, found = backup.repositories.get(ACCESS_REPOSITORY.key), source.snapshot(ACCESS_REPOSITORY.key)
+    return bool(saved and found and source.has_committed(ACCESS_REPOSITORY.key, saved.position))

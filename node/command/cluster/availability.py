@@ -9,7 +9,7 @@ from functools import cached_property
 from itertools import islice
 from typing import Any
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.command.client import NodeSilent
 from node.command.cluster import nodes
 from node.command.cluster.status import node_statuses
@@ -105,7 +105,7 @@ class Availability:
         """Whether a majority is available, so that the list of nodes can be changed."""
         if not (self.listed and self.listed["version"]):
             return not self.silent
-        return all(each.id != REGISTER.key for each in self.stranded)
+        return all(each.id != ACCESS_REPOSITORY.key for each in self.stranded)
 
     def cannot_rejoin(self, node: str) -> str:
         """Returns why the node cannot finish rejoining, or an empty string if nothing blocks it. A blocked node has to wait
@@ -119,7 +119,7 @@ class Availability:
             grantors, absent = self.having("active", "draining"), {*self.silent, *self.rejoining}
             if len(present := [name for name in grantors if name not in absent]) < (needed := majority(len(grantors))):
                 return f"it needs {needed} other members with their data, and only has {', '.join(present) or 'none'}"
-            waited_for = [each for each in self.stranded if each.id == REGISTER.key]
+            waited_for = [each for each in self.stranded if each.id == ACCESS_REPOSITORY.key]
         else:
             waited_for = self.stranded if node in self.restoring else []
         return f"too few voters of {some([each.reference for each in waited_for])} have their data" if waited_for else ""

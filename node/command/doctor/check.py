@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.command.local.home import ClusterNode
 
 Statuses = Mapping[ClusterNode, Mapping[str, Any]]
@@ -24,7 +24,7 @@ class Loss:
     def __str__(self) -> str:
         if self.kept_version is None:
             return f"{self.name}: the pushes that are not home"
-        if self.id == REGISTER.key:
+        if self.id == ACCESS_REPOSITORY.key:
             return f"{self.name}: any change after version {self.kept_version}, with the repositories created since then"
         return f"{self.name}: " + (f"any push after version {self.kept_version}" if self.kept_version else "everything")
 

@@ -12,7 +12,7 @@ Recovery has several steps, and each run of ``doctor`` gives the commands for th
 from collections.abc import Sequence
 from contextlib import suppress
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.node_edits import ACTIVE_MIN
 from node.catalog.references import reference
 from node.command.access.records import record
@@ -144,7 +144,7 @@ def _indispensable(cluster: Availability, lost: Sequence[str]) -> list[str]:
     """The lost nodes that cannot be drained."""
     members = [name for name in lost if name not in cluster.having("joining")]
     if not cluster.has_majority:
-        voters = next((each.voters for each in cluster.stranded if each.id == REGISTER.key), members)
+        voters = next((each.voters for each in cluster.stranded if each.id == ACCESS_REPOSITORY.key), members)
         return [name for name in members if name in voters]
     return _too_few(cluster, members)
 
@@ -215,7 +215,7 @@ def _new_history(copy: Copy, source: str, url: str) -> Check:
     detail = (
         f"no node has the complete record of past pushes to {reference(copy.id, copy.name, copy.state)}; its refs are intact"
     )
-    if copy.id == REGISTER.key or copy.state not in ("live", "trash"):
+    if copy.id == ACCESS_REPOSITORY.key or copy.state not in ("live", "trash"):
         return Check("history", "problem", detail, "bring back a disk that has it, or restore a backup into a new cluster")
     commands = [f"gitquorum repo recover --id {copy.id} --from {source} --accept-loss"]
     if copy.state == "live" and not _is_archived(url, copy.name):

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.command.local import brokers, link, processes
 from node.command.local.home import Cluster, Home
 from node.command.observability import programs
@@ -60,7 +60,7 @@ def purge_question(home: Home) -> str:
         return ""
     found = {f"{path.parent.name}/{path.stem}" for folder in folders for path in folder.glob("data/[!.]*/*.git")}
     aside = any(former_data(folder / "data") or any(folder.glob("data/.rescued/*.git-*")) for folder in folders)
-    names = sorted(found - {str(REGISTER)})
+    names = sorted(found - {str(ACCESS_REPOSITORY)})
     listed = f" ({', '.join(names[:NAMES_MAX])}{', …' * (len(names) > NAMES_MAX)})" if names else ""
     return (
         f"This permanently deletes the cluster in {home.folder}: {counted(len(names), 'repository', 'repositories')}{listed}, "

@@ -2,7 +2,7 @@
 
 from pydantic import ValidationError
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.command.local import processes
 from node.command.local.home import Cluster
 from node.command.output import CommandError, Output
@@ -22,7 +22,7 @@ def prepare_migration(cluster: Cluster, output: Output) -> None:
     for node in old:
         if processes.running(node) is not None:
             raise CommandError(f"{node.id} still runs the old release. To upgrade, run: gitquorum down, then gitquorum up")
-        if any(f"{path.parent.name}/{path.stem}".lower() == REGISTER.key for path in node.data.glob("*/*.git")):
+        if any(f"{path.parent.name}/{path.stem}".lower() == ACCESS_REPOSITORY.key for path in node.data.glob("*/*.git")):
             raise CommandError(ACCESS_REPOSITORY_EXISTS)
     try:  # include nodes that have lost their journal, because all nodes need the same ``access`` setting
         opened = [keep_open(node.config) for node, number in formats.items() if number in (OLD_FORMAT, None)]

@@ -24,7 +24,7 @@ from urllib.parse import quote
 
 from rich.console import Group
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.references import reference
 from node.command.client import Connection, NodeSilent, at_once, authorization, get_even_if_incomplete
 from node.command.disk_map import DiskMap, disk_set
@@ -132,7 +132,7 @@ def dataloss(home: WholeCluster, output: Output) -> None:
 
 
 def _list_version(source: Source) -> int:
-    return source.listed[REGISTER.key].position.version if source.listed else -1
+    return source.listed[ACCESS_REPOSITORY.key].position.version if source.listed else -1
 
 
 def _certain(name: str, sources: list[Source], known: list[Source]) -> bool:
@@ -181,7 +181,7 @@ def _add_refs(nodes: Sequence[ClusterNode], sources: list[Source], names: Iterab
         read = _stored_refs if source.listed else _queried_refs if source.how == "answers" else _read_refs
         try:
             for name, refs in read(node, wanted) if wanted else ():
-                if name == REGISTER.key:
+                if name == ACCESS_REPOSITORY.key:
                     lists[source.id] = refs
                 else:
                     source.holds[name.lower()] = replace(source.holds[name.lower()], refs=dict(refs.items()))
@@ -193,8 +193,8 @@ def _add_refs(nodes: Sequence[ClusterNode], sources: list[Source], names: Iterab
 def _add_differing_refs(sources: list[Source], lists: Mapping[str, Mapping[str, str]]) -> None:
     """Loads the refs of ``gitquorum/access``, but only those that will appear in the report. ``lists`` maps each node to all
     its refs in that repository. These refs include the repository list."""
-    held = {source.id: source.holds[REGISTER.key] for source in sources if source.id in lists}
-    kept = _kept(REGISTER.key, sources)
+    held = {source.id: source.holds[ACCESS_REPOSITORY.key] for source in sources if source.id in lists}
+    kept = _kept(ACCESS_REPOSITORY.key, sources)
     stays = next((lists[s.id] for s in sources if s.how == "answers" and s.id in lists and held[s.id] == kept), {})
     reported = {ref for there in held.values() for ref, _ in there.accepted}
     for refs in (lists[node] for node, there in held.items() if _is_beyond(there, kept)):
@@ -203,7 +203,7 @@ def _add_differing_refs(sources: list[Source], lists: Mapping[str, Mapping[str, 
         )
     for source in (source for source in sources if source.id in lists):
         refs = lists[source.id]
-        source.holds[REGISTER.key] = replace(held[source.id], refs={ref: refs[ref] for ref in reported if ref in refs})
+        source.holds[ACCESS_REPOSITORY.key] = replace(held[source.id], refs={ref: refs[ref] for ref in reported if ref in refs})
 
 
 def _stored_refs(node: ClusterNode, ids: Iterable[str]) -> Iterator[tuple[str, Mapping[str, str]]]:
@@ -252,7 +252,7 @@ def _load(db: sqlite3.Connection, repository: RepoId, node: ClusterNode) -> Load
 
     def refs(db: sqlite3.Connection, row: RegisterRow) -> RefTable:
         rows = StoredList(db, lambda _: None)
-        stored = rows.refs(db, row, rows.now, lambda _: None) if repository == REGISTER.key else None
+        stored = rows.refs(db, row, rows.now, lambda _: None) if repository == ACCESS_REPOSITORY.key else None
         return read_refs(db, row) if stored is None else stored
 
     return load(db, repository, VoterSet.of([NodeId(node.id)]), refs)

@@ -12,7 +12,7 @@ from typing import Any
 
 from rich.console import Group
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.references import reference
 from node.command.backup.backup import Run
 from node.command.backup.folder import Folder, writing
@@ -52,7 +52,7 @@ def recover_all(url: str, source: str | None, into: Path | None, output: Output,
     answering = dict(zip(members, at_once(_answers, list(members.values())), strict=True))
     alive = {name: each["url"] for name, each in members.items() if answering[name]}
     survivors = [members[name] for name in alive] if source is None else _region(url, source, members, alive)
-    if copies(url, name=REGISTER.key) is None:
+    if copies(url, name=ACCESS_REPOSITORY.key) is None:
         raise CommandError(WITHOUT_LIST)
     cut_off = {name for name in alive if not members[name]["reachable"]}
     lost = [each for each in stranded(url) if not _has_majority(each, cut_off)]
@@ -64,7 +64,7 @@ def recover_all(url: str, source: str | None, into: Path | None, output: Output,
         "behind_s": max((each["behind_s"] or 0 for each in survivors), default=0),
         "folder": None,
     }
-    if (rights := next((each for each in lost if each.id == REGISTER.key), None)) is None:
+    if (rights := next((each for each in lost if each.id == ACCESS_REPOSITORY.key), None)) is None:
         if into is not None:
             raise CommandError("the home region works, so repositories are recovered in place: leave out --into", Exit.USAGE)
         result["repositories"], problems = _in_place(lost, url, alive, output, accept_loss=accept_loss)
@@ -111,7 +111,7 @@ def _check_home_is_lost(rights: Stored, members: Mapping[str, Member], alive: Co
         )
     if into is None:
         raise CommandError(
-            f"{REGISTER} has lost its majority, so nothing can be recovered in place. Start the lost nodes with empty disks "
+            f"{ACCESS_REPOSITORY} has lost its majority, so nothing can be recovered in place. Start the lost nodes with empty disks "
             f"and rebuild them from {still} with 'gitquorum rejoin --accept-loss'. If their keys are lost too, add "
             "--into FOLDER to save the surviving copies as a backup for a new cluster"
         )
@@ -160,7 +160,7 @@ def _newest(urls: Mapping[str, str]) -> dict[RepoId, Best]:
     lists = {node: {each.id: each for each in listed} for node, listed in found.items() if listed}
     if not lists:
         raise CommandError(WITHOUT_LIST)
-    newest = max(lists.values(), key=lambda listed: listed[REGISTER.key].position.version)
+    newest = max(lists.values(), key=lambda listed: listed[ACCESS_REPOSITORY.key].position.version)
     best = {}
     for key, named in newest.items():
         node = max((node for node in lists if key in lists[node]), key=lambda node: lists[node][key].position.version)
@@ -209,7 +209,7 @@ def _text(result: Mapping[str, Any], problems: Collection[str]) -> Group:
         lines.append(f"nothing was changed; to do it, switch the lost nodes off for good, and add --accept-loss{into}")
     elif result["folder"]:
         lines.append(f"next: set up a cluster with another name, and run: gitquorum restore {result['folder']}")
-        lines.append(f"then repeat any change of rights after the version of {REGISTER} above")
+        lines.append(f"then repeat any change of rights after the version of {ACCESS_REPOSITORY} above")
     elif problems:
         lines.append("next: solve the problems below, and run this command again")
     elif result["lost_nodes"]:
@@ -222,7 +222,7 @@ class Survivors(Source):
     snapshots as usual."""
 
     def __init__(self, urls: Mapping[RepoId, str]) -> None:
-        super().__init__(urls[REGISTER.key], local=True)
+        super().__init__(urls[ACCESS_REPOSITORY.key], local=True)
         self._urls = urls
         self._sources = {url: Source(url, local=True) for url in set(urls.values())}
 

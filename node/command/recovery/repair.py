@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 import typer
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.command.client import NodeAnswer, get, refuse, request
 from node.command.cluster.stored import stored
 from node.command.local.home import ClusterNode
@@ -34,7 +34,7 @@ def repair(
     node = home.load().node(node_name)
     path = f"/repair/{quote(str(repository_name(name)))}" + "?id" * by_id
     holders = _holders_of_id(node.url, name) if by_id else _holders(node, name)
-    if holders and node.id not in holders and repository_name(name).key != REGISTER.key:
+    if holders and node.id not in holders and repository_name(name).key != ACCESS_REPOSITORY.key:
         raise CommandError(f"{node.id} does not store {name}: use --node with one of {', '.join(holders)}", Exit.NOT_FOUND)
     if not yes:
         answer = get(node.url, path, TIMEOUT_S).require(f"{name} on {node.id}")

@@ -8,7 +8,7 @@ from node.ports.errors import ReadUnavailable, StorageError
 from node.ports.journal import Journal
 from node.protocol.model.ids import RepoId
 from node.replica.parts import Environment
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transactions.report import Report
 
 DAY_S = 86_400.0
@@ -24,9 +24,9 @@ log = structlog.get_logger()
 class HistoryCompaction:
     """Periodically compresses the old history in this node's journal."""
 
-    def __init__(self, env: Environment, journal: Journal, report: Report, registry: Registry) -> None:
+    def __init__(self, env: Environment, journal: Journal, report: Report, replicas: Replicas) -> None:
         self._clock, self._journal, self._report = env.clock, journal, report
-        self._registry = registry
+        self._replicas = replicas
         self._age_s = env.config.history_days * DAY_S
 
     async def run(self) -> None:
@@ -39,7 +39,7 @@ class HistoryCompaction:
 
     async def _round(self) -> None:
         after = ""
-        while self._registry.open and (page := await self._journal.integrity.compressible(after, KEYS_PAGE)):
+        while self._replicas.open and (page := await self._journal.integrity.compressible(after, KEYS_PAGE)):
             now_ms = (await self._clock.confirmed()).earliest_ms
             for repository in page:
                 try:
@@ -50,7 +50,7 @@ class HistoryCompaction:
 
     async def _compress(self, repository: RepoId, before_ms: int) -> None:
         clock = self._clock
-        while self._registry.open:
+        while self._replicas.open:
             began_at = clock.now()
             saved_bytes = await self._journal.integrity.compress(repository, before_ms)
             await asyncio.sleep(REST * (clock.now() - began_at))

@@ -15,7 +15,7 @@ from node.ports.packing import ObsoletePacks
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 from node.replica.parts import Environment, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transactions.report import Report
 
 PAGES_S = 5.0
@@ -36,10 +36,10 @@ class ObsoletePackRemoval:
     """Hides and then deletes this node's obsolete packs. The caller runs one round per repository at a time."""
 
     def __init__(
-        self, env: Environment, storage: Storage, report: Report, registry: Registry, obsolete_packs: ObsoletePacks
+        self, env: Environment, storage: Storage, report: Report, replicas: Replicas, obsolete_packs: ObsoletePacks
     ) -> None:
         self._clock, self._storage, self._report = env.clock, storage, report
-        self._registry = registry
+        self._replicas = replicas
         self._obsolete_packs = obsolete_packs
         self.bitmaps = Bitmaps(env, storage.store)
         self._keep_s = env.config.replaced_packs_keep_s
@@ -56,7 +56,7 @@ class ObsoletePackRemoval:
     async def round(self, repository: RepoId, *, urgent: Callable[[], bool] = lambda: False) -> float | None:
         """Renews the bitmap, and hides or deletes obsolete packs. Returns the seconds until the next round. ``urgent`` reports
         whether a sweep has happened, even during this call. If so, no bitmap is built first. Raises ``NodeError``."""
-        replica = await self._registry.get(repository)
+        replica = await self._replicas.get(repository)
         if not await replica.write_out(patient=True):  # wait, or this round would miss a half-written repack
             raise RemovalDeferred("the repository's latest changes are not written to disk yet")
         if not (before := replica.disk_register).exists:
@@ -96,7 +96,7 @@ class ObsoletePackRemoval:
 
     def _needed(self, register: Register) -> set[str] | None:
         """Returns the packs that must not be removed right now, or ``None`` if that set is unknown."""
-        replica = self._registry.at_hand(register.repository)
+        replica = self._replicas.at_hand(register.repository)
         if replica is None or replica.aside or self._storage.journal.failed:
             return None
         return replica.packs_needed() if replica.register.deleted_at_version == register.deleted_at_version else None
@@ -104,7 +104,7 @@ class ObsoletePackRemoval:
     async def _durable(self, register: Register) -> None:
         """Waits until the packs in ``register`` are synced, and checks that they exist. They contain every needed object."""
         for _ in range(SYNC_POLLS):
-            if (await self._registry.get(register.repository)).synced >= register.position.version:
+            if (await self._replicas.get(register.repository)).synced >= register.position.version:
                 break
             await asyncio.sleep(SYNC_POLL_S)
         else:
@@ -118,7 +118,7 @@ class ObsoletePackRemoval:
             await self._obsolete_packs.leave_out(register.name, hide | delete)
             await asyncio.sleep(min(PAGES_S, self._keep_s))
             await self._obsolete_packs.outlast_gits(register.name)
-            await self._registry.get(register.repository)
+            await self._replicas.get(register.repository)
             count, freed = await self._obsolete_packs.remove(register, hide, delete, lambda: self._needed(register))
         except DiskFailed as error:  # the kernel reports a write error only once, and this error may concern a push
             self._storage.journal.fail(f"{register.name} could not be made durable: {error}")

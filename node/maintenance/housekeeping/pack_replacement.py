@@ -24,7 +24,7 @@ from node.protocol.model.register import Register
 from node.protocol.repack import size_of
 from node.protocol.unset import UNSET, Unset
 from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transfer.distribute import Distributor
 
 T = TypeVar("T")
@@ -64,10 +64,10 @@ class PackReplacement:
     """Builds, verifies and proposes the packs of this node's repacks and sweeps. Methods raise ``NodeError``."""
 
     def __init__(
-        self, env: Environment, storage: Storage, cluster: ClusterView, registry: Registry, distributor: Distributor
+        self, env: Environment, storage: Storage, cluster: ClusterView, replicas: Replicas, distributor: Distributor
     ) -> None:
         self._env, self._storage, self._cluster = env, storage, cluster
-        self._registry = registry
+        self._replicas = replicas
         self._distributor = distributor
         self._making: _Making | None = None
 
@@ -133,7 +133,7 @@ class PackReplacement:
         parent = register.repository if part and pack.name in register.packs else ""  # peers reuse their local copy of the pack
         try:
             await store.missing(needs)  # pins the staged pack, so that other writes cannot evict it while peers verify
-            current = (await self._registry.get(register.repository)).register  # the voters may have changed meanwhile (P15)
+            current = (await self._replicas.get(register.repository)).register  # the voters may have changed meanwhile (P15)
             if problem := await self._distributor.on_peers(
                 current, (pack,), lambda _: None, replaces=replaces, version=version, marked=marked, parent=parent, part=part
             ):
@@ -143,7 +143,7 @@ class PackReplacement:
             if part == "piece":
                 kind, replaces = ChangeKind.UPDATE, ()
             elif kind is ChangeKind.SWEEP:  # a marked pack may have been pushed again
-                replaces = (await self._registry.get(register.repository)).register.marked_packs or replaces
+                replaces = (await self._replicas.get(register.repository)).register.marked_packs or replaces
             await self.submit(kind, register, (pack,), replaces)
         finally:
             await store.discard(needs)
@@ -163,7 +163,7 @@ class PackReplacement:
         request = Request(txn, SYSTEM, config.me, at_ms, (), None, packs, None, replaces, register.marked, keeps_from, lfs=lfs)
         if kind is ChangeKind.UPDATE:
             request = replace(request, dropped=register.dropped)
-        replica = await self._registry.get(register.repository)
+        replica = await self._replicas.get(register.repository)
         deadline_at = self._env.clock.now() + config.prepare_timeout_s
         patient_until, after = deadline_at + config.prepare_timeout_s, register.deleted_at_version
         outcome = await replica.submit(Submitted(kind, request, deadline_at, patient_until=patient_until, after=after))
@@ -183,7 +183,7 @@ class PackReplacement:
         if len(message.packs) != 1:
             return "this node checks one pack at a time"
         try:
-            register = await self._on_disk_at((await self._registry.get(message.repository)).register, message.version)
+            register = await self._on_disk_at((await self._replicas.get(message.repository)).register, message.version)
             await check(register, message)
         except PackRefused as error:
             log.error("joined pack refused", repository=message.repository, peer=sender, reason=str(error))
@@ -195,11 +195,11 @@ class PackReplacement:
 
     async def newest_on_disk(self, register: Register) -> Register:
         """Waits until the repository's newest version is on disk, and returns the register at that version."""
-        return await self._on_disk_at(register, (await self._registry.get(register.repository)).register.position.version)
+        return await self._on_disk_at(register, (await self._replicas.get(register.repository)).register.position.version)
 
     async def _on_disk_at(self, register: Register, version: int) -> Register:
         """Waits until ``version`` or a later version is on disk, and returns the on-disk register."""
-        replica = await self._registry.get(register.repository)
+        replica = await self._replicas.get(register.repository)
         if not await replica.wait_applied(version, BEHIND_S) or not await replica.write_out(version, BEHIND_S) or replica.aside:
             raise NotReplaced(str(replica.aside or f"version {version} is not on this node's disk yet"))
         return replica.disk_register

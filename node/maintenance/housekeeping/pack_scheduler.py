@@ -29,7 +29,7 @@ from node.protocol.model.register import Register, preferred
 from node.protocol.repack import Thresholds, chosen, size_of
 from node.replica.dirty_set import DirtyEntry
 from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transactions.report import Report
 
 TICK_S = 0.25
@@ -76,14 +76,14 @@ class PackScheduler:
         storage: Storage,
         cluster: ClusterView,
         report: Report,
-        registry: Registry,
+        replicas: Replicas,
         replacing: PackReplacement,
         pushes: Pushes,
         tasks: Tasks,
     ) -> None:
         self._pushes = pushes
         self._env, self._storage, self._cluster, self._report = env, storage, cluster, report
-        self._registry = registry
+        self._replicas = replicas
         self._replacing = replacing
         self._repack_job = RepackJob(env.clock, replacing)
         self._collector = GarbageCollector(env, storage, cluster.peers, replacing)
@@ -91,7 +91,7 @@ class PackScheduler:
         config, obsolete_packs = env.config, storage.store.obsolete_packs
         bytes_max = max(REPACK_BYTES, config.pack_bytes_max)
         self._thresholds = Thresholds(config.join_packs, config.join_bytes, config.join_quiet_packs, bytes_max)
-        self._removal = ObsoletePackRemoval(env, storage, report, registry, obsolete_packs) if obsolete_packs else None
+        self._removal = ObsoletePackRemoval(env, storage, report, replicas, obsolete_packs) if obsolete_packs else None
         self._plans = BoundedDict[RepoId, _Plan](PLANS_MAX)
         self._sweeps = BoundedDict[RepoId, _Plan](PLANS_MAX)
         """The planned sweeps of marked repositories."""
@@ -121,7 +121,7 @@ class PackScheduler:
                 self._plan(move)
                 self._plan_sweep(move)
                 await self._plan_removal(move, self._removal)
-            if self._registry.open:
+            if self._replicas.open:
                 self._begin(self._removal)
 
     async def _resume(self, removal: ObsoletePackRemoval) -> None:
@@ -200,7 +200,7 @@ class PackScheduler:
     def _patience_s(self, repository: RepoId, size: int) -> float:
         """Returns how long this node waits for another node to do a job."""
         config = self._env.config
-        replica = self._registry.peek(repository)
+        replica = self._replicas.peek(repository)
         voters = replica.voters.nodes if replica else self._cluster.catalog.wanted(repository)
         return (config.join_quiet_s / 8 + size / REPACK_BYTES_PER_S) * (1 + sum(node < config.me for node in voters))
 
@@ -234,7 +234,7 @@ class PackScheduler:
     async def _work(self, plans: BoundedDict[RepoId, _Plan], repository: RepoId, plan: _Plan) -> None:
         done, joins = False, plans is self._plans
         try:
-            replica = await self._registry.get(repository)
+            replica = await self._replicas.get(repository)
             register = replica.register
             if not replica.votes:
                 pass  # only voters propose changes (P15)

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 import structlog
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.common.tasks import Tasks
 from node.ports.errors import NodeError, RepositoryAbsent
 from node.ports.system import Clock
@@ -66,7 +66,7 @@ class Usage:
         count, total, largest, after = 0, 0, list[tuple[int, str]](), ""
         while page := await self._storage.journal.repositories(after, PAGE):
             after = page[-1].repository
-            sizes = [(await self._size(each.name), each.name) for each in page if each.repository != REGISTER.key]
+            sizes = [(await self._size(each.name), each.name) for each in page if each.repository != ACCESS_REPOSITORY.key]
             count, total = count + len(sizes), total + sum(size for size, _ in sizes)
             largest = heapq.nlargest(LARGEST, (*largest, *sizes))
         return Sizes(count, total, {name: size for size, name in largest})

@@ -31,7 +31,7 @@ from node.protocol.recovery.hash_tree import PREFIXES_MAX, Difference
 from node.replica.catch_up import digest_at
 from node.replica.host import ReplicaHost
 from node.replica.parts import ClusterView, Environment
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 
 REFRESH_S = 1.0
 REFRESH_PAGE = 128
@@ -52,14 +52,14 @@ class AntiEntropy:
     """Maintains this node's hash tree, and compares it with the tree of each peer."""
 
     def __init__(
-        self, env: Environment, journal: Journal, cluster: ClusterView, registry: Registry, membership: Membership, tasks: Tasks
+        self, env: Environment, journal: Journal, cluster: ClusterView, replicas: Replicas, membership: Membership, tasks: Tasks
     ) -> None:
         self._me = env.config.me
         self._journal = journal
         self._peers = cluster.peers
         self._clock = env.clock
         self._interval_s = env.config.anti_entropy_interval_s
-        self._registry = registry
+        self._replicas = replicas
         self._membership = membership
         self._tasks = tasks
         self._nodes = cluster.nodes
@@ -91,7 +91,7 @@ class AntiEntropy:
 
     def on_pong(self, peer: NodeId, pong: Pong) -> None:
         """Handles a heartbeat reply. Starts a comparison if the roots differ and enough time has passed since the last one."""
-        if not pong.root or not self._registry.open:
+        if not pong.root or not self._replicas.open:
             return
         now = self._clock.now()
         if now - self._compared_at.setdefault(peer, now) >= self._interval_s:
@@ -118,7 +118,7 @@ class AntiEntropy:
                 tree.per_peer, self._root_of = self._nodes.listed, (0, 0)
             if (at := self._journal_at) != self._root_of:
                 while (root := await tree.grow(REFRESH_PAGE)) is None:
-                    self._registry.check()
+                    self._replicas.check()
                 self._roots, self._root_of = await tree.roots() if tree.per_peer else {"": root}, at
 
     async def _query_tree(self, question: Awaitable[T]) -> T:
@@ -160,12 +160,12 @@ class AntiEntropy:
         mine, theirs = difference.mine, difference.theirs
         if theirs is None and self._nodes.listed:  # this node may have missed a handover
             status = await self._peers.request(peer, Query(difference.repository), timeout_s=QUERY_TIMEOUT_S)
-            replica = await self._registry.get(difference.repository)
+            replica = await self._replicas.get(difference.repository)
             if later := moved(replica.voters, status):
                 replica.follow(later)
         if theirs is None or (mine is not None and mine.version > theirs.version):
             return  # the peer detects the difference in its own comparison
-        replica = await self._registry.get(difference.repository)
+        replica = await self._replicas.get(difference.repository)
         if mine is None or theirs.version > mine.version:
             replica.catch_up(theirs.version, (peer,), theirs)
         elif replica.register.position == mine and not (replica.aside and replica.aside.cause is Cause.DAMAGED):

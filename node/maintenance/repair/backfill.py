@@ -17,7 +17,7 @@ from node.protocol.model.ids import Position, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.recovery.catch_up import HistoryRefused, leading_to
 from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transfer.moves import Transfers
 
 KEYS_PAGE = 256
@@ -35,16 +35,16 @@ class Backfill:
     """Fills the gaps in this node's history from its peers."""
 
     def __init__(
-        self, env: Environment, storage: Storage, cluster: ClusterView, transfers: Transfers, registry: Registry
+        self, env: Environment, storage: Storage, cluster: ClusterView, transfers: Transfers, replicas: Replicas
     ) -> None:
         self._env, self._storage, self._cluster, self._transfers = env, storage, cluster, transfers
-        self._registry = registry
+        self._replicas = replicas
         self._complete = False
 
     @property
     def complete(self) -> bool:
         """Whether this node has the full history of all its repositories. If not, it does not count as a complete copy."""
-        return self._complete and self._registry.open and not (self._storage.skipped.is_set() or self._storage.fence.restoring)
+        return self._complete and self._replicas.open and not (self._storage.skipped.is_set() or self._storage.fence.restoring)
 
     def enter(self) -> None:
         self._storage.skipped.set()
@@ -62,7 +62,7 @@ class Backfill:
             skipped.clear()
             self._complete = False
             pause_s = 0.0 if await self._round() else RETRY.after(pause_s)
-            self._complete = self._registry.open and not await self._any_left()
+            self._complete = self._replicas.open and not await self._any_left()
 
     async def _any_left(self) -> bool:
         after = ""
@@ -75,7 +75,7 @@ class Backfill:
     async def _round(self) -> bool:
         """Backfills every repository. Returns false if any repository needs a retry."""
         failed, after = 0, ""
-        while self._registry.open and (page := await self._storage.journal.with_skipped(after, KEYS_PAGE)):
+        while self._replicas.open and (page := await self._storage.journal.with_skipped(after, KEYS_PAGE)):
             for repository in page:
                 if self._cluster.catalog.is_abandoned(repository):  # a recovery has abandoned this repository's history
                     self._transfers.unfilled.pop(repository, None)
@@ -84,12 +84,12 @@ class Backfill:
                     failed += 1
                     continue
                 try:
-                    self._registry.check()
+                    self._replicas.check()
                     await fill(self._env, self._storage, self._cluster, repository)
                     self._transfers.unfilled.pop(repository, None)
                 except HistoryRefused as error:
                     with suppress(NodeError):  # on failure, the next round finds the repository again
-                        (await self._registry.get(repository)).alarm(str(error), set_aside=True)
+                        (await self._replicas.get(repository)).alarm(str(error), set_aside=True)
                 except NodeError as error:
                     failed += 1
                     self._transfers.unfilled[repository] = None

@@ -31,7 +31,7 @@ from node.protocol.model.ids import ORIGIN, Digest, NodeId, RepoId
 from node.protocol.model.register import Register
 from node.replica.materialise import ObjectsMissing, write_register
 from node.replica.parts import Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 
 T = TypeVar("T")
 
@@ -42,9 +42,9 @@ DOWNLOADS_MAX = 8
 class FileRepair:
     """Repairs the damage found by a check of the repository's files."""
 
-    def __init__(self, config: Config, storage: Storage, peers: Peers, registry: Registry, checker: ReplicaChecker) -> None:
+    def __init__(self, config: Config, storage: Storage, peers: Peers, replicas: Replicas, checker: ReplicaChecker) -> None:
         self._config, self._storage, self._peers = config, storage, peers
-        self._registry = registry
+        self._replicas = replicas
         self._checker = checker
 
     async def run(self, repository: RepoId, findings: Sequence[Finding], actions: list[str]) -> None:
@@ -94,7 +94,7 @@ class FileRepair:
 
     async def _download_packs(self, repository: RepoId, packs: Sequence[PackRef], actions: list[str]) -> None:
         """Downloads a few packs at a time. Stops as soon as a pack is unavailable from every peer."""
-        register = (await self._registry.get(repository)).disk_register
+        register = (await self._replicas.get(repository)).disk_register
         small = {pack.sha256: pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= TINY_PACK_BYTES_MAX}
         if len(small) > DOWNLOADS_MAX:
             missing = dict(small)

@@ -25,7 +25,7 @@ from node.ports.system import Clock
 from node.protocol.messages import Pong, Summaries, Summary, SummaryPage
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.unset import UNSET, Unset
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 
 GRACE_S = 0.3
 """Commits normally arrive within milliseconds. Summaries are only needed for commits that take longer than this."""
@@ -61,13 +61,13 @@ class LagDetector:
     """Follows every peer's journal from the last position that was read."""
 
     def __init__(
-        self, peers: Peers, registry: Registry, read_replicas: ReadReplicas, followed: Followed, clock: Clock, tasks: Tasks
+        self, peers: Peers, replicas: Replicas, read_replicas: ReadReplicas, followed: Followed, clock: Clock, tasks: Tasks
     ) -> None:
         self._read_replicas = read_replicas
         self._followed = followed
         self._clock = clock
         self._peers = peers
-        self._registry = registry
+        self._replicas = replicas
         self._tasks = tasks
         self._seen: dict[NodeId, _Seen] = {}
         self._late = BoundedDict[RepoId, tuple[int, float]](LATE_MAX)
@@ -113,7 +113,7 @@ class LagDetector:
     def _forget_caught_up(self) -> None:
         for repository, (version, _) in list(self._late.items()):
             if (
-                (replica := self._registry.peek(repository)) is None
+                (replica := self._replicas.peek(repository)) is None
                 or replica.applied >= version
                 or replica.departed_after(version)
             ):
@@ -156,7 +156,7 @@ class LagDetector:
         """Returns the summaries that are ahead of this node. A loaded replica is checked directly, as the journal may lag."""
         behind, unknown = [], []
         for summary in summaries:
-            if (replica := self._registry.peek(summary.repository)) is None:
+            if (replica := self._replicas.peek(summary.repository)) is None:
                 unknown.append(summary)
             elif replica.applied < summary.position.version:
                 behind.append(summary)
@@ -167,7 +167,7 @@ class LagDetector:
         timeout, the catch-up continues in the background. An unreadable repository does not block other repositories."""
         repository, since = summary.repository, seen.ahead[1] if seen.ahead else self._clock.now()
         try:
-            replica = await self._registry.get(repository)
+            replica = await self._replicas.get(repository)
             if self._read_replicas.defers(replica) or replica.departed_after(summary.position.version):
                 seen.missed.pop(repository, None)
                 return

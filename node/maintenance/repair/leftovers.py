@@ -13,22 +13,22 @@ from node.peers.catalog import Catalog
 from node.ports.errors import JournalDamaged, PermissionDenied, RepositoryAbsent, WrongKind
 from node.protocol.model.names import RepositoryName, name_allowed_at
 from node.replica.parts import Storage
-from node.replica.registry import Registry
 from node.replica.replay import keep_aside, orphaned
+from node.replica.replicas import Replicas
 
 log = structlog.get_logger()
 
 
-async def scan_folders(config: Config, storage: Storage, catalog: Catalog, registry: Registry) -> None:
+async def scan_folders(config: Config, storage: Storage, catalog: Catalog, replicas: Replicas) -> None:
     """Raises ``StorageError``, or ``NotAMember`` if the node begins to rejoin."""
     async with aclosing(storage.store.cleanup.folders()) as names:
         async for name in names:
             with suppress(JournalDamaged, WrongKind, PermissionDenied):  # the scrub reports these errors; the next pass retries
-                await _scan_folder(config, storage, catalog, registry, name)
+                await _scan_folder(config, storage, catalog, replicas, name)
 
 
-async def _scan_folder(config: Config, storage: Storage, catalog: Catalog, registry: Registry, name: str) -> None:
-    registry.check()
+async def _scan_folder(config: Config, storage: Storage, catalog: Catalog, replicas: Replicas, name: str) -> None:
+    replicas.check()
     if not name_allowed_at(name, storage.journal.levels.current.active) or storage.fence.restoring:
         return
     key = RepositoryName.parse(name).key
@@ -37,7 +37,7 @@ async def _scan_folder(config: Config, storage: Storage, catalog: Catalog, regis
             log.info("leftovers removed", repository=name, swept=dict(removed))
         return
     try:
-        replica = await registry.get(key)  # if the repository has moved away, loading it deletes its folder
+        replica = await replicas.get(key)  # if the repository has moved away, loading it deletes its folder
     except RepositoryAbsent:
         if catalog.get(key) is None:
             await keep_aside(storage.store, name)

@@ -34,7 +34,7 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.object_format import OID_PATTERN
 from node.protocol.model.register import Register
 from node.replica.parts import Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 
 HEAL_S = 5.0
 """How long a request waits for a repair."""
@@ -115,9 +115,9 @@ class _Comparisons:
 class ReadRepair:
     """Checks and repairs damaged repositories of one node while requests wait."""
 
-    def __init__(self, clock: Clock, storage: Storage, registry: Registry, checker: ReplicaChecker, scrub: Scrub) -> None:
+    def __init__(self, clock: Clock, storage: Storage, replicas: Replicas, checker: ReplicaChecker, scrub: Scrub) -> None:
         self._clock, self._storage = clock, storage
-        self._registry = registry
+        self._replicas = replicas
         self._checker = checker
         self._scrub = scrub
         self._checks: dict[tuple[RepoId, Pauses | None], asyncio.Task[Examined | None]] = {}
@@ -201,7 +201,7 @@ class ReadRepair:
 
     async def wait_in_service(self, repository: RepoId) -> bool:
         """Waits for a set-aside replica to be repaired. Returns whether a repair was running. Raises like ``ensure_intact``."""
-        replica = self._registry.peek(repository)
+        replica = self._replicas.peek(repository)
         if replica is not None and not replica.aside:
             return False
         async with _patience(repository):

@@ -42,7 +42,7 @@ from node.protocol.messages import (
 from node.protocol.model.ids import RepoId
 from node.replica.alarms import Alarms
 from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.snapshots import NoSnapshot, snapshot_pages
 
 ROUNDS = 3
@@ -92,15 +92,15 @@ class Repair:
         storage: Storage,
         cluster: ClusterView,
         alarms: Alarms,
-        registry: Registry,
+        replicas: Replicas,
         checker: ReplicaChecker,
         membership: Membership,
     ) -> None:
         self._env, self._storage, self._peers, self._alarms = env, storage, cluster.peers, alarms
-        self._registry = registry
+        self._replicas = replicas
         self._checker = checker
         self._membership = membership
-        self._files = FileRepair(env.config, storage, cluster.peers, registry, checker)
+        self._files = FileRepair(env.config, storage, cluster.peers, replicas, checker)
         self._rows = JournalRepair(env, storage, cluster, checker)
         self._locks: WeakValueDictionary[RepoId, asyncio.Lock] = WeakValueDictionary()
         self._under_way: dict[RepoId, _Running] = {}
@@ -142,7 +142,7 @@ class Repair:
         self, repository: RepoId, damages: Sequence[JournalDamaged], findings: Sequence[Finding]
     ) -> RepairReport:
         clock = self._env.clock
-        known = None if damages or findings else await self._registry.aside(repository)
+        known = None if damages or findings else await self._replicas.aside(repository)
         if not (damages or findings or known):  # another repair has already returned the replica to service
             return RepairReport(repository, (), (), "", clock.wall_ms(), clock.wall_ms())
         seen = [*(f"journal: {damage.part.value}: {damage.detail}" for damage in damages), *map(str, findings)]
@@ -152,7 +152,7 @@ class Repair:
         self._alarms.record(repository, f"damaged, being repaired: {found[0]}")
         running = _Running(asyncio.timeout(None), asyncio.Event())
         try:
-            self._registry.check()
+            self._replicas.check()
             async with running.limit:
                 self._under_way[repository] = running
                 await self._repair(repository, damages, findings, actions, known)
@@ -163,7 +163,7 @@ class Repair:
         else:
             self._count += 1
             self._repair_numbers[repository] = self._count
-            replica = self._registry.peek(repository)
+            replica = self._replicas.peek(repository)
             aside = replica.aside if replica else None  # the replica may have been set aside again meanwhile
             self._alarms.record(repository, str(aside or ""))
             log.warning("repaired", repository=repository, actions=_first_of(actions))
@@ -176,7 +176,7 @@ class Repair:
         """Describes what ``run`` would do. Returns an empty string if there is nothing to repair."""
         if any(damage.part in AMNESIA for damage in damages):
             return "the whole node would rejoin, and serve no repository meanwhile: its promises for this repository are lost"
-        replica, durable = self._registry.peek(repository), None
+        replica, durable = self._replicas.peek(repository), None
         with suppress(JournalDamaged):
             durable = (await self._storage.journal.load(repository, self._env.config.voters)).aside
         if any(finding.part == "objects" for finding in findings):
@@ -208,7 +208,7 @@ class Repair:
             log.error("acceptor record lost", reason=str(amnesia))
             self._membership.lose(str(amnesia), self._rebuild if amnesia.part is DamagedPart.DATABASE else None)
             raise Unrepaired(f"{amnesia}; this node has lost its voting state and has to rejoin")
-        if findings and not damages and not await self._registry.aside(repository):
+        if findings and not damages and not await self._replicas.aside(repository):
             await self._repair_in_place(repository, findings, actions)
             return
         await self._set_aside(repository, known or SetAside(Cause.DAMAGED, str((*damages, *findings)[0])))
@@ -292,13 +292,13 @@ class Repair:
     async def _set_aside(self, repository: RepoId, aside: SetAside) -> None:
         detail = aside.detail.encode("utf-8", "backslashreplace").decode()  # the text is stored and sent to peers
         aside = SetAside(aside.cause, detail)
-        replica = self._registry.peek(repository)
+        replica = self._replicas.peek(repository)
         if replica is not None:
             replica.set_aside(aside)
         with suppress(JournalDamaged):  # if this fails, the next read detects the damaged row again
             await self._storage.journal.set_aside(repository, aside)
             # The reload keeps the replica from applying changes during the repair, even if the replica was only just loaded.
-            await self._registry.reload(repository, f"this replica is set aside: {aside}")
+            await self._replicas.reload(repository, f"this replica is set aside: {aside}")
 
     async def _reinstate(self, repository: RepoId, actions: list[str], known: SetAside | None, *, files: bool = True) -> None:
         """Returns the replica to service, after syncing its files if ``files`` is true. The replica then fetches missed
@@ -318,7 +318,7 @@ class Repair:
         if loaded.aside and loaded.aside.cause not in ended:
             raise Unrepaired(f"the replica was repaired, but stays offline because it was set aside before: {loaded.aside}")
         left = await journal.integrity.clear_set_aside(repository, loaded.aside)
-        replica = await self._registry.reload(repository, "this replica was repaired")
+        replica = await self._replicas.reload(repository, "this replica was repaired")
         if left or replica.aside:
             raise Unrepaired(f"the replica was repaired, but was set aside meanwhile: {left or replica.aside}")
         actions.append("returned to service")

@@ -16,7 +16,7 @@ from node.protocol.model.change import PackRef
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 from node.replica.parts import Environment, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 
 PACKS_PAGE = 64
 
@@ -59,9 +59,9 @@ class Pace:
 class ReplicaChecker:
     """Checks one repository at a time."""
 
-    def __init__(self, env: Environment, storage: Storage, registry: Registry) -> None:
+    def __init__(self, env: Environment, storage: Storage, replicas: Replicas) -> None:
         self._config, self._storage = env.config, storage
-        self._registry = registry
+        self._replicas = replicas
         self.pace = Pace(env.config.scrub_bytes_per_s, env.clock)
 
     async def damages(self, repository: RepoId) -> list[JournalDamaged]:
@@ -121,7 +121,7 @@ class ReplicaChecker:
     async def paused(self, repository: RepoId) -> AsyncIterator[Register]:
         """Yields the on-disk register, and pauses the writing of changes until the context exits. Raises ``NotChecked``."""
         for _ in range(QUIET_TRIES):
-            async with (await self._registry.get(repository)).paused() as register:
+            async with (await self._replicas.get(repository)).paused() as register:
                 if register is not None:
                     yield register
                     return
@@ -131,13 +131,13 @@ class ReplicaChecker:
     async def _refs(self, repository: RepoId) -> tuple[Register, Sequence[Finding]]:
         """Returns a consistent snapshot of the on-disk register, and the refs that differ from it. Avoids loading the replica,
         because a full pass would otherwise evict the replicas in active use. An unloaded replica cannot change meanwhile."""
-        if self._registry.peek(repository) is None:
+        if self._replicas.peek(repository) is None:
             loaded = await self._storage.journal.load(repository, self._config.voters)
             if loaded.aside or loaded.synced >= loaded.register.position.version:
                 found = await self._storage.store.checker.verify_refs(loaded.register)
-                if self._registry.peek(repository) is None:
+                if self._replicas.peek(repository) is None:
                     return loaded.register, found
-        await (await self._registry.get(repository)).write_out()
+        await (await self._replicas.get(repository)).write_out()
         return await self._compared_refs(repository)
 
     async def _compared_refs(self, repository: RepoId) -> tuple[Register, list[Finding]]:
@@ -152,7 +152,7 @@ class ReplicaChecker:
             return register, [*await verify_refs(register)]
 
     async def register(self, repository: RepoId) -> Register:
-        replica = self._registry.peek(repository)
+        replica = self._replicas.peek(repository)
         if replica is not None:
             return replica.disk_register
         return (await self._storage.journal.load(repository, self._config.voters)).register

@@ -31,7 +31,7 @@ from node.protocol.consensus.set_aside import Cause
 from node.protocol.model.ids import RepoId
 from node.replica.alarms import Alarms
 from node.replica.parts import Environment, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 
 POLL_S = 1.0
 """How often the scrub checks for reported damage."""
@@ -93,7 +93,7 @@ class Scrub:
         storage: Storage,
         catalog: Catalog,
         alarms: Alarms,
-        registry: Registry,
+        replicas: Replicas,
         checker: ReplicaChecker,
         repair: Repair,
         files: LfsReconciler,
@@ -104,7 +104,7 @@ class Scrub:
         self._files = files
         self._requested = False
         """Whether an operator requested the running pass."""
-        self._registry = registry
+        self._replicas = replicas
         self._state = ScrubState(0, False, "", 0, 0, 0, 0, 0, 0, 0, ())
         self._reports: deque[RepairReport] = deque(maxlen=REPORTS_MAX)
         self.checked_at_ms = env.clock.wall_ms()
@@ -163,9 +163,9 @@ class Scrub:
 
     async def repair(self, repository: RepoId) -> RepairReport:
         """Raises ``NotAMember`` while the node rejoins, because no repair may run while the node relearns its data."""
-        self._registry.check()
+        self._replicas.check()
         async with self._locked(repository):
-            self._registry.check()
+            self._replicas.check()
             now = self._env.clock.wall_ms()
             report = await self._one(repository, causes=(Cause.DAMAGED, Cause.INTERNAL_ERROR))
             return report or RepairReport(repository, (), (), "", now, self._env.clock.wall_ms())
@@ -204,7 +204,7 @@ class Scrub:
         await self._resume()
         while True:
             try:
-                if not self._registry.open:
+                if not self._replicas.open:
                     pass  # a rejoining node relearns its data (R4)
                 elif self._all_wanted or self._env.clock.now() >= due_at:
                     requested, self._all_wanted, due_at = self._all_wanted, False, self._env.clock.now() + interval_s
@@ -224,7 +224,7 @@ class Scrub:
         may take hours. Runs until it is cancelled."""
         while True:
             try:
-                if self._registry.open:
+                if self._replicas.open:
                     if self._opened:
                         await self._resume_repairs()
                     for repository in self._due():
@@ -326,8 +326,8 @@ class Scrub:
         for damage in self._storage.journal.damages:
             if damage.repository is None:
                 self._storage.journal.repaired(damage)  # by now the pass has traced the damage to its repository
-        if self._registry.open:
-            await scan_folders(self._env.config, self._storage, self._catalog, self._registry)
+        if self._replicas.open:
+            await scan_folders(self._env.config, self._storage, self._catalog, self._replicas)
         self.checked_at_ms = self._env.clock.wall_ms()
         self._state = replace(self._state, ended_at_ms=self.checked_at_ms)
         log.info("scrubbed", repositories=self._state.repositories, bytes=self._checker.pace.bytes)
@@ -350,7 +350,7 @@ class Scrub:
 
     async def _guarded(self, repository: RepoId, *, fsck: bool = True, files: bool = False) -> bool:
         """Returns whether the check could be run. A check that could not be run is retried later."""
-        self._registry.check()
+        self._replicas.check()
         if self._storage.fence.unrestored(repository):
             return False
         checked = False
@@ -392,7 +392,7 @@ class Scrub:
         damages = await self._checker.damages(repository)
         findings = [] if damages else await self._checker.findings(repository, fsck=fsck)
         if not damages and not findings:
-            aside = await self._registry.aside(repository)
+            aside = await self._replicas.aside(repository)
             if aside is None or aside.cause not in causes:
                 self._clean(repository)
                 return None

@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import structlog
 
-from node.access.records import REGISTER, SYSTEM
+from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.placement.moves.incoming_copies import ANSWER_S
 from node.ports.errors import NodeError, ReadUnavailable, TransportError
 from node.protocol.consensus.outcome import OutcomeKind
@@ -21,7 +21,7 @@ from node.replica.host import ReplicaHost
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.readiness import lost_here
 from node.replica.reads import Reader
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 
 REQUEST_TIMEOUT_S = ANSWER_S + 10.0
 NEAR, ROUNDS_MAX = 8, 8
@@ -40,15 +40,15 @@ class Handovers:
     """Performs this node's handovers, and deletes the copies that it no longer needs. Methods raise ``NodeError``."""
 
     def __init__(
-        self, env: Environment, storage: Storage, cluster: ClusterView, activity: NodeActivity, registry: Registry
+        self, env: Environment, storage: Storage, cluster: ClusterView, activity: NodeActivity, replicas: Replicas
     ) -> None:
         self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
-        self._registry = registry
+        self._replicas = replicas
         self._reader = Reader(env, cluster)
 
     async def current(self, repository: RepoId) -> ReplicaHost:
         """Returns the replica with an up-to-date voter set, which may share no node with the set that was known before."""
-        replica = await self._registry.get(repository)
+        replica = await self._replicas.get(repository)
         try:
             await self._reader.linearizable(replica)
         except ReadUnavailable:
@@ -68,7 +68,7 @@ class Handovers:
         for node in sorted(set(new.nodes) - set(old.nodes)):
             await self._copy_to(node, repository, new, urgent)
         request = Request(self._env.entropy.txn_id(), SYSTEM, config.me, self._env.clock.wall_ms(), handover=Handover(old, new))
-        replica = await self._registry.get(repository)
+        replica = await self._replicas.get(repository)
         deadline_at = self._env.clock.now() + config.prepare_timeout_s
         patient_until = deadline_at + config.prepare_timeout_s
         outcome = await replica.submit(Submitted(ChangeKind.HANDOVER, request, deadline_at, patient_until=patient_until))
@@ -79,7 +79,7 @@ class Handovers:
 
     async def _copy_to(self, node: NodeId, repository: RepoId, new: VoterSet, urgent: bool) -> None:
         rounds = 0
-        register = (await self._registry.get(repository)).register
+        register = (await self._replicas.get(repository)).register
         size = sum(size_of(each.pack) for each in register.packs.values())
         size += sum(each.file.size_bytes for each in register.files.values() if not each.file.upload)
         holders = (self._env.config.me, *register.voters.others(self._env.config.me))
@@ -90,7 +90,7 @@ class Handovers:
                 repository, register.position, holders, size, urgent, await lost_here(self._storage, self._activity, register)
             )
             state = await self._cluster.peers.request(node, message, timeout_s=REQUEST_TIMEOUT_S)
-            register = (await self._registry.get(repository)).register
+            register = (await self._replicas.get(repository)).register
             if state.copying:
                 continue
             if state.missing:
@@ -114,7 +114,7 @@ class Handovers:
         """
         replica = await self.current(repository)
         register = replica.register
-        voters, kept = register.voters, repository == REGISTER.key
+        voters, kept = register.voters, repository == ACCESS_REPOSITORY.key
         if self._env.config.me in voters.nodes:
             return False
         question = CheckCopy(
@@ -127,7 +127,7 @@ class Handovers:
             return True
         if self.in_use(repository) or replica.readers or replica.has_clients:
             return False
-        if dropped := await self._registry.drop(repository, Moved(register.position, voters)):
+        if dropped := await self._replicas.drop(repository, Moved(register.position, voters)):
             log.info("replaced copy deleted", repository=repository, voters=list(voters.nodes))
         return dropped
 

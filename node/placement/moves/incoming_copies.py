@@ -7,7 +7,7 @@ The sender repeats its request until the copy is done, so neither node needs ext
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.common.backoff import Backoff
 from node.common.tasks import Tasks
 from node.ports.errors import NodeError
@@ -16,7 +16,7 @@ from node.protocol.model.ids import NodeId, RepoId
 from node.replica.host import ReplicaHost
 from node.replica.parts import Environment, NodeActivity, Storage
 from node.replica.readiness import lacking_files, shortfall
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transfer.moves import Incoming
 
 AT_ONCE = 2
@@ -36,12 +36,12 @@ class IncomingCopies:
         env: Environment,
         storage: Storage,
         activity: NodeActivity,
-        registry: Registry,
+        replicas: Replicas,
         copy_marks: Callable[[Collection[NodeId]], Awaitable[bool]],
         tasks: Tasks,
     ) -> None:
         self._env, self._storage, self._activity = env, storage, activity
-        self._registry = registry
+        self._replicas = replicas
         self._copy_marks = copy_marks
         self._tasks = tasks
         self._turns = asyncio.Semaphore(AT_ONCE)
@@ -52,11 +52,11 @@ class IncomingCopies:
         self._activity.transfers.touch(repository)
         if (task := self._copying.get(repository)) is None:
             if len(self._copying) >= WAITING_MAX:
-                return _state(await self._registry.get(repository), "too many copies are queued")
+                return _state(await self._replicas.get(repository), "too many copies are queued")
             task = self._copying[repository] = self._tasks.spawn(self._copy(message))
             task.add_done_callback(lambda _: self._copying.pop(repository))
         await asyncio.wait([task], timeout=ANSWER_S)
-        replica = await self._registry.get(repository)
+        replica = await self._replicas.get(repository)
         return _state(replica, task.result()) if task.done() else _state(replica, "it is being copied", copying=True)
 
     async def check(self, sender: NodeId, message: CheckCopy) -> CopyState:
@@ -64,7 +64,7 @@ class IncomingCopies:
         version = message.committed.version
         if not message.thorough:
             self._activity.transfers.touch(message.repository)
-        replica = await self._registry.get(message.repository)
+        replica = await self._replicas.get(message.repository)
         if version and not (replica.has_copy or replica.votes):
             return _state(replica, "it has no copy")
         replica.catch_up(version, (sender,), message.committed)
@@ -93,7 +93,7 @@ class IncomingCopies:
         transfers, repository = self._activity.transfers, message.repository
         async with self._turns:
             try:
-                replica = await self._registry.get(repository)
+                replica = await self._replicas.get(repository)
                 if not replica.has_copy and (refusal := self._no_room(message)):
                     return refusal
                 transfers.incoming[repository] = incoming = Incoming(lambda: replica.register, message.holders)
@@ -108,7 +108,7 @@ class IncomingCopies:
 
     def _no_room(self, message: MakeCopy) -> str:
         config, store = self._env.config, self._storage.store
-        if message.repository == REGISTER.key:
+        if message.repository == ACCESS_REPOSITORY.key:
             return ""
         if store.free_bytes() - message.size_bytes < 2 * config.free_bytes_min:
             return "its disk has no room for it"

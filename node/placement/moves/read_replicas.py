@@ -15,7 +15,7 @@ from node.protocol.messages import MakeCopy
 from node.protocol.model.ids import RepoId
 from node.replica.host import ReplicaHost
 from node.replica.parts import ClusterView
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transfer.moves import Transfers
 
 UNCREATED_MAX = 16_384
@@ -25,12 +25,12 @@ class ReadReplicas:
     """Creates this node's read replicas, and keeps them up to date."""
 
     def __init__(
-        self, config: Config, cluster: ClusterView, transfers: Transfers, registry: Registry, copies: IncomingCopies
+        self, config: Config, cluster: ClusterView, transfers: Transfers, replicas: Replicas, copies: IncomingCopies
     ) -> None:
         self.uncreated = BoundedDict[RepoId, None](UNCREATED_MAX)
         """Listed repositories that their voters have not created yet. Each one is copied when a peer announces it."""
         self._config, self._cluster, self._transfers = config, cluster, transfers
-        self._registry = registry
+        self._replicas = replicas
         self._copies = copies
 
     def defers(self, replica: ReplicaHost) -> bool:
@@ -72,6 +72,6 @@ class ReadReplicas:
         found = await self._cluster.locator.find_all([each.repository for each in copies])
         for each in copies:
             if (location := found.get(each.repository)) and location.position.version > each.position.version:
-                replica = await self._registry.get(each.repository)
+                replica = await self._replicas.get(each.repository)
                 replica.catch_up(location.position.version, location.voters.others(self._config.me), location.position)
         return len(found) == len(copies)

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 import structlog
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.references import reference_in
 from node.common.backoff import Backoff
 from node.common.bounded_dict import BoundedDict
@@ -31,7 +31,7 @@ from node.protocol.model.ids import ORIGIN, NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.move_reports import Progress
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 
 AT_ONCE = 2
 PAGE = 128
@@ -79,13 +79,13 @@ class _View:
         self.version = nodes.version
         self.live = peers.others - peers.heartbeats.unanswering | {config.me}
         self.states = {node: record.state for node, record in nodes.current.nodes.items()}
-        self._replicas, self._copies = nodes.replicas, nodes.copies
+        self._voters, self._copies = nodes.replicas, nodes.copies
         self._gone = Counter(map(nodes.region_of, nodes.current.having("gone")))
         self._home_of = cluster.catalog.home_of
 
     def least(self, repository: RepoId, wanted: int) -> int:
         """Returns how many voters the repository needs. A gone node lowers that number only if enough voters remain."""
-        floor = COPIES_MIN if repository == REGISTER.key else self._replicas or COPIES_MIN
+        floor = COPIES_MIN if repository == ACCESS_REPOSITORY.key else self._voters or COPIES_MIN
         return max(1, wanted, min(floor, wanted + self._gone[self._home_of(repository)]))
 
     def are_at_risk(self, voters: VoterSet) -> bool:
@@ -122,15 +122,15 @@ class Rebalancer:
         storage: Storage,
         cluster: ClusterView,
         activity: NodeActivity,
-        registry: Registry,
+        replicas: Replicas,
         read_replicas: ReadReplicas,
     ) -> None:
-        self.handovers = Handovers(env, storage, cluster, activity, registry)
+        self.handovers = Handovers(env, storage, cluster, activity, replicas)
         self._read_replicas = read_replicas
         self._compare_at = 0.0
         """When read replicas are next compared with their voters."""
         self._env, self._storage, self._cluster, self._transfers = env, storage, cluster, activity.transfers
-        self._registry = registry
+        self._replicas = replicas
         self._queue: list[_Job] = []
         self._queued = asyncio.Event()
         self._working: set[RepoId] = set()
@@ -161,7 +161,7 @@ class Rebalancer:
             while True:
                 changed.clear()
                 again_at = math.inf
-                if self._registry.open and self._cluster.catalog.complete and self._cluster.nodes.listed:
+                if self._replicas.open and self._cluster.catalog.complete and self._cluster.nodes.listed:
                     try:
                         again_at = await self._pass()
                     except NodeError:  # /health and the scrub already report journal errors
@@ -196,7 +196,7 @@ class Rebalancer:
             if comparing and tally.read_replicas:
                 compared &= await self._read_replicas.compare(tally.read_replicas)
             tally.read_replicas.clear()
-        self._registry.check()
+        self._replicas.check()
         if comparing and compared and self._compare_at:
             self._compare_at = self._env.clock.now() + IDLE_PASS_S
         self._transfers.followed_regions = frozenset(tally.followed_regions)
@@ -241,7 +241,7 @@ class Rebalancer:
         me, family = self._env.config.me, self._cluster.catalog.placement_id(repository)
         wanted = self._cluster.catalog.wanted(repository)
         job = _Job(Urgency.DRAIN, 0, family, family != repository, repository)
-        if repository == REGISTER.key and voters == self._access_released:
+        if repository == ACCESS_REPOSITORY.key and voters == self._access_released:
             return
         if me not in voters.nodes and self._cluster.catalog.keeps_read_replica(repository):
             self._inspect_read_replica(held, job._replace(urgency=Urgency.BALANCE), tally)
@@ -254,7 +254,7 @@ class Rebalancer:
             return
         live = self._cluster.locator.ranked(family, view.live.intersection(voters.nodes))
         if held.exists:
-            counts["voting"] += repository != REGISTER.key
+            counts["voting"] += repository != ACCESS_REPOSITORY.key
             counts["without_quorum"] += len(live) < self._cluster.nodes.quorum(repository, voters)
             counts["under_replicated"] += live[0] == me and len(live) < view.least(repository, len(wanted))
         if live[0] == me:
@@ -278,7 +278,7 @@ class Rebalancer:
             self._plan(job, 0.0, tally)
 
     def _in_use(self, repository: RepoId) -> bool:
-        return repository != REGISTER.key and self.handovers.in_use(repository)
+        return repository != ACCESS_REPOSITORY.key and self.handovers.in_use(repository)
 
     def _plan(self, job: _Job, due_at: float, tally: _Tally) -> None:
         if failure := self._failures.get(job.repository):
@@ -324,7 +324,7 @@ class Rebalancer:
     async def _do(self, job: _Job) -> None:
         """Runs one job. First recomputes the action, because the situation may have changed since the job was queued."""
         repository = job.repository
-        replica = await self._registry.get(repository)
+        replica = await self._replicas.get(repository)
         if replica.votes:
             voters = (await self.handovers.current(repository)).voters
             view = _View(self._env.config, self._cluster)
@@ -338,7 +338,7 @@ class Rebalancer:
                 await self._read_replicas.copy(repository)
         elif replica.has_copy and self._env.config.me not in self._cluster.catalog.wanted(repository):
             voters = replica.voters
-            if await self.handovers.release(repository) and repository == REGISTER.key:
+            if await self.handovers.release(repository) and repository == ACCESS_REPOSITORY.key:
                 self._access_released = voters
 
     def _failed(self, repository: RepoId, error: Exception) -> None:

@@ -24,7 +24,7 @@ import structlog
 
 from node.access import logins, operators, rules, sessions
 from node.access import tickets as lfs_tickets
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import CLUSTER, UNDECIDED_EXPIRY, Credential, Decision, Right, Ruling, Target, Who
 from node.access.signed import Form
 from node.access.snapshot import Snapshot
@@ -46,7 +46,7 @@ from node.protocol.model.times import END_MS, Now
 from node.protocol.unset import UNSET, Unset
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.reads import Reader, refuse_if_set_aside
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.service.access.age import AccessAge
 from node.service.access.issuers import Issuers
 from node.service.access.list_follower import ListFollower
@@ -83,7 +83,7 @@ class Access:
         env: Environment,
         storage: Storage,
         cluster: ClusterView,
-        registry: Registry,
+        replicas: Replicas,
         read_repair: ReadRepair,
         stamp: StampFile | None = None,
         index_folder: IndexFolder | None = None,
@@ -96,7 +96,7 @@ class Access:
         self.changed = asyncio.Event()
         """Set when ``snapshot`` has changed. The webhooks wait for it, and clear it."""
         self._env, self._storage, self._cluster = env, storage, cluster
-        self._registry = registry
+        self._replicas = replicas
         self._read_repair = read_repair
         self._reader = Reader(env, cluster)
         self.open = env.config.access == "open"
@@ -116,7 +116,7 @@ class Access:
         self.shared = BoundedDict[Oid, tuple[RefName, bytes]](SHARED_MAX)
         """Cached blobs by object ID. Each entry also has the name of a tag that pointed to the blob."""
         self._catalog = cluster.catalog
-        self._follower = ListFollower(env, storage, registry, index_folder, self.load) if index_folder else None
+        self._follower = ListFollower(env, storage, replicas, index_folder, self.load) if index_folder else None
         self._on_disk = False
         """Whether the list of repositories is kept on disk instead of in memory (N7)."""
 
@@ -208,7 +208,7 @@ class Access:
                 await self.load()
             except NodeError:
                 return Resolved(name.owner, name.name, name.key, name, unconfirmed=True)
-        if not catalog.enabled or name.key == REGISTER.key:
+        if not catalog.enabled or name.key == ACCESS_REPOSITORY.key:
             return name
         allowed = (await self.decide(by, Right.FETCH, catalog.lists.id_of(name.key))).answer is Ruling.ALLOWED
         if allowed and (holder := catalog.lists.holder(name.key)) and self._may_be_recovered(holder):
@@ -227,7 +227,7 @@ class Access:
         def lost(voters: VoterSet) -> bool:
             return len(set(voters.nodes) - silent) < voters.majority
 
-        replica, known = self._registry.peek(repository), self._cluster.locator.known.get(repository, listing.voters)
+        replica, known = self._replicas.peek(repository), self._cluster.locator.known.get(repository, listing.voters)
         newest = replica.voters if replica and replica.voters.number > known.number else known
         return lost(newest) and not lost(self.voters or self._catalog.founders)
 
@@ -258,8 +258,14 @@ class Access:
     async def decide(self, credential: Credential, right: Right, on: Target = CLUSTER) -> Decision:
         """Applies ``rules.decide``, refreshing the records first if they are too old for the decision to be trusted."""
         if self.open:
-            if right > Right.READ and self._catalog.enabled and (on if isinstance(on, str) else on.key) == REGISTER.key:
-                return Decision(Ruling.FORBIDDEN, EVERYBODY, f"{REGISTER} is reserved for the lists of nodes and repositories")
+            if (
+                right > Right.READ
+                and self._catalog.enabled
+                and (on if isinstance(on, str) else on.key) == ACCESS_REPOSITORY.key
+            ):
+                return Decision(
+                    Ruling.FORBIDDEN, EVERYBODY, f"{ACCESS_REPOSITORY} is reserved for the lists of nodes and repositories"
+                )
             return Decision(Ruling.ALLOWED, EVERYBODY)
         if self.known or credential.operator or credential.flaw:
             decision = self.judge(credential, right, on)
@@ -291,7 +297,7 @@ class Access:
     @property
     def voters(self) -> VoterSet | None:
         """The voters of ``gitquorum/access``, or ``None`` if its replica is not in memory."""
-        replica = self._registry.peek(REGISTER.key)
+        replica = self._replicas.peek(ACCESS_REPOSITORY.key)
         return None if replica is None else replica.voters
 
     @property
@@ -303,7 +309,7 @@ class Access:
     def problem(self) -> str:
         """The problem to report in /health, or an empty string."""
         if unreadable := self.snapshot.unreadable:
-            return f"alarm on {REGISTER}: the record {min(unreadable)} cannot be read: repair it, or upgrade this node"
+            return f"alarm on {ACCESS_REPOSITORY}: the record {min(unreadable)} cannot be read: repair it, or upgrade this node"
         return "" if self.known else "this node cannot confirm access rights with its peers"
 
     @property
@@ -342,7 +348,7 @@ class Access:
             tried_at = clock.now()
             while (left_s := max(tried_at, self._age.confirmed_at) + pause_s - clock.now()) > 0:
                 try:
-                    replica = await self._registry.get(REGISTER.key)
+                    replica = await self._replicas.get(ACCESS_REPOSITORY.key)
                     refuse_if_set_aside(replica)  # for a set-aside replica, the wait below would return at once
                     if self._follower is not None:
                         self._follower.move_if_due(replica.applied_register)
@@ -368,7 +374,7 @@ class Access:
         """Adopts a peer's confirmation (B6). Only non-voters do this. Voters always query a majority themselves."""
         if not pong.access:
             return
-        (version, age_s), replica = pong.access, self._registry.peek(REGISTER.key)
+        (version, age_s), replica = pong.access, self._replicas.peek(ACCESS_REPOSITORY.key)
         usable = replica is not None and not (replica.votes or replica.aside or self._unread or self._storage.fence.refusal)
         if usable and 0 < version <= self._version:
             self._age.adopt(version, age_s, self._cluster.peers.heartbeats.asked_at(peer))
@@ -379,7 +385,7 @@ class Access:
             if stamp := await self._age.stored():
                 while self._storage.fence.refusal:  # noqa: ASYNC110 - once in a process
                     await asyncio.sleep(PAUSE_S)
-                await self._apply(await self._reader.local(await self._registry.get(REGISTER.key)))
+                await self._apply(await self._reader.local(await self._replicas.get(ACCESS_REPOSITORY.key)))
                 if self._version >= stamp.version:
                     self._age.resume(stamp)
 
@@ -394,10 +400,10 @@ class Access:
 
     async def load(self, at_least: int = 0) -> None:
         """Loads the records that this node has applied. Raises ``NodeError``."""
-        replica = await self._registry.get(REGISTER.key)
+        replica = await self._replicas.get(ACCESS_REPOSITORY.key)
         if at_least or ENABLED_TAG in replica.register.refs:
-            await self._read_repair.wait_in_service(REGISTER.key)
-            await self._apply(await self._reader.local(await self._registry.get(REGISTER.key), at_least))
+            await self._read_repair.wait_in_service(ACCESS_REPOSITORY.key)
+            await self._apply(await self._reader.local(await self._replicas.get(ACCESS_REPOSITORY.key), at_least))
         self._catalog.loaded = True
 
     async def _refresh_briefly(self) -> bool:
@@ -417,8 +423,8 @@ class Access:
             await asyncio.sleep(self._queried_at + PAUSE_S - clock.now())
             self._next, self._queried_at = None, clock.now()  # requests that arrive from now on need a later query
             try:
-                await self._read_repair.wait_in_service(REGISTER.key)
-                replica = await self._registry.get(REGISTER.key)
+                await self._read_repair.wait_in_service(ACCESS_REPOSITORY.key)
+                replica = await self._replicas.get(ACCESS_REPOSITORY.key)
                 asked_at = clock.instant()
                 await self._apply(await self._reader.linearizable(replica))
             except NodeError as error:
@@ -449,7 +455,7 @@ class Access:
             wanted = {refs[ref].oid for ref in changed if ref in refs}
             blobs = {oid: self.shared[oid][1] for oid in wanted if oid in self.shared}
             if changed:
-                blobs |= await (await self._registry.get(REGISTER.key)).read_blobs(register, wanted - blobs.keys())
+                blobs |= await (await self._replicas.get(ACCESS_REPOSITORY.key)).read_blobs(register, wanted - blobs.keys())
             read = {ref: blobs.get(refs[ref].oid, b"") if ref in refs else None for ref in changed}
             stored = await self._updated(stored, register, read) if read else stored
             followed = await follower.follow(register, continuous=incarnation == self._loaded[0]) if follower else None

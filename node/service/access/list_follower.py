@@ -19,7 +19,7 @@ from itertools import islice
 import msgspec
 import structlog
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.index import Index, changes_between, terms_of
 from node.catalog.repositories import Entry, belongs_on_disk, decode_entry, key_of
 from node.catalog.stored_entries import StoredEntries
@@ -31,7 +31,7 @@ from node.protocol.model.ids import Oid, Position, RefName
 from node.protocol.model.refs import Ref
 from node.protocol.model.register import Register
 from node.replica.parts import Environment, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 
 SAVE_DELAY_S = 1.0
 QUIET_POLL_S, QUIET_WAIT_S = 0.02, 10.0
@@ -97,10 +97,10 @@ class ListFollower:
     """Owns this node's index file. Calls of ``follow`` must not overlap."""
 
     def __init__(
-        self, env: Environment, storage: Storage, registry: Registry, folder: IndexFolder, load: Callable[[], Awaitable[None]]
+        self, env: Environment, storage: Storage, replicas: Replicas, folder: IndexFolder, load: Callable[[], Awaitable[None]]
     ) -> None:
         """The ``load`` callback reloads the register after the list has moved to disk."""
-        self._env, self._storage, self._registry, self._folder, self._load = env, storage, registry, folder, load
+        self._env, self._storage, self._replicas, self._folder, self._load = env, storage, replicas, folder, load
         self._moving: asyncio.Task[None] | None = None
         self._move_at = -math.inf
         self._list: _IndexedList | None = None
@@ -172,12 +172,14 @@ class ListFollower:
         clock = self._env.clock
         try:
             await self._build_once(register)
-            await (await self._registry.get(REGISTER.key)).write_out()
+            await (await self._replicas.get(ACCESS_REPOSITORY.key)).write_out()
             until = clock.now() + QUIET_WAIT_S
-            while (replica := await self._registry.get(REGISTER.key)).is_in_use and clock.now() < until:  # noqa: ASYNC110
+            while (replica := await self._replicas.get(ACCESS_REPOSITORY.key)).is_in_use and clock.now() < until:  # noqa: ASYNC110
                 await asyncio.sleep(QUIET_POLL_S)
             if not replica.aside:  # if the replica is being repaired, the repair reloads it
-                replica = await self._registry.reload(REGISTER.key, "the list of repositories is moving to disk; try again")
+                replica = await self._replicas.reload(
+                    ACCESS_REPOSITORY.key, "the list of repositories is moving to disk; try again"
+                )
             if (refs := replica.register.refs).resident is refs:
                 raise ListUnreadable("the list is still in memory after the reload")
             await self._load()
@@ -207,7 +209,7 @@ class ListFollower:
         while at != goal:
             if not 0 < (left := goal.version - at.version) <= CHANGES_MAX:
                 return None
-            if not (entries := await self._storage.journal.history(REGISTER.key, at.version, min(left, HISTORY_PAGE))):
+            if not (entries := await self._storage.journal.history(ACCESS_REPOSITORY.key, at.version, min(left, HISTORY_PAGE))):
                 return None
             for change in (entry.change for entry in entries):
                 if change.base != at or change.kind is ChangeKind.DELETE or len(moves) + change.update_count > CHANGES_MAX:
@@ -238,7 +240,7 @@ class ListFollower:
 
     async def _read(self, register: Register, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
         """Reads list entries from the packs. A missing entry is an error, or else its repository name would appear unused."""
-        blobs = await (await self._registry.get(REGISTER.key)).read_blobs(register, oids)
+        blobs = await (await self._replicas.get(ACCESS_REPOSITORY.key)).read_blobs(register, oids)
         if missing := [oid for oid in oids if oid not in blobs]:
             self._storage.damage_signs.add(register, f"records are missing: {min(missing)}")
             raise ListUnreadable(f"the entry {min(missing)} is missing; ask another node")

@@ -5,12 +5,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from node.access.log import RecordChange, blobs_of, changes_of, updates_of
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.ports.errors import RepositoryAbsent
 from node.ports.journal import Journal
 from node.protocol.model.change import Change
 from node.protocol.model.ids import Oid
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.service.read.reads import ReadConsistency, Reads
 
 UPDATES_PER_PAGE = 100
@@ -29,9 +29,9 @@ class AccessLogPage:
 
 
 class AccessLogReader:
-    def __init__(self, journal: Journal, registry: Registry, reads: Reads) -> None:
+    def __init__(self, journal: Journal, replicas: Replicas, reads: Reads) -> None:
         self._journal = journal
-        self._registry = registry
+        self._replicas = replicas
         self._reads = reads
 
     async def page(self, since: int, limit: int, consistency: ReadConsistency, at_least: int = 0) -> AccessLogPage:
@@ -42,18 +42,18 @@ class AccessLogReader:
             ReadUnavailable, VersionNotReached, Busy.
         """
         try:
-            register = await self._reads.read(REGISTER, consistency, at_least)
+            register = await self._reads.read(ACCESS_REPOSITORY, consistency, at_least)
         except RepositoryAbsent:
             return AccessLogPage((), None)
         since = max(since, register.deleted_at_version)  # in release c5eb477, this could be an ordinary repository
         changes, updates = [], 0
-        for entry in await self._journal.history(REGISTER.key, since, limit):
+        for entry in await self._journal.history(ACCESS_REPOSITORY.key, since, limit):
             if updates >= UPDATES_PER_PAGE or entry.change.position.version > register.position.version:
                 break
             changes.append(entry.change)
             updates += sum(1 for _ in updates_of(entry.change))
         wanted = set().union(*map(blobs_of, changes))
-        blobs = await (await self._registry.get(REGISTER.key)).read_blobs(register, wanted)
+        blobs = await (await self._replicas.get(ACCESS_REPOSITORY.key)).read_blobs(register, wanted)
         last = changes[-1].position.version if changes else register.position.version
         large = sum(map(len, blobs.values())) > INLINE_BYTES_MAX
         decoded = await asyncio.to_thread(_decoded, changes, blobs) if large else _decoded(changes, blobs)

@@ -18,7 +18,7 @@ import msgspec
 import structlog
 
 from node.access.packs import packed
-from node.access.records import REGISTER, SYSTEM
+from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.access.snapshot import Snapshot
 from node.catalog.nodes import NODES_KEY, encode_nodes
 from node.catalog.repositories import COMPLETE, ENABLED, TRASH_DAYS, Listing, Lists, cluster_tag
@@ -102,10 +102,12 @@ class ListWriter:
         if oids and all(self._is_stored(oid, old) for oid in oids.values()):  # no pack is needed, so git is not run
             updates = tuple(RefUpdate(RefName(each.ref), each.old, each.new) for each in commands)
             request = Request(self._env.entropy.txn_id(), actor, self._env.config.me, self._env.clock.wall_ms(), updates)
-            return await self._writes.submit(ChangeKind.UPDATE, REGISTER, request, admit, atomic=True)
+            return await self._writes.submit(ChangeKind.UPDATE, ACCESS_REPOSITORY, request, admit, atomic=True)
         if not old:
-            await self._writes.make(REGISTER, actor, admit)  # REJECTED only means that the register already exists
-        return await self._pushes.run(PushRequest(REGISTER, commands, as_stream(pack), atomic=True), Pusher(actor, admit))
+            await self._writes.make(ACCESS_REPOSITORY, actor, admit)  # REJECTED only means that the register already exists
+        return await self._pushes.run(
+            PushRequest(ACCESS_REPOSITORY, commands, as_stream(pack), atomic=True), Pusher(actor, admit)
+        )
 
     def _is_stored(self, oid: Oid, refs: Mapping[RefName, Ref]) -> bool:
         """Whether a tag is known to point to the blob. If so, the blob is stored, as ``gitquorum/access`` is never swept."""
@@ -272,7 +274,7 @@ class ListWriter:
         names = {register.repository: register.name for register in await journal.repositories(after, len(rows))}
         listings = {}
         for row in rows:
-            if row.repository != REGISTER.key and self._catalog.get(row.repository) is None:
+            if row.repository != ACCESS_REPOSITORY.key and self._catalog.get(row.repository) is None:
                 name = names.get(row.repository) or await self._name_of(row.repository)
                 listings[row.repository] = Listing(founders.nodes, name or row.repository, "live" if name else "erased")
         if listings:

@@ -12,7 +12,7 @@ from node.protocol.messages import Delegate, Delegated
 from node.protocol.model.ids import NodeId, TxnId
 from node.replica.delegation import STAGE_S
 from node.replica.parts import Environment, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transfer.file_copies import FileCopies
 from node.service.disk import Disk
 
@@ -25,10 +25,10 @@ class DelegatedWrites:
     """Submits delegated requests. The sender has already validated each one and checked the client's rights."""
 
     def __init__(
-        self, env: Environment, storage: Storage, files: FileCopies, registry: Registry, disk: Disk, tasks: Tasks
+        self, env: Environment, storage: Storage, files: FileCopies, replicas: Replicas, disk: Disk, tasks: Tasks
     ) -> None:
         self._env, self._storage, self._files = env, storage, files
-        self._registry = registry
+        self._replicas = replicas
         self._disk = disk
         self._tasks = tasks
         self._answers = BoundedDict[tuple[NodeId, TxnId], asyncio.Task[Delegated]](REMEMBERED_MAX)
@@ -46,7 +46,7 @@ class DelegatedWrites:
     async def _take_hand_off(self, message: Delegate, in_round: int) -> Delegated:
         """Submit a request whose sender believes that this node owns the round. The coordinator detects duplicates (C10)."""
         try:
-            replica = await self._registry.get(message.repository)
+            replica = await self._replicas.get(message.repository)
             if replica.register.position.version < message.committed.version:
                 return Delegated(None, "is behind")
             if problem := self._disk.refuses(message.repository, message.kind):
@@ -86,7 +86,7 @@ class DelegatedWrites:
                 async with asyncio.timeout(STAGE_S):
                     if refusal := await self._prepare(sender, message):
                         return Delegated(None, refusal)
-                replica = await self._registry.get(message.repository)
+                replica = await self._replicas.get(message.repository)
                 return Delegated(await replica.submit(self._submitted(message)))
         except (NodeError, TimeoutError) as error:  # ``submit`` raises only before it has queued anything
             return Delegated(None, str(error) or "could not get the objects in time")
@@ -94,7 +94,7 @@ class DelegatedWrites:
     async def _prepare(self, sender: NodeId, message: Delegate) -> str:
         """Catch up to the version at which the request was validated, and fetch its objects. Return "" or an error message."""
         request, version = message.request, message.committed.version
-        replica = await self._registry.get(message.repository)
+        replica = await self._replicas.get(message.repository)
         replica.catch_up(version, (sender,), message.committed)
         if not await replica.wait_applied(version, self._env.config.read_timeout_s) or replica.aside or not replica.votes:
             return str(replica.aside or "is behind, or is not a voter")

@@ -8,7 +8,7 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from node.access.records import REGISTER, RecordRefused
+from node.access.records import ACCESS_REPOSITORY, RecordRefused
 from node.access.rules import UNDECIDED_EXPIRY
 from node.catalog import node_edits as edits
 from node.catalog.node_edits import NodeChangeRefused
@@ -351,7 +351,7 @@ class NodeService:
         advice = "follow the moves with: gitquorum node list --watch, and if they stop, run: gitquorum doctor"
         if (pong := (await self._keeper.survey()).get(node)) is not None and pong.progress and pong.progress.copies:
             raise NodeChangeRefused(f"{node} still stores repositories ({pong.progress.copies:,}); {advice}")
-        await self._check_not_voting(node, [REGISTER.key], advice)
+        await self._check_not_voting(node, [ACCESS_REPOSITORY.key], advice)
         while ids := catalog.ids(after, PAGE):
             await self._check_not_voting(node, [each for each in ids if not catalog.is_abandoned(each)], advice)
             after = ids[-1]

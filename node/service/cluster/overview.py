@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from functools import cache
 from statistics import median
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.references import reference_in
 from node.catalog.repositories import Event
 from node.common.bounded_dict import BoundedDict
@@ -23,7 +23,7 @@ from node.protocol.model.ids import Digest, NodeId, RefName, RepoId, TxnId
 from node.protocol.model.metadata_refs import metadata_written, shown_count, shown_updates
 from node.protocol.model.quorum import VoterSet
 from node.replica.parts import ClusterView, Environment, NodeActivity
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transactions.lookup import Records
 from node.service.disk import Disk
 
@@ -100,13 +100,13 @@ class NodeOverview:
         journal: Journal,
         cluster: ClusterView,
         activity: NodeActivity,
-        registry: Registry,
+        replicas: Replicas,
         records: Records,
         disk: Disk,
         usage: Usage,
     ) -> None:
         self._env, self._journal, self._cluster, self._activity = env, journal, cluster, activity
-        self._registry = registry
+        self._replicas = replicas
         self._records = records
         self._disk = disk
         self._usage = usage
@@ -154,7 +154,7 @@ class NodeOverview:
 
     async def _deciders(self, change: Change, digest: Digest) -> VoterSet | None:
         """Returns the voter set that decided a change. If a handover followed, returns the set before that handover (P12)."""
-        present, since = (await self._registry.get(change.repository)).voters, change.base.version
+        present, since = (await self._replicas.get(change.repository)).voters, change.base.version
         if present.digest == digest or not present.number:
             return present
         history = self._journal.history
@@ -168,9 +168,9 @@ class NodeOverview:
     async def activity(self, shown: Callable[[RepoId], bool], count: int, *, earlier: bool) -> Activity:
         """Returns at most ``count`` entries: recent changes, and pushes refused by this node. For the ``earlier`` argument, see
         ``Inspector.history``. Raises ``NodeError``."""
-        self._registry.check()
+        self._replicas.check()
         changes = await self._journal.recent(CHANGES_MAX)
-        listed = cache(lambda repository: repository != REGISTER.key and shown(repository))
+        listed = cache(lambda repository: repository != ACCESS_REPOSITORY.key and shown(repository))
         pushes = await self._committed([each for each in changes if listed(each.repository)], count, earlier)
         names = {each.repository: each.name for each in changes}  # transaction records store names only in lower case
         pushes += (
@@ -217,7 +217,7 @@ class NodeOverview:
         return found
 
     async def _deleted_at(self, repository: RepoId) -> int:
-        return (await self._registry.get(repository)).register.deleted_at_version
+        return (await self._replicas.get(repository)).register.deleted_at_version
 
 
 def _not_committed(record: TransactionRecord) -> Push:
@@ -239,4 +239,4 @@ def _per_minute(rows: Sequence[Committed], now_ms: int) -> int:
     """Returns the number of changes per minute. It is extrapolated if the last minute had ``CHANGES_MAX`` changes or more."""
     lately = [each for each in rows if now_ms - each.at_ms < MINUTE_MS]
     covered_ms = max(now_ms - lately[-1].at_ms, 1) if len(lately) == CHANGES_MAX else MINUTE_MS
-    return round(sum(each.repository != REGISTER.key for each in lately) * MINUTE_MS / covered_ms)
+    return round(sum(each.repository != ACCESS_REPOSITORY.key for each in lately) * MINUTE_MS / covered_ms)

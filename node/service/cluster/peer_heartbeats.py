@@ -11,7 +11,7 @@ from node.protocol.messages import Ping, Pong
 from node.protocol.model.ids import NodeId
 from node.protocol.unset import UNSET
 from node.replica.parts import ClusterView
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transfer.moves import Transfers
 from node.service.access.authorizer import Access
 from node.service.cluster.readiness import NodeReadiness
@@ -24,7 +24,7 @@ class PeerHeartbeats:
     cluster: ClusterView
     transfers: Transfers
     disk: Disk
-    registry: Registry
+    replicas: Replicas
     membership: Membership
     anti_entropy: AntiEntropy
     access: Access
@@ -50,7 +50,7 @@ class PeerHeartbeats:
             mine.life,
             mine.seen,
             mine.member_record,
-            root=self.anti_entropy.root(sender) if self.registry.open else "",
+            root=self.anti_entropy.root(sender) if self.replicas.open else "",
             granted=mine.granted,
             others=self.membership.seen_of_others(message),
             levels=mine.levels,

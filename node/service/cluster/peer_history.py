@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import structlog
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
 from node.config import Config
@@ -41,7 +41,7 @@ from node.protocol.recovery.snapshot import PACKS_MAX, Snapshot, is_shorter
 from node.protocol.repack import size_of
 from node.protocol.unset import UNSET, Unset
 from node.replica.parts import ClusterView, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transactions.lookup import Records
 
 CATCH_UP_S = 0.5
@@ -64,34 +64,34 @@ class PeerHistory:
         config: Config,
         storage: Storage,
         cluster: ClusterView,
-        registry: Registry,
+        replicas: Replicas,
         records: Records,
         anti_entropy: AntiEntropy,
         tasks: Tasks,
     ) -> None:
         self._config, self._storage, self._cluster = config, storage, cluster
-        self._registry, self._records, self._anti_entropy, self._tasks = registry, records, anti_entropy, tasks
+        self._replicas, self._records, self._anti_entropy, self._tasks = replicas, records, anti_entropy, tasks
         self._being_read = BoundedDict[tuple[NodeId, RepoId], Snapshot](SNAPSHOTS_MAX)
         self._expiries: dict[NodeId, asyncio.TimerHandle] = {}
         self._reading: set[NodeId] = set()
         """The peers whose heartbeat replies are waiting for repository summaries to be read."""
 
     async def status(self, sender: NodeId, query: Query) -> Status:
-        replica = await self._registry.get(query.repository)
+        replica = await self._replicas.get(query.repository)
         if committed := query.committed:
             replica.catch_up(committed.version, (sender,), committed)
             await replica.wait_applied(committed.version, CATCH_UP_S)
         return replica.status()
 
     async def transaction(self, txn: TxnId) -> TransactionReport:
-        self._registry.check()
+        self._replicas.check()
         return TransactionReport(txn, await self._records.report(txn))
 
     async def push(self, query: PushQuery) -> PushReport:
-        return (await self._registry.get(query.repository)).report(query)
+        return (await self._replicas.get(query.repository)).report(query)
 
     async def tree(self, sender: NodeId, question: TreeHashes) -> TreePage:
-        self._registry.check()
+        self._replicas.check()
         return await self._anti_entropy.page(question.prefixes, sender)
 
     async def with_changes(self, pong: Pong, sender: NodeId, since: int | Unset) -> Pong:
@@ -114,7 +114,7 @@ class PeerHistory:
 
     async def summaries(self, sender: NodeId, since: int, limit: int) -> SummaryPage:
         """Return summaries of the repositories that the sender should store. All nodes store ``gitquorum/access``."""
-        self._registry.check()
+        self._replicas.check()
         journal = self._storage.journal
         sequence, page = await journal.changed(since, limit)
         if self._cluster.nodes.listed:
@@ -123,14 +123,14 @@ class PeerHistory:
         return SummaryPage(journal.identity.journal, sequence, summaries)
 
     def _follows(self, node: NodeId, held: Held) -> bool:
-        if held.repository == REGISTER.key or (held.voters and node in held.voters.nodes):
+        if held.repository == ACCESS_REPOSITORY.key or (held.voters and node in held.voters.nodes):
             return True
         voting = held.voters is not None and self._config.me in held.voters.nodes
         return voting and node in self._cluster.catalog.read_replicas(held.repository)
 
     async def history(self, question: History) -> HistoryPage:
         repository = question.repository
-        replica = await self._registry.get(repository)
+        replica = await self._replicas.get(repository)
         register = replica.register
         if replica.aside:
             return HistoryPage(repository, (), ORIGIN, 0)
@@ -169,7 +169,7 @@ class PeerHistory:
         return replace(page, packs=await self._inline_packs(snapshot.register, newer))
 
     async def _present(self, question: SnapshotWanted) -> Snapshot | None:
-        replica = await self._registry.get(question.repository)
+        replica = await self._replicas.get(question.repository)
         register = replica.register
         if replica.aside or register.position.version <= question.since:
             return None

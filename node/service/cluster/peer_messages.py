@@ -12,7 +12,7 @@ from node.ports.errors import NodeError
 from node.protocol.messages import Commit, Prepare, TransportReply, TransportRequest
 from node.protocol.model.ids import NodeId
 from node.replica.host import ReplicaHost
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.service.disk import Disk
 
 log = structlog.get_logger()
@@ -25,13 +25,13 @@ class PeerMessages:
     outbox: Outbox
     fence: Fence
     disk: Disk
-    registry: Registry
+    replicas: Replicas
     read_replicas: ReadReplicas
     tasks: Tasks
 
     def on_request(self, sender: NodeId, number: str, message: TransportRequest) -> None:
         """Handle a claim, prepare, abort or commit. A task is spawned only if the repository must be loaded first."""
-        if (replica := self.registry.at_hand(message.repository)) is not None:
+        if (replica := self.replicas.at_hand(message.repository)) is not None:
             self._pass_on(replica, sender, number, message)
         elif self.fence.unrestored(message.repository):
             self.fence.hasten(message.repository)
@@ -41,7 +41,7 @@ class PeerMessages:
 
     async def _load_for(self, sender: NodeId, number: str, message: TransportRequest) -> None:
         try:
-            replica = await self.registry.get(message.repository)
+            replica = await self.replicas.get(message.repository)
         except Exception as error:
             ours = not isinstance(error, NodeError)
             log.error("request failed", sender=sender, kind=type(message).__name__, error=str(error), exc_info=ours)
@@ -56,7 +56,7 @@ class PeerMessages:
 
     def on_reply(self, sender: NodeId, message: TransportReply) -> None:
         """Pass a reply to the replica that sent the request. A replica stays in memory while it is waiting for replies."""
-        if (replica := self.registry.peek(message.repository)) is not None:
+        if (replica := self.replicas.peek(message.repository)) is not None:
             replica.reply(sender, message)
 
     def _obstacle(self, message: TransportRequest) -> str:

@@ -14,7 +14,7 @@ from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
 from node.replica.parts import Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transfer.distribute import Distributor
 from node.replica.transfer.file_copies import FileCopies
 from node.replica.transfer.relay import Relays
@@ -29,15 +29,15 @@ class PeerTransfers:
     nodes: Nodes
     files: FileCopies
     disk: Disk
-    registry: Registry
+    replicas: Replicas
     distributor: Distributor
     relays: Relays
     packing: PackScheduler
 
     async def stage(self, sender: NodeId, message: Stage) -> Staged:
-        packs, wanted = (await self.registry.get(message.repository)).packs, message.packs
+        packs, wanted = (await self.replicas.get(message.repository)).packs, message.packs
         if message.parent:
-            await (await self.registry.get(RepoId(message.parent))).write_out()
+            await (await self.replicas.get(RepoId(message.parent))).write_out()
             wanted = await packs.link(wanted, RepoId(message.parent))
         problem = await packs.stage(wanted, (*message.holders, sender))
         if message.replaces and not problem:
@@ -45,7 +45,7 @@ class PeerTransfers:
         return Staged(message.repository, not problem, problem, sum(map(size_of, wanted)) if message.parent else 0)
 
     async def stage_file(self, sender: NodeId, message: StageFile) -> Staged:
-        self.registry.check()
+        self.replicas.check()
         problem = self.disk.failed or await self.files.follow(sender, message)
         return Staged(message.repository, not problem, problem)
 
@@ -57,7 +57,7 @@ class PeerTransfers:
         if isinstance(message, DownloadFile):
             pieces = await self.relays.serve(sender, message)
             return pieces and truncated_on_error(pieces)
-        replica = await self.registry.get(message.repository)
+        replica = await self.replicas.get(message.repository)
         store, journal = self.storage.store, self.storage.journal
         inline = next(iter(store.inline([message.pack])), None) or await journal.inline_pack(message.pack)
         if inline is not None:

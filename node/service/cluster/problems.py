@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.common.tasks import Supervisor
 from node.crypto.tls import ServerCertificate
 from node.membership.membership import Membership
@@ -51,7 +51,7 @@ class NodeProblems:
             return refusal
         broker = "" if transport.up else f"{transport.name} is unreachable: {transport.detail}"
         if not write_ready:
-            of = f"of the voters of {REGISTER}" if self.readiness.partial else "nodes"
+            of = f"of the voters of {ACCESS_REPOSITORY}" if self.readiness.partial else "nodes"
             quorum = f"a write needs {self.readiness.quorum} {of}, {self.readiness.in_reach} are reachable"
             return f"{quorum}; {broker}" if broker else quorum
         if self.storage.fence.restoring:

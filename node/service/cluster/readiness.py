@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Literal
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.config import Config
 from node.maintenance.repair.lag_detector import LagDetector
 from node.peers.fencing import Fence
@@ -75,7 +75,11 @@ class NodeReadiness:
         """The voters that determine readiness. If there are more nodes than copies, no single quorum covers all repositories.
         Readiness therefore uses the voters of the access records, because every request needs those records."""
         nodes = self._cluster.nodes
-        return (self._access.voters or VoterSet.of(nodes.place(REGISTER.key))) if self.partial else VoterSet.of(nodes.members)
+        return (
+            (self._access.voters or VoterSet.of(nodes.place(ACCESS_REPOSITORY.key)))
+            if self.partial
+            else VoterSet.of(nodes.members)
+        )
 
     @property
     def quorum(self) -> int:

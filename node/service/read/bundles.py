@@ -23,7 +23,7 @@ from node.protocol.model.ids import NodeId, Oid, RefName, RepoId
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.replica.parts import Environment
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.service.read.contents import RepositoryContents
 
 DEMAND_S = 3600.0
@@ -105,13 +105,13 @@ class BundleCache:
         env: Environment,
         store: ObjectStore,
         nodes: Nodes,
-        registry: Registry,
+        replicas: Replicas,
         contents: RepositoryContents,
         read_repair: ReadRepair,
     ) -> None:
         self._config, self._store, self._nodes = env.config, store, nodes
         self._clock = env.clock
-        self._registry = registry
+        self._replicas = replicas
         self._contents = contents
         self._read_repair = read_repair
         self._tasks = Tasks()
@@ -167,7 +167,7 @@ class BundleCache:
         return None
 
     async def _register(self, repository: RepoId) -> Register:
-        return (await self._registry.get(repository)).applied_register
+        return (await self._replicas.get(repository)).applied_register
 
     async def _holds(self, bundle: SpooledBundle) -> bool:
         """Whether the bundle is still valid. If it is not, it is withdrawn and dropped."""

@@ -11,7 +11,7 @@ from node.ports.object_reader import Export, RemoteArchive
 from node.ports.objects import Stored
 from node.protocol.model.register import Register
 from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.service.read.directory import Directory
 from node.service.read.shared_answer import Waiting
 from node.service.read.shared_fetches import Fetches
@@ -34,15 +34,15 @@ class RepositoryContents:
         env: Environment,
         storage: Storage,
         cluster: ClusterView,
-        registry: Registry,
+        replicas: Replicas,
         read_repair: ReadRepair,
         fetches: Fetches,
     ) -> None:
         self._store, self._peers = storage.store, cluster.peers
-        self._registry = registry
+        self._replicas = replicas
         self._read_repair = read_repair
         self._fetches = fetches
-        self.latest = Directory(env, storage, cluster, registry).latest
+        self.latest = Directory(env, storage, cluster, replicas).latest
 
     @property
     def alone_s(self) -> float:
@@ -51,7 +51,7 @@ class RepositoryContents:
 
     async def folder(self, register: Register) -> Folder:
         """Returns the repository's folder, once it contains this version or a later one. Raises ``ReadRefused``."""
-        replica = await self._registry.get(register.repository)
+        replica = await self._replicas.get(register.repository)
         if not await replica.write_out(register.position.version, HEAL_S, patient=True):
             raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
         await self._read_repair.ensure_intact(register, lately=True)
@@ -59,13 +59,13 @@ class RepositoryContents:
         return Folder(self._store.path(register.name), await self._copy(register))
 
     async def _copy(self, register: Register) -> tuple[int, ...]:
-        replica = await self._registry.get(register.repository)
+        replica = await self._replicas.get(register.repository)
         repairs = self._read_repair.repair_number(register.repository)
         return register.deleted_at_version, repairs, register.marked, int(await replica.is_swept())
 
     async def check(self, register: Register) -> None:
         """Raises ``RepositoryAbsent`` if the repository was deleted meanwhile, as git may have read its replacement."""
-        if (await self._registry.get(register.repository)).register.deleted_at_version != register.deleted_at_version:
+        if (await self._replicas.get(register.repository)).register.deleted_at_version != register.deleted_at_version:
             raise RepositoryAbsent(f"repository {register.name} was deleted meanwhile")
 
     def doubt(self, register: Register, sign: str) -> None:

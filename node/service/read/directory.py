@@ -10,7 +10,7 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass, field, replace
 
 from node.access.reach import EVERYTHING, Grants, Reach, grants_in
-from node.access.records import REGISTER, Record
+from node.access.records import ACCESS_REPOSITORY, Record
 from node.access.rules import CLUSTER, Right, Who, right_to_record
 from node.access.snapshot import Snapshot
 from node.catalog.index import Kind
@@ -22,7 +22,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.reads import Reader
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 
 QUERY_TIMEOUT_S = 2.0
 ROWS = 64
@@ -47,10 +47,10 @@ class _Feed:
 class Directory:
     """Lists and locates the cluster's repositories, for this node's clients and peers."""
 
-    def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, registry: Registry) -> None:
+    def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, replicas: Replicas) -> None:
         self._config, self._storage, self._cluster = env.config, storage, cluster
         self._catalog = cluster.catalog
-        self._registry = registry
+        self._replicas = replicas
         self._reader = Reader(env, cluster)
         self._indexed: Mapping[str, Record] = {}
         self._grants: Grants = {}
@@ -90,7 +90,7 @@ class Directory:
     ) -> AsyncGenerator[list[tuple[RepoId, RepoId]], None]:
         """Yields pages of (lower-case name, ID) pairs, sorted by name, without querying peers. A non-empty ``prefix`` selects
         one owner. A page may be empty. It may also contain names outside ``reach``, so the caller must check rights."""
-        self._registry.check()
+        self._replicas.check()
         page: list[tuple[RepoId, RepoId]] = []
         work = 0
         for text, is_prefix in (reach if self._catalog.complete else EVERYTHING).parts(prefix, after):
@@ -107,19 +107,19 @@ class Directory:
 
     async def _below(self, prefix: str, after: str) -> list[tuple[RepoId, RepoId]]:
         if self._catalog.complete:
-            own = [(REGISTER.key, REGISTER.key)] if after < REGISTER.key else []
+            own = [(ACCESS_REPOSITORY.key, ACCESS_REPOSITORY.key)] if after < ACCESS_REPOSITORY.key else []
             names = sorted(self._catalog.names(after, NAMES) + own)[:NAMES]
         else:
             names = [(row.repository, row.repository) for row in await self._storage.journal.repositories(after, NAMES)]
         return [each for each in names if each[0].startswith(prefix)]
 
     def _exactly(self, name: RepoId) -> list[tuple[RepoId, RepoId]]:
-        repository = name if name == REGISTER.key else self._catalog.lists.holder(name)
+        repository = name if name == ACCESS_REPOSITORY.key else self._catalog.lists.holder(name)
         return [(name, repository)] if repository else []
 
     async def owns_any(self, owner: str) -> bool:
         """Whether this owner has a repository, which may be in the trash."""
-        self._registry.check()
+        self._replicas.check()
         return bool(await self._below(f"{owner}/", f"{owner}/") or self._catalog.index.having(Kind.TRASH_OWNER, owner, "", 1))
 
     async def located(self, ids: Sequence[RepoId]) -> list[Register]:
@@ -185,17 +185,17 @@ class Directory:
         return await (self.locations(question) if isinstance(question, Locate) else self.latest_page(question))
 
     async def latest_page(self, question: Latest) -> LatestPage:
-        self._registry.check()
+        self._replicas.check()
         return LatestPage(tuple(await self._storage.journal.latest(question.before, question.limit)))
 
     async def locations(self, question: Locate) -> Locations:
-        self._registry.check()
+        self._replicas.check()
         wanted = [repository for repository in question.repositories if not self._storage.fence.unrestored(repository)]
         rows = await self._rows(wanted) if len(wanted) > 1 and not question.fresh else {}
         found = []
         for repository in wanted:
             with suppress(NodeError):
-                row = None if self._registry.peek(repository) else rows.get(repository)
+                row = None if self._replicas.peek(repository) else rows.get(repository)
                 found.append(_location(row or await self._read(repository, question.fresh)))
         if question.sizes:
             sizes = await self._storage.journal.sizes([each.repository for each in found])
@@ -216,7 +216,7 @@ class Directory:
         return rows
 
     async def _read(self, repository: RepoId, fresh: bool) -> Register:
-        replica = await self._registry.get(repository)
+        replica = await self._replicas.get(repository)
         if self._config.me not in replica.register.voters.nodes:
             return Register(repository, replica.voters)
         if not replica.votes:

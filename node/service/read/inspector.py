@@ -11,7 +11,7 @@ from node.protocol.messages import History, HistoryEntry, Query, Status
 from node.protocol.model.ids import NodeId, Position, RepoId
 from node.protocol.model.names import RepositoryName
 from node.replica.parts import ClusterView, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.service.read.reads import Reads
 
 
@@ -29,14 +29,14 @@ class ReplicaView:
 class Inspector:
     """Answers requests about a repository, as opposed to its content. The caller checks rights."""
 
-    def __init__(self, config: Config, storage: Storage, cluster: ClusterView, registry: Registry, reads: Reads) -> None:
+    def __init__(self, config: Config, storage: Storage, cluster: ClusterView, replicas: Replicas, reads: Reads) -> None:
         self._config, self._storage, self._cluster = config, storage, cluster
-        self._registry = registry
+        self._replicas = replicas
         self._reads = reads
 
     async def replicas(self, name: RepositoryName) -> Sequence[ReplicaView]:
         """Returns the state of every voter's copy, compared with the highest committed version that any voter reports."""
-        replica = await self._registry.get(name.key)
+        replica = await self._replicas.get(name.key)
         own = replica.status()
         peers = [node for node in replica.register.voters.nodes if node != self._config.me]
         async with self._reads.limiter.turn(name.key):
@@ -70,7 +70,7 @@ class Inspector:
 
     async def history(self, name: RepositoryName, since: int, limit: int, *, earlier: bool = False) -> Sequence[HistoryEntry]:
         """Returns committed changes. Cluster admins may set ``earlier`` to include deleted repositories of the same name."""
-        replica = await self._registry.get(name.key)
+        replica = await self._replicas.get(name.key)
         if not (replica.has_copy or replica.votes):
             return await self._history_of_voter(name.key, since, limit, earlier)
         since = since if earlier else max(since, replica.register.deleted_at_version)
@@ -87,6 +87,6 @@ class Inspector:
         raise ReadUnavailable("no node that stores this repository is reachable; try again")
 
     async def size_bytes(self, name: RepositoryName) -> int:
-        replica = await self._registry.get(name.key)
+        replica = await self._replicas.get(name.key)
         await replica.write_out()
         return await self._storage.store.reader.size_bytes(replica.applied_register.name or str(name))

@@ -16,7 +16,7 @@ from node.protocol.model.register import Register
 from node.replica.host import ReplicaHost
 from node.replica.parts import ClusterView, Environment
 from node.replica.reads import Reader
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 
 
 class Consistency(Enum):
@@ -47,8 +47,8 @@ ReadConsistency = Consistency | Bounded
 class Reads:
     """Serves one node's reads."""
 
-    def __init__(self, env: Environment, cluster: ClusterView, registry: Registry, read_repair: ReadRepair) -> None:
-        self._registry = registry
+    def __init__(self, env: Environment, cluster: ClusterView, replicas: Replicas, read_repair: ReadRepair) -> None:
+        self._replicas = replicas
         self._catalog = cluster.catalog
         self._locator = cluster.locator
         self._reader = Reader(env, cluster)
@@ -90,7 +90,7 @@ class Reads:
         """Read, then check that the name still refers to the same repository (N5). A read by ID also finds trashed ones."""
         if not isinstance(name, Resolved):
             return await self._patiently(name, read)
-        self._registry.check()
+        self._replicas.check()
         if name.unconfirmed and consistency is Consistency.LOCAL and self._catalog.loaded and not at_least:
             name = replace(name, unconfirmed=False)
         await self._confirm(name)
@@ -112,7 +112,7 @@ class Reads:
             error.position = ORIGIN
             if self._catalog.get(name.key):
                 with suppress(NodeError):
-                    error.position = (await self._registry.get(name.key)).applied_register.position
+                    error.position = (await self._replicas.get(name.key)).applied_register.position
             raise
 
     async def _patiently(self, name: RepositoryName, read: Callable[[], Awaitable[Register]]) -> Register:
@@ -129,7 +129,7 @@ class Reads:
         return await read()
 
     async def _read(self, name: RepositoryName, consistency: ReadConsistency, at_least: int, client: str) -> Register:
-        replica = await self._registry.get(name.key)
+        replica = await self._replicas.get(name.key)
         try:
             if replica.applied >= at_least and self._needs_no_question(replica, consistency):
                 return _existing(name, await self._reader.local(replica))
@@ -137,7 +137,7 @@ class Reads:
             if isinstance(consistency, Bounded):
                 read, consistency.age_s = self._reader.confirm, 0.0
             async with self.limiter.turn(name.key, client):
-                replica = await self._registry.get(name.key)  # the replica may have been closed during the wait
+                replica = await self._replicas.get(name.key)  # the replica may have been closed during the wait
                 return _existing(name, await read(replica, at_least))
         except ReadUnavailable as error:
             error.position = replica.applied_register.position
@@ -150,7 +150,7 @@ class Reads:
         return consistency is Consistency.LOCAL
 
     async def _check_exists(self, name: RepositoryName, consistency: ReadConsistency, client: str) -> Register:
-        replica = await self._registry.get(name.key)
+        replica = await self._replicas.get(name.key)
         linearizable = not self._needs_no_question(replica, consistency)
         if not (replica.votes or (replica.has_copy and self._catalog.keeps_read_replica(name.key))):
             at = await self._locator.find(name.key, fresh=linearizable)
@@ -161,7 +161,7 @@ class Reads:
             register = await self._reader.local(replica)
             if linearizable and not register.exists:
                 async with self.limiter.turn(name.key, client):
-                    replica = await self._registry.get(name.key)  # the replica may have been closed during the wait
+                    replica = await self._replicas.get(name.key)  # the replica may have been closed during the wait
                     register = await self._reader.linearizable(replica)
         except ReadUnavailable as error:
             error.position = replica.applied_register.position

@@ -8,7 +8,7 @@ from node.maintenance.repair.read_repair import HEAL_S, ReadRepair
 from node.ports.errors import FetchFailed, ReadUnavailable, RepositoryAbsent
 from node.ports.objects import ObjectStore, Stored
 from node.protocol.model.register import Register
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.service.read.shared_answer import Waiting
 from node.service.read.shared_fetches import Fetches
 
@@ -30,15 +30,15 @@ class UploadPackRequest:
 class FetchService:
     """Serves fetches from this node's copy. The caller checks rights."""
 
-    def __init__(self, store: ObjectStore, registry: Registry, read_repair: ReadRepair, fetches: Fetches) -> None:
+    def __init__(self, store: ObjectStore, replicas: Replicas, read_repair: ReadRepair, fetches: Fetches) -> None:
         self._store = store
-        self._registry = registry
+        self._replicas = replicas
         self._read_repair = read_repair
         self.shared = fetches
 
     def expect_fetch(self, register: Register) -> None:
         """Starts writing pending changes to the repository's folder while the client is still deciding what to fetch."""
-        if (replica := self._registry.peek(register.repository)) is not None:
+        if (replica := self._replicas.peek(register.repository)) is not None:
             replica.write_out_soon()
 
     def upload_pack(
@@ -63,12 +63,12 @@ class FetchService:
 
     async def _pieces(self, register: Register, wanted: UploadPackRequest) -> AsyncGenerator[bytes, None]:
         """Yields git's output. If damage is found before anything has been sent, git runs again after the repair."""
-        replica = await self._registry.get(register.repository)
+        replica = await self._replicas.get(register.repository)
         if not await replica.write_out(register.position.version, HEAL_S, patient=True):
             raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
         await self._read_repair.ensure_intact(register)
         for run in range(1, RUNS_MAX + 1):
-            if (await self._registry.get(register.repository)).register.deleted_at_version > register.position.version:
+            if (await self._replicas.get(register.repository)).register.deleted_at_version > register.position.version:
                 raise RepositoryAbsent(f"repository {register.name} was deleted while this fetch waited")
             begun, repairs = False, self._read_repair.repair_number(register.repository)
             try:

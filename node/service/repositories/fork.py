@@ -29,7 +29,7 @@ from node.protocol.model.names import NODE_PREFIXES, RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
 from node.replica.parts import Environment, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transfer.distribute import Distributor
 from node.service.access.authorizer import Access
 from node.service.read.incomplete import why_incomplete
@@ -71,7 +71,7 @@ class Forks:
         env: Environment,
         storage: Storage,
         catalog: Catalog,
-        registry: Registry,
+        replicas: Replicas,
         distributor: Distributor,
         reads: Reads,
         writes: Writes,
@@ -80,7 +80,7 @@ class Forks:
         quotas: QuotaService,
     ) -> None:
         self._env, self._storage, self._catalog = env, storage, catalog
-        self.registry, self.distributor, self.reads, self.writes = registry, distributor, reads, writes
+        self.replicas, self.distributor, self.reads, self.writes = replicas, distributor, reads, writes
         self._access = access
         self._names = names
         self._quotas = quotas
@@ -116,7 +116,7 @@ class Forks:
             if created.kind in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
                 return Forked(created, parent)
             name = self._catalog.lists.resolve(name)
-            if created.kind is OutcomeKind.REJECTED and not (await self.registry.get(name.key)).votes:
+            if created.kind is OutcomeKind.REJECTED and not (await self.replicas.get(name.key)).votes:
                 return Forked(created, parent)  # it cannot be a fork of this parent, or this node would be one of its voters
             for _ in range(TRIES):
                 fork, finished = await self._unfinished(name, parent)
@@ -202,8 +202,8 @@ class _Filling:
             self.copied_bytes += size_bytes
 
         replica, parent = (
-            await self._forks.registry.get(self._name.key),
-            await self._forks.registry.get(self._parent.repository),
+            await self._forks.replicas.get(self._name.key),
+            await self._forks.replicas.get(self._parent.repository),
         )
         await parent.write_out()
         unlinked = await replica.packs.link(packs, parent.repository)

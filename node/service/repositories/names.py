@@ -10,7 +10,7 @@ from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 
-from node.access.records import REGISTER, SYSTEM
+from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.access.rules import CLUSTER, SELF, Credential, Decision, Right, Ruling, Who, right_to_record
 from node.access.snapshot import Snapshot
 from node.catalog import repository_edits as naming
@@ -236,7 +236,7 @@ class NameService:
 
     async def admit_name(self, by: Credential, name: RepositoryName) -> Who:
         """Requires admin rights on the name's owner. Rights on an earlier repository with the same name do not count."""
-        return await self._access.require(by, Right.ADMIN, name.key if name.key == REGISTER.key else name.owner_id)
+        return await self._access.require(by, Right.ADMIN, name.key if name.key == ACCESS_REPOSITORY.key else name.owner_id)
 
     async def _admit_trash(self, by: Credential, repository: RepoId) -> Who:
         """Requires admin rights on the account that owns a trashed repository. Rights on the repository alone do not count."""

@@ -3,7 +3,7 @@
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 
-from node.access.records import REGISTER, SYSTEM
+from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.ports.errors import ReadUnavailable, StorageError, TransportError
 from node.ports.journal import Held
 from node.protocol.consensus.outcome import OutcomeKind
@@ -15,7 +15,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.recovery.snapshot import Snapshot
 from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transfer.moves import Transfers
 from node.service.read.reads import Consistency, Reads
 from node.service.repositories.snapshot_reports import LISTED, Copy, CopyPage, Signers
@@ -34,12 +34,12 @@ class NodeSnapshots:
         storage: Storage,
         cluster: ClusterView,
         transfers: Transfers,
-        registry: Registry,
+        replicas: Replicas,
         reads: Reads,
         writes: Writes,
     ) -> None:
         self._env, self._storage, self._cluster, self._transfers = env, storage, cluster, transfers
-        self._registry = registry
+        self._replicas = replicas
         self._reads = reads
         self._writes = writes
 
@@ -54,15 +54,15 @@ class NodeSnapshots:
         """Returns a page of copies sorted by ID, or only the copy of ``name``. Returns ``None`` if the list of repositories is
         incomplete. If ``fresh`` is set, that list is first refreshed from a majority."""
         catalog = self._cluster.catalog
-        self._registry.check()
+        self._replicas.check()
         await (self._refresh() if fresh else catalog.source.load())
         if not catalog.complete:
             return None
-        own = [REGISTER.key] if after < REGISTER.key else []
+        own = [ACCESS_REPOSITORY.key] if after < ACCESS_REPOSITORY.key else []
         ids = [catalog.id_of(name)] if name else sorted(catalog.ids(after, COPIES_PAGE) + own)[:COPIES_PAGE]
         rows, found = await self._rows(ids), []
         for key in ids:
-            if (listing := catalog.get(key)) or key == REGISTER.key:
+            if (listing := catalog.get(key)) or key == ACCESS_REPOSITORY.key:
                 state, first = (listing.state, listing.voters) if listing else ("live", catalog.founders)
                 position, voters = (rows[key].position, rows[key].voters) if key in rows else (ORIGIN, None)
                 gaps = self._storage.fence.unrestored(key), key in self._transfers.unfilled
@@ -84,17 +84,17 @@ class NodeSnapshots:
 
     async def stored(self, repository: RepoId) -> Register:
         """Returns this node's own copy, whether or not the node is a voter."""
-        return (await self._registry.get(repository)).register
+        return (await self._replicas.get(repository)).register
 
     async def known(self, node: NodeId, since: int) -> SummaryPage:
         """Returns one page of repository IDs, including those of deleted repositories. The page comes from the repository list,
         which has no versions, or from the given node's journal if that list is incomplete. Raises ``ReadUnavailable``."""
         journal, catalog = self._storage.journal, self._cluster.catalog
-        self._registry.check()
+        self._replicas.check()
         await self._refresh()
         if catalog.complete:  # ids never leave the list (N1), so paging by offset may repeat an id, but never skips one
             ids, reached = await catalog.ids_at(since, SUMMARY_PAGE - (not since))
-            listed = tuple(Summary(each, ORIGIN) for each in (ids if since else (REGISTER.key, *ids)))
+            listed = tuple(Summary(each, ORIGIN) for each in (ids if since else (ACCESS_REPOSITORY.key, *ids)))
             return SummaryPage(LISTED, reached, listed)
         if node == self._env.config.me:
             sequence, summaries = await journal.summaries(since, SUMMARY_PAGE)
@@ -142,7 +142,7 @@ class NodeSnapshots:
 
     async def pack(self, repository: RepoId, name: str) -> AsyncIterator[bytes] | None:
         """Streams the pack, then its index. Returns ``None`` if the repository no longer lists the pack."""
-        register = (await self._registry.get(repository)).register
+        register = (await self._replicas.get(repository)).register
         if register.packs.get(name) is None:  # the snapshot may have come from another voter
             register = await self.present(repository)
         listed = register.packs.get(name)

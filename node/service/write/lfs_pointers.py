@@ -10,7 +10,7 @@ from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import Digest
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.service.write.revalidation import Revalidation
 
 OPTION = b"missing-files"
@@ -31,7 +31,7 @@ def looks_like_a_move(register: Register, updates: Sequence[RefUpdate], quaranti
 
 
 async def lacking_files(
-    registry: Registry,
+    replicas: Replicas,
     name: RepositoryName,
     quarantine: Quarantine,
     revalidation: Revalidation,
@@ -44,10 +44,10 @@ async def lacking_files(
     is false, the pack is searched only if it can be read in memory."""
     if not (pointers := await quarantine.pointers(with_git=with_git)):
         return set()
-    register = (await registry.get(name.key)).register
+    register = (await replicas.get(name.key)).register
     if any(file not in register.files for file in pointers.values()):
         await revalidation.moved()
-        register = (await registry.get(name.key)).register
+        register = (await replicas.get(name.key)).register
     if not (lacking := {oid: file for oid, file in pointers.items() if file not in register.files}):
         return set()
     staying = [each.pack for each in register.packs.values() if each.version > register.marked]

@@ -9,7 +9,7 @@ depends on a base that the client supplies, which may be wrong. ``replica/transa
 
 from functools import partial
 
-from node.access.records import REGISTER, Name
+from node.access.records import ACCESS_REPOSITORY, Name
 from node.access.rules import SELF, Credential, Right, Ruling, client_of
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.ports.errors import AccessRefused
@@ -17,7 +17,7 @@ from node.ports.journal import Journal, TransactionRecord
 from node.protocol.consensus.outcome import Base, OutcomeKind
 from node.protocol.model.ids import NodeId, Position, TxnId
 from node.replica.parts import ClusterView, Environment
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transactions.lookup import Records, Shown
 from node.replica.transactions.recorder import from_history
 from node.replica.transactions.settling import Fate, Settling
@@ -33,13 +33,13 @@ class Outcomes:
         env: Environment,
         journal: Journal,
         cluster: ClusterView,
-        registry: Registry,
+        replicas: Replicas,
         records: Records,
         access: Access,
         limiter: ConcurrencyLimiter,
     ) -> None:
         self._journal = journal
-        self._registry = registry
+        self._replicas = replicas
         self._records = records
         self._access = access
         self._limiter = limiter
@@ -49,7 +49,7 @@ class Outcomes:
         """Finds the transaction's record on this node or a peer, and prefers a settled record. Only the sender and the
         repository's current readers may see a record. Unless ``earlier`` is true, a record is also hidden if it predates the
         repository's last deletion. A lookup takes the same steps whether the record is hidden or missing."""
-        self._registry.check()
+        self._replicas.check()
         record = await self._records.find(txn, partial(self._shown, by, earlier=earlier))
         if record is not None:  # only a voter has the history that shows whether the record predates a deletion
             await require_local(record.repository)
@@ -63,7 +63,7 @@ class Outcomes:
                 return False
         if earlier:
             return True
-        return await self._records.follows(record, (await self._registry.get(record.repository)).register.deleted_at_version)
+        return await self._records.follows(record, (await self._replicas.get(record.repository)).register.deleted_at_version)
 
     async def at(self, txn: TxnId, base: Base, *, by: Credential) -> TransactionRecord | None:
         """Resolves an ``unknown`` outcome, given the transaction's base. This works even if no node has a record, but may need
@@ -78,7 +78,9 @@ class Outcomes:
         async def counts(record: TransactionRecord) -> bool:
             return record.repository == base.repository or await self._shown(by, record)
 
-        on = SELF if base.repository == REGISTER.key else base.repository  # every account may write its tokens to ``REGISTER``
+        on = (
+            SELF if base.repository == ACCESS_REPOSITORY.key else base.repository
+        )  # every account may write its tokens to ``ACCESS_REPOSITORY``
         decision = await self._access.decide(by, Right.READ, on)
         if decision.answer is Ruling.UNKNOWN:
             raise AccessRefused(decision)
@@ -88,7 +90,7 @@ class Outcomes:
         async with self._limiter.turn(base.repository, client_of(decision.who.name)):
             known = await self._records.find(txn, counts)
             if known is None or (known.outcome is OutcomeKind.UNKNOWN and known.repository == base.repository):
-                replica = await self._registry.get(base.repository)
+                replica = await self._replicas.get(base.repository)
                 fate = await self._settling.fate(replica, txn, base.version, may_settle=await self._may_write(by, on))
                 return await self._checked(txn, base, fate, counts)
         return _bare(txn, base, known.outcome, position=known.position) if known.repository == base.repository else None

@@ -21,7 +21,7 @@ from node.protocol.model.incomplete import TEMPORARY_PREFIXES
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import conflict_ref, is_kept
 from node.protocol.model.reasons import Reason
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.service.access.authorizer import Access
 from node.service.write.revalidation import Revalidation
 
@@ -48,7 +48,7 @@ class ProtectionVerdict(NamedTuple):
 class Protector:
     """Applies branch protection and ``pre_receive`` to this node's pushes."""
 
-    def __init__(self, config: Config, registry: Registry, access: Access) -> None:
+    def __init__(self, config: Config, replicas: Replicas, access: Access) -> None:
         self._open = config.access == "open"
         self._program = config.pre_receive
         self._judged = ConcurrencyLimiter(
@@ -59,7 +59,7 @@ class Protector:
             wait_s=JUDGED_S,
         )
         """The hook has its own limiter. Otherwise a slow hook would block access changes, which also need the pack limiter."""
-        self._registry = registry
+        self._replicas = replicas
         self._access = access
 
     def grounds(self, name: RepositoryName, who: Who) -> object:
@@ -100,7 +100,7 @@ class Protector:
         return judged
 
     async def _held(self, outpost: Outpost, updates: Sequence[RefUpdate]) -> Refusals:
-        refs, region = (await self._registry.get(outpost.id)).applied_register.refs, outpost.region
+        refs, region = (await self._replicas.get(outpost.id)).applied_register.refs, outpost.region
         held = {
             each.ref: conflict_ref(region, each.ref, each.old) for each in updates if is_kept(refs, region, each.ref, each.old)
         }
@@ -111,7 +111,7 @@ class Protector:
     async def _by_rules(
         self, name: RepositoryName, who: Who, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
     ) -> ProtectionVerdict:
-        register = (await self._registry.get(name.key)).applied_register
+        register = (await self._replicas.get(name.key)).applied_register
         head, grounds = register.head, self.grounds(name, who)
         judge = partial(refused, self._access.snapshot, who, name.key, head, updates, register.refs)
         characters = "".join(update.ref for update in updates)  # the time to match patterns grows with the length of the names
@@ -141,7 +141,7 @@ class Protector:
         if not await self._here(name) and not (await revalidation.moved() and await self._here(name)):
             return Reason.REPOSITORY_ABSENT.sentence(note=revalidation.lag_note)
         assert self._program is not None
-        replica = await self._registry.get(name.key)
+        replica = await self._replicas.get(name.key)
         await replica.write_out()  # the program reads refs from disk, so they must be written first (F2)
         account = who.name if who.holder == CLUSTER else who.holder
         environment = {
@@ -152,4 +152,4 @@ class Protector:
             return await quarantine.run_pre_receive(self._program, updates, environment, say)
 
     async def _here(self, name: RepositoryName) -> bool:
-        return (await self._registry.get(name.key)).applied_register.exists
+        return (await self._replicas.get(name.key)).applied_register.exists

@@ -22,7 +22,7 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.maintenance.housekeeping.gc_roots import root_key
 from node.maintenance.repair.read_repair import ReadRepair
 from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, NodeError, PackRefused, QuotaExceeded
@@ -40,7 +40,7 @@ from node.protocol.model.register import Register, other_format
 from node.protocol.repack import size_of
 from node.replica.host import ReplicaHost
 from node.replica.parts import Environment, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transactions.times import Stopwatch
 from node.replica.transfer.distribute import Distributor
 from node.service.disk import Disk
@@ -99,7 +99,7 @@ class Pushes:
         self,
         env: Environment,
         storage: Storage,
-        registry: Registry,
+        replicas: Replicas,
         distributor: Distributor,
         disk: Disk,
         read_repair: ReadRepair,
@@ -108,7 +108,7 @@ class Pushes:
         quotas: QuotaService,
         files: Adopter,
     ) -> None:
-        self._env, self._storage, self._registry = env, storage, registry
+        self._env, self._storage, self._replicas = env, storage, replicas
         self._distributor = distributor
         self._disk = disk
         self._read_repair = read_repair
@@ -157,7 +157,7 @@ class Pushes:
     async def _admit(self, name: RepositoryName) -> ReplicaHost:
         """Refuses a push that this node cannot accept now, before its pack is read."""
         self._writes.check(name)
-        replica = await self._registry.get(name.key)
+        replica = await self._replicas.get(name.key)
         if self._disk.failed:
             raise DiskFailed(self._disk.failed)
         if self._disk.refuses(name.key, ChangeKind.UPDATE):
@@ -167,7 +167,7 @@ class Pushes:
     async def _refuses_format(self, push: _Push) -> str:
         """Returns the reason for refusing the push's object format, or an empty string."""
         name, level = push.request.name, self._storage.journal.levels.current.active
-        register = (await self._registry.get(name.key)).register
+        register = (await self._replicas.get(name.key)).register
         if push.object_format is register.object_format:
             return ""
         if (register.exists and not register.takes_any_format) or not push.pusher.may_choose_format:
@@ -192,7 +192,7 @@ class Pushes:
 
     async def _quarantine(self, push: _Push, start: bytes, rest: AsyncIterator[bytes] | None) -> Quarantine:
         name, shallow = push.request.name, push.request.shallow
-        replica = await self._registry.get(name.key)
+        replica = await self._replicas.get(name.key)
         register = replica.register
         push.deleted_at_version = register.deleted_at_version
         push.checked_against(register)
@@ -204,7 +204,7 @@ class Pushes:
             start,
             rest,
             shallow,
-            urgent=name == REGISTER,
+            urgent=name == ACCESS_REPOSITORY,
             write_out=partial(self._write_out, push),
             source_bytes=push.request.source_bytes,
             object_format=push.object_format,
@@ -213,7 +213,7 @@ class Pushes:
 
     async def _write_out(self, push: _Push) -> None:
         """Writes the repository's objects to disk, because git is about to read them (F2)."""
-        replica = await self._registry.get(push.request.name.key)
+        replica = await self._replicas.get(push.request.name.key)
         await push.revalidation.write_objects(replica)
         push.deleted_at_version = min(push.deleted_at_version, replica.disk_register.deleted_at_version)
         if replica.disk_register.exists:
@@ -279,9 +279,9 @@ class Pushes:
             return set()
         adopt = partial(self._files.adopt, by=by) if by else None
         try:
-            register = (await self._registry.get(name.key)).register
+            register = (await self._replicas.get(name.key)).register
             with_git = push.has_files or looks_like_a_move(register, push.updates, quarantine)
-            return await lacking_files(self._registry, name, quarantine, push.revalidation, adopt, with_git=with_git)
+            return await lacking_files(self._replicas, name, quarantine, push.revalidation, adopt, with_git=with_git)
         except NodeError:
             if push.has_files:
                 raise
@@ -289,7 +289,7 @@ class Pushes:
 
     async def _complete(self, push: _Push, quarantine: Quarantine) -> None:
         """Extends the pack with the unreachable objects that the push needs, because a sweep would remove them (K3)."""
-        replica = await self._registry.get(push.request.name.key)
+        replica = await self._replicas.get(push.request.name.key)
         register = replica.register
         await replica.write_out_objects()
         tips = {update.new for update in push.updates if not update.deletes}
@@ -325,7 +325,7 @@ class Pushes:
             inline = [(pack, small[pack.sha256]) for pack in request.packs if pack not in large]
             await self._storage.store.stage_inline(inline, own=True)
             if large:
-                register = (await self._registry.get(name.key)).register
+                register = (await self._replicas.get(name.key)).register
                 problem = await self._distributor.on_peers(register, large, push.request.progress)
             if not problem:
                 size = sum(len(pack.pack) + len(pack.index) for pack in small.values())

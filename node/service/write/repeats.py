@@ -32,7 +32,7 @@ from node.protocol.model.register import Register
 from node.replica.advertisements import UNCONFIRMED
 from node.replica.host import ReplicaHost
 from node.replica.parts import ClusterView, Environment
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.service.read.reads import Consistency, Reads
 from node.service.write.bad_refs import select
 from node.service.write.command import Command
@@ -105,19 +105,19 @@ class Repeats:
         env: Environment,
         journal: Journal,
         cluster: ClusterView,
-        registry: Registry,
+        replicas: Replicas,
         reads: Reads,
         as_committed: AsCommitted,
     ) -> None:
         self._config, self._clock, self._journal = env.config, env.clock, journal
         self._peers, self._catalog = cluster.peers, cluster.catalog
-        self._registry = registry
+        self._replicas = replicas
         self._reads = reads
         self._as_committed = as_committed
 
     def advertised(self, register: Register, by: Credential, *, confirmed: bool) -> None:
         """Notes that the client is shown these refs for a push. ``confirmed`` means that they came from a linearizable read."""
-        if (replica := self._registry.peek(register.repository)) is not None:
+        if (replica := self._replicas.peek(register.repository)) is not None:
             client, listing = digest_of_client(by), self._catalog.get(register.repository)
             replica.advertisements.note(client, register.position.version if confirmed else UNCONFIRMED)
             if listing and (listing.last or listing.follows):
@@ -127,7 +127,7 @@ class Repeats:
         """Calls ``push``, unless an earlier copy of the request was committed. Raises what ``push`` raises, if it is certain
         that no copy was committed."""
         try:
-            replica = await self._registry.get(arrival.name.key)
+            replica = await self._replicas.get(arrival.name.key)
             if not arrival.first and (earlier := await self._before(arrival, replica)):
                 return earlier
             if not arrival.first and await self._may_be_for_previous_holder(arrival, replica):
@@ -295,7 +295,7 @@ class Repeats:
 
     async def _reports(self, arrival: Arrival) -> list[PushReport | None]:
         """Returns this node's report and one for each other voter, which is ``None`` if that voter has given none."""
-        replica = await self._registry.get(arrival.name.key)
+        replica = await self._replicas.get(arrival.name.key)
         query = PushQuery(replica.repository, arrival.key, arrival.client)
         others = await asyncio.gather(*(self._report_of(peer, query) for peer in replica.peers))
         return [replica.report(query), *others]

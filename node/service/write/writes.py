@@ -29,7 +29,7 @@ from node.protocol.model.reasons import Reason
 from node.protocol.unset import UNSET
 from node.replica.delegation import may_hand_off
 from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.replica.transactions.lookup import Records
 from node.replica.transactions.recorder import Transactions
 from node.replica.transactions.times import Stopwatch
@@ -59,7 +59,7 @@ class Writes:
         storage: Storage,
         cluster: ClusterView,
         transactions: Transactions,
-        registry: Registry,
+        replicas: Replicas,
         records: Records,
         disk: Disk,
         read_repair: ReadRepair,
@@ -68,13 +68,13 @@ class Writes:
     ) -> None:
         self._env, self._storage, self._cluster, self._transactions = env, storage, cluster, transactions
         self._access = access
-        self._registry = registry
+        self._replicas = replicas
         self._reads = reads
         self._records = records
         self._disk = disk
         self._read_repair = read_repair
         self._batcher = Batcher()
-        self.repeats = Repeats(env, storage.journal, cluster, registry, reads, self._as_committed)
+        self.repeats = Repeats(env, storage.journal, cluster, replicas, reads, self._as_committed)
         config = env.config
         self.limiter = ConcurrencyLimiter(
             "writes",
@@ -147,7 +147,7 @@ class Writes:
 
     async def deleted_at(self, name: RepositoryName) -> int:
         """Returns the version of the last deletion known to this node, or 0."""
-        return (await self._registry.get(name.key)).register.deleted_at_version
+        return (await self._replicas.get(name.key)).register.deleted_at_version
 
     async def make(self, name: RepositoryName, actor: str, admit: Admit, object_format: ObjectFormat | None = None) -> Outcome:
         """Creates a repository for gitquorum's own use."""
@@ -167,7 +167,7 @@ class Writes:
     ) -> Outcome:
         txn = self._env.entropy.txn_id()
         try:
-            self._registry.check()
+            self._replicas.check()
             if key is not None and (done := await self.done_before(kind, name, key)) is not None:
                 return done
             request = Request(
@@ -204,7 +204,7 @@ class Writes:
         certificate = entry.certificate
         record = await self._records.find(txn)
         votes = record.votes if record else ()
-        voters = entry.change.voters or (await self._registry.get(name.key)).voters
+        voters = entry.change.voters or (await self._replicas.get(name.key)).voters
         return Outcome(
             OutcomeKind.COMMITTED,
             txn,
@@ -263,7 +263,7 @@ class Writes:
         config, catalog = self._env.config, self._cluster.catalog
         watch = watch or Stopwatch("queue", self._env.clock.now())
         await self._read_repair.wait_in_service(name.key)
-        replica = await self._registry.get(name.key)
+        replica = await self._replicas.get(name.key)
         register = replica.register
         if kind is ChangeKind.CREATE:
             check_name_level(name.key, self._storage.journal.levels.current.active)
@@ -289,7 +289,7 @@ class Writes:
                     deadline_at = self._env.clock.now() + config.timing.of(request).prepare_s
                     # Limit the wait: the request occupies a slot that others need, and its authorization grows stale.
                     patient_until = deadline_at + config.prepare_timeout_s
-                    replica = await self._registry.get(name.key)  # the earlier replica may have closed during the wait
+                    replica = await self._replicas.get(name.key)  # the earlier replica may have closed during the wait
                     details = atomic, created, inline_bytes, patient_until, after, judged_head
                     submitted = Submitted(kind, request, deadline_at, *details, listed=listed)
                     # Never hand off a retry. It may reuse the ID, so a late reply to the first attempt could be misattributed.
@@ -308,7 +308,7 @@ class Writes:
         """Returns a rejection if a large push conflicts with the committed state, and ``None`` otherwise. A rejected pack is
         not copied to any node. This node may be behind, so a majority has to confirm the conflict."""
         pending = Pending.of(Submitted(ChangeKind.UPDATE, request, self._env.clock.now(), atomic))
-        if form((await self._registry.get(name.key)).register, [pending]).included:
+        if form((await self._replicas.get(name.key)).register, [pending]).included:
             return None
         try:
             async with asyncio.timeout(STALE_POLL_S):

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 from weakref import WeakValueDictionary
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.common.bounded_dict import BoundedDict
 from node.common.counts import Histogram
 from node.ports.errors import DamagedPart, JournalDamaged, MembersChanged, OutOfResources, StorageError
@@ -249,7 +249,7 @@ class SqliteJournal:
         def work(db: sqlite3.Connection) -> tuple[WriteVerdict, AcceptorRecord]:
             self._grown = self._grown or isinstance(op, CommitOp | SnapshotOp)
             try:
-                with self._list.writing(db, op) if op.repository == REGISTER.key else _UNWATCHED:
+                with self._list.writing(db, op) if op.repository == ACCESS_REPOSITORY.key else _UNWATCHED:
                     answer = request.perform(db, self._accepted)
             except JournalDamaged as error:
                 self._damaged(error)
@@ -320,7 +320,7 @@ class SqliteJournal:
             await self.flush()  # without a flush, the replica would miss its queued commit and never apply it (J3)
         # Read the queued synced version before the query. In the reverse order, a concurrent flush could hide it.
         noted = self._deferred.synced(repository)
-        if repository == REGISTER.key:
+        if repository == ACCESS_REPOSITORY.key:
             loaded = await self._load_access(members)
         else:
             loaded = await self._query(lambda db: reads.load(db, repository, members))
@@ -334,7 +334,7 @@ class SqliteJournal:
             stored = self._list.refs(db, row, moment, computed.append)
             return read_refs(db, row) if stored is None else stored
 
-        loaded = await self._query(lambda db: reads.load(db, REGISTER.key, members, refs))
+        loaded = await self._query(lambda db: reads.load(db, ACCESS_REPOSITORY.key, members, refs))
         if computed:
             with suppress(StorageError):  # if this fails or the totals are outdated, the next load recomputes them
                 await self._writer.submit(lambda db: write_totals(db, computed[0]))

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
 from node.common.backoff import Backoff
 from node.maintenance.housekeeping import garbage_collection, obsolete_packs, pack_scheduler
@@ -395,7 +395,9 @@ async def test_a_requested_sweep_has_priority_over_automatic_sweeps(tmp_path: Pa
 async def test_access_rights_are_never_swept(tmp_path: Path) -> None:
     async with InProcessCluster((A,), disks=tmp_path, access="tokens") as cluster:
         await cluster[A].service.edits.edit(Credential(operator=A), {"bob": user("bob")})
-        assert garbage_collection.obstacle_to_sweep(cluster.config(A), cluster[A].store, await cluster.read(A, REGISTER))
+        assert garbage_collection.obstacle_to_sweep(
+            cluster.config(A), cluster[A].store, await cluster.read(A, ACCESS_REPOSITORY)
+        )
 
 
 async def test_a_slow_repair_does_not_bring_back_a_pack_that_a_sweep_removed(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
 from node.command.audit import audit
 from node.command.recovery import dataloss
@@ -244,9 +244,9 @@ async def test_access_records_are_repacked_too_and_stay_readable(tmp_path: Path)
         for name in names:
             await service.edits.edit(Credential(operator=A), {name: user(name)})
         await until(lambda: cluster[A].runtime.activity.report.packs_deleted > 0)
-        rights = await cluster.read(A, REGISTER)
+        rights = await cluster.read(A, ACCESS_REPOSITORY)
         wanted = {ref.oid for ref in rights.refs.values()}
-        assert set(await (await cluster[A].replica(REGISTER)).read_blobs(rights, wanted)) == wanted
+        assert set(await (await cluster[A].replica(ACCESS_REPOSITORY)).read_blobs(rights, wanted)) == wanted
         assert len(rights.packs) < len(names) <= len(wanted)
 
 

@@ -16,7 +16,7 @@ from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
 from tests.longruns.crash.scripts import all_scripts
 from tests.longruns.crash.subject import Subject
 from tests.longruns.crash.values import MAIN, NAME, A, packed
-from tests.support.in_process.insides import registry
+from tests.support.in_process.insides import replicas
 from tests.support.values.git import git
 
 
@@ -51,7 +51,7 @@ async def test_a_repository_whose_row_is_damaged_is_not_removed_from_the_disk(tm
     node = subject(tmp_path, "second")
     await node.start()
     try:
-        await scan_folders(node.runtime.env.config, node.runtime.storage, node.runtime.cluster.catalog, registry(node.runtime))
+        await scan_folders(node.runtime.env.config, node.runtime.storage, node.runtime.cluster.catalog, replicas(node.runtime))
         assert folder.is_dir(), "what is on the disk may be all there is"
         assert git("-C", folder, "for-each-ref") == before
         assert any(found.part is DamagedPart.VALUE for found in node.journal.damages)

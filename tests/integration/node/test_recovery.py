@@ -14,9 +14,9 @@ from node.protocol.messages import Commit, Download, History, HistoryPage, Prepa
 from node.protocol.model.ids import Ballot, NodeId, RefName, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
-from node.replica import registry as registry_module
+from node.replica import replicas as registry_module
 from tests.support.fakes.fakes import pack_of
-from tests.support.in_process.insides import loaded, peers, registry, rows
+from tests.support.in_process.insides import loaded, peers, replicas, rows
 from tests.support.in_process.messaging import reply_to
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, oid, simulated
 from tests.support.values.git import moved
@@ -265,7 +265,7 @@ async def test_a_repository_that_fails_to_load_does_not_block_the_recovery_of_ot
         cluster.network.rule = lambda sender, to, message: 0.001
         await cluster[B].start()
         await cluster.settle(1)
-        assert registry(cluster[B].runtime).peek(named(1).key) is not None, "whoever is loaded settles"
+        assert replicas(cluster[B].runtime).peek(named(1).key) is not None, "whoever is loaded settles"
 
 
 @simulated

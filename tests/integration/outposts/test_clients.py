@@ -8,7 +8,7 @@ import pytest
 
 from tests.integration.api.test_forwarding import ssh_port
 from tests.support.cluster.harness import free_port_range
-from tests.support.in_process.insides import registry
+from tests.support.in_process.insides import replicas
 from tests.support.in_process.outposts import MAIN, WEB, world
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site
@@ -101,7 +101,7 @@ async def test_rest_responses_name_the_outpost_that_served_the_request(tmp_path,
         assert [each["repo_id"] for each in (await w.call(near, "GET", "/repos")).json["repositories"]].count(WEB) == 1
 
         await shell.run(f"repo fork {WEB} acme/fork")
-        assert registry(w.cluster[A].runtime).peek("acme/fork").register.refs.keys() == {MAIN}
+        assert replicas(w.cluster[A].runtime).peek("acme/fork").register.refs.keys() == {MAIN}
         await shell.run(f"repo rename {WEB} acme/shop")
         await w.cluster[near].service.access.refresh()
         made = await w.call(near, "POST", "/repos/acme/shop/commits", commit.replace(b'"a"', b'"b"'), who="bob")
@@ -139,7 +139,7 @@ async def test_restoring_a_backup_brings_back_conflict_refs_and_unsent_outpost_p
             assert w.unsent() == {"refs/heads/topic"}
     async with site(tmp_path / "new") as new, terminal(new, capsys) as shell:
         assert "merge 2 refs in refs/recovered/" in (await shell.run(f"restore {tmp_path / 'saved'}")).out
-        assert {ref: each.oid for ref, each in registry(new.cluster[A].runtime).peek(WEB).register.refs.items()} == {
+        assert {ref: each.oid for ref, each in replicas(new.cluster[A].runtime).peek(WEB).register.refs.items()} == {
             MAIN: ours,
             f"refs/recovered/eu/heads/main/{theirs[:10]}": theirs,
             f"refs/recovered/eu/heads/topic/{unsent[:10]}": unsent,

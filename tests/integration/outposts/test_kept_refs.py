@@ -7,7 +7,7 @@ import pytest
 
 from tests.integration.api.test_forwarding import ssh_port
 from tests.support.cluster.harness import free_port_range
-from tests.support.in_process.insides import registry
+from tests.support.in_process.insides import replicas
 from tests.support.in_process.outposts import MAIN, WEB, Clone, world
 from tests.support.in_process.runtime import A
 from tests.support.in_process.terminal import Terminal
@@ -32,7 +32,7 @@ async def mirror_of(clone, name):
 
 
 def refs_of(w, name):
-    return {ref: each.oid for ref, each in registry(w.cluster[A].runtime).peek(name).register.refs.items()}
+    return {ref: each.oid for ref, each in replicas(w.cluster[A].runtime).peek(name).register.refs.items()}
 
 
 async def test_conflict_refs_survive_mirror_pushes_and_imports_but_can_be_deleted_by_name(tmp_path, capsys):

@@ -21,7 +21,7 @@ from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.lfs import LfsUpdate
 from node.protocol.model.names import RepositoryName
 from node.service.write.command import Command
-from tests.support.in_process.insides import registry
+from tests.support.in_process.insides import replicas
 from tests.support.in_process.outposts import MAIN, WEB, world
 from tests.support.in_process.runtime import OPERATOR, A, push_to
 from tests.support.in_process.terminal import Terminal
@@ -245,4 +245,4 @@ async def test_an_outpost_sends_all_its_pushes_home_before_it_is_removed(tmp_pat
                 await w.cluster[near].runtime.cluster.catalog.confirm(routed)
         await w.wait_for(lambda: w.lists.get(key).state == "erased")
         assert (w.refs(), w.lists.get(WEB).outposts) == ({MAIN: w.first, "refs/heads/topic": tip}, ())
-        assert not registry(w.cluster[near].runtime).peek(key).register.exists
+        assert not replicas(w.cluster[near].runtime).peek(key).register.exists

@@ -13,7 +13,7 @@ from node.ports.errors import PackRefused
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.service.cluster.nodes import PlacementUpdate
 from tests.integration.api.test_regions import switch_off
-from tests.support.in_process.insides import registry
+from tests.support.in_process.insides import replicas
 from tests.support.in_process.operator_terminal import OperatorTerminal
 from tests.support.in_process.outposts import MAIN, WEB, world
 from tests.support.in_process.runtime import A
@@ -47,7 +47,7 @@ async def test_the_unsent_pushes_of_a_lost_outpost_are_kept(tmp_path, capsys, ho
             unsent = await bob.commit("eu")
             await bob.push()
             await w.wait_for(
-                lambda: registry(w.cluster[survivor].runtime).peek(outpost).applied_register.refs[MAIN].oid == unsent
+                lambda: replicas(w.cluster[survivor].runtime).peek(outpost).applied_register.refs[MAIN].oid == unsent
             )
             await switch_off(w.site, [dead])
         if home == "trash":
@@ -85,12 +85,12 @@ async def test_a_repository_is_recovered_together_with_its_outpost(tmp_path, cap
         await bob.push("main:topic")
         if not copy_is_left:
             await w.cluster[far].journal.set_aside(WEB, SetAside(Cause.HISTORY, "two values"))
-            await registry(w.cluster[far].runtime).reload(WEB, "set aside")
+            await replicas(w.cluster[far].runtime).reload(WEB, "set aside")
         await shell.run(f"node drain {dead}")
         await shell.run(f"repo recover {WEB} --accept-loss")
 
         def refs(key):
-            replica = registry(w.cluster[far].runtime).peek(key)
+            replica = replicas(w.cluster[far].runtime).peek(key)
             return (
                 {ref: each.oid for ref, each in replica.applied_register.refs.items() if "/home/" not in ref} if replica else {}
             )

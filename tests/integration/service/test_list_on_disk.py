@@ -3,7 +3,7 @@
 import shutil
 import subprocess
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.repositories import ENTRY_PREFIX, entry_tag
 from node.protocol.consensus.set_aside import Cause
 from node.storage.git.process import GitLimits
@@ -58,7 +58,7 @@ async def test_the_repository_list_on_disk_survives_restart_repair_and_rejoin(tm
         await box.start()
         await until(lambda: is_on_disk(box) and box.service.status.state().write_ready)
         await check("acme/later", "acme/new")
-        assert not (await box.runtime.integrity.examine(REGISTER.key)).found
+        assert not (await box.runtime.integrity.examine(ACCESS_REPOSITORY.key)).found
 
         await insides.damage(box.journal, "UPDATE refs SET oid = ? WHERE name = ?", oid(7), entry_tag("acme/later"))
         causes, set_aside = [], box.journal.set_aside

@@ -23,7 +23,7 @@ from node.service.metadata.releases import changing
 from tests.support.in_process.git_node import git
 
 DAY_MS = 86_400_000
-REGISTER = SimpleNamespace(refs={"refs/heads/main": Ref("aa0")})
+ACCESS_REPOSITORY = SimpleNamespace(refs={"refs/heads/main": Ref("aa0")})
 
 
 class Stored:
@@ -34,7 +34,7 @@ class Stored:
 
     def write(self, edit, *, tight=False):
         builder = PackBuilder(ObjectFormat.SHA1, self.now.best_ms)
-        applied = edit.apply(self.tip, Attempt(REGISTER, builder, self.now, self.level, tight))
+        applied = edit.apply(self.tip, Attempt(ACCESS_REPOSITORY, builder, self.now, self.level, tight))
         self.tip = applied.tip
         self.packs.append(builder.finish([self.tip])[1])
         return applied.value
@@ -43,7 +43,7 @@ class Stored:
         return self.write(statuses.adding(Status(commit, state, context, None, None, "ada")))
 
     def compact(self, now, *, crowded=False):
-        text = retention.compacted(chains.text_of(self.tip), REGISTER, now, crowded=crowded)
+        text = retention.compacted(chains.text_of(self.tip), ACCESS_REPOSITORY, now, crowded=crowded)
         self.tip = PackBuilder(ObjectFormat.SHA1, 0).commit(text)
 
     def state(self, commit):

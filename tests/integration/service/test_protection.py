@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
 from node.ports.errors import StorageError
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -139,7 +139,7 @@ async def test_access_records_are_not_treated_as_protected_tags() -> None:
     async with InProcessCluster(access="tokens") as cluster:
         await begin(cluster)
         outcome = await cluster[B].service.edits.edit(BOB, {"bob": {"tokens": {"read": None}}})
-        assert outcome.kind is COMMITTED, f"a tag in {REGISTER} moves"
+        assert outcome.kind is COMMITTED, f"a tag in {ACCESS_REPOSITORY} moves"
 
 
 def _only_when_asked(sender: NodeId, to: NodeId, message: Message) -> float | None:

@@ -20,7 +20,7 @@ from tests.integration.api.test_regions import switch_off
 from tests.support.asgi import ask
 from tests.support.cluster.harness import Work, git
 from tests.support.in_process.forwarding import forwarding_site
-from tests.support.in_process.insides import registry
+from tests.support.in_process.insides import replicas
 from tests.support.in_process.moves import node_ids
 from tests.support.in_process.operator_terminal import OperatorTerminal
 from tests.support.in_process.outposts import world
@@ -133,7 +133,7 @@ async def test_a_sha256_repository_supports_pushes_reads_edits_and_maintenance(t
 
         # Run a sweep, and wait for the repacks and the bitmap. The scrub must then find no damage.
         await shell.run(f"repo sweep {WEB} --now --yes")
-        replica = registry(here.cluster[A].runtime).peek(WEB)
+        replica = replicas(here.cluster[A].runtime).peek(WEB)
         await until(lambda: bitmap_of(folder) and named_in_index(folder) == set(replica.register.packs), 30, 0.05)
         await shell.run(f"verify {WEB}")
 

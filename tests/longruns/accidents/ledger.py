@@ -7,7 +7,7 @@ import math
 from dataclasses import dataclass, field
 from itertools import count
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from tests.longruns.accidents.deployment import Refs, Violation
 
 
@@ -76,7 +76,7 @@ class Ledger:
                 push.announced |= (
                     push.versions.get(loss["id"], 0) > kept
                     or (push.at_outpost and loss["id"] in push.repository.outposts)
-                    or (loss["id"] == REGISTER.key and push.repository.listed_at > kept)
+                    or (loss["id"] == ACCESS_REPOSITORY.key and push.repository.listed_at > kept)
                 )
 
     def audit(self, rng):
@@ -85,7 +85,7 @@ class Ledger:
         self._empty_trash()
         names = [each["repo_id"] for each in deployment.must("repo", "list", "--json").json]
         self.live, self.trash, pushes = {}, [], {each.ref: each for each in self.pushes}
-        for name in sorted(set(names) - {str(REGISTER)}):
+        for name in sorted(set(names) - {str(ACCESS_REPOSITORY)}):
             node = rng.choice([each for each in deployment.nodes if each.region in ("", "us")])
             if not isinstance(seen := deployment.refs(node, name), Refs):
                 raise Violation(f"doctor reports no problem, but {node.id} does not serve {name}: {seen}")
@@ -111,4 +111,4 @@ class Ledger:
         return page["copies"][0] if page and page["copies"] else {"id": name, "position": {"version": 0}}
 
     def _list_version(self):
-        return max(self._copy(node, REGISTER.key)["position"]["version"] for node in self._deployment.running)
+        return max(self._copy(node, ACCESS_REPOSITORY.key)["position"]["version"] for node in self._deployment.running)

@@ -45,7 +45,7 @@ from node.storage.journal.journal import SqliteJournal
 from tests.longruns.crash.values import NAME, A, B, Chain, Packed, config, keyring
 from tests.support.fakes.fakes import FakePeers, FakeTransport, LoopClock, Network, SeededEntropy
 from tests.support.fakes.hooks import MemoryMarks
-from tests.support.in_process.insides import breakers, registry
+from tests.support.in_process.insides import breakers, replicas
 from tests.support.in_process.messaging import reply_to
 from tests.support.in_process.runtime import push_to
 from tests.support.values.lfs import file_of
@@ -183,7 +183,7 @@ class Subject:
         return stay
 
     async def replica(self, repository: RepoId = NAME.key) -> ReplicaHost:
-        return await registry(self.runtime).get(repository)
+        return await replicas(self.runtime).get(repository)
 
     # ------------------------------------------------------------ what clients and peers ask
 

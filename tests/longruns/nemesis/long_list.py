@@ -7,7 +7,7 @@ would need thousands of handovers. That would take up the whole run.
 import asyncio
 import time
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.repositories import IN_MEMORY_MAX
 from node.config import Config
 from node.protocol.model.ids import Position
@@ -53,6 +53,6 @@ async def _stopped_alike(cluster: FaultyCluster, configs: list[Config]) -> bool:
 async def _position(config: Config) -> Position:
     journal = SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster)
     try:
-        return (await journal.load(REGISTER.key, config.voters)).register.position
+        return (await journal.load(ACCESS_REPOSITORY.key, config.voters)).register.position
     finally:
         await journal.close()

@@ -21,7 +21,7 @@ from operator import xor
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.index import terms_of
 from node.catalog.repositories import ENTRY_PREFIX, Entry, Listing, entry_tag, key_of
 from node.command.client import request
@@ -82,19 +82,19 @@ async def list_idlers(
     real entries with the same voters share a blob. If ``keys`` are given, the changes get certificates."""
     journal = SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster)
     try:
-        register = (await journal.load(REGISTER.key, config.voters)).register
+        register = (await journal.load(ACCESS_REPOSITORY.key, config.voters)).register
         blobs, position = {name: register.refs[entry_tag(name)].oid for name in set(map(like, numbers))}, register.position
         for first in range(0, len(numbers), per_change):
             batch = numbers[first : first + per_change]
             updates = tuple(RefUpdate(entry_tag(name_of(number)), ZERO_OID, blobs[like(number)]) for number in batch)
             asked = Request(TxnId(f"20270115-e{batch[0]:019}"), "bench", register.voters.nodes[0], AT_MS, updates)
-            change = Change(REGISTER.key, position, ChangeKind.UPDATE, (asked,))
+            change = Change(ACCESS_REPOSITORY.key, position, ChangeKind.UPDATE, (asked,))
             certificate = _certificate(change, register.voters, keys) if keys else None
-            writing = journal.write(CommitOp(REGISTER.key, change), at_ms=AT_MS, certificate=certificate)
+            writing = journal.write(CommitOp(ACCESS_REPOSITORY.key, change), at_ms=AT_MS, certificate=certificate)
             if first % UPDATES_PER_REQUEST_MAX < per_change or batch[-1] == numbers[-1]:
                 await writing
             position = change.position
-        assert (await journal.load(REGISTER.key, config.voters)).register.position == position
+        assert (await journal.load(ACCESS_REPOSITORY.key, config.voters)).register.position == position
     finally:
         await journal.close()
 
@@ -108,15 +108,17 @@ async def list_idlers_in_bulk(configs: Sequence[Config], numbers: range) -> None
             stack.push_async_callback(journal.close)
         paths = (path for each in configs for path in (each.data_dir / FOLDER).glob("*.sqlite"))
         indexes = [stack.enter_context(closing(sqlite3.connect(path, check_same_thread=False))) for path in paths]
-        refs = (await journals[0].load(REGISTER.key, configs[0].voters)).register.refs
+        refs = (await journals[0].load(ACCESS_REPOSITORY.key, configs[0].voters)).register.refs
         listed = ((tag, ref.oid) for tag, ref in refs.items() if key_of(tag))
-        totals = Totals().counting((tag, oid, None, row_sum("refs", REGISTER.key, tag, oid, None)) for tag, oid in listed)
+        totals = Totals().counting(
+            (tag, oid, None, row_sum("refs", ACCESS_REPOSITORY.key, tag, oid, None)) for tag, oid in listed
+        )
         blob, value = refs[entry_tag(SEED)].oid, str(refs[entry_tag(SEED)])
         prefixes = [term.removesuffix(SEED) for term in terms_of(SEED, Entry(Listing(configs[0].voters.nodes)))]
         in_order = (number for owner in range(OWNERS) for number in numbers[owner::OWNERS])
         writing: asyncio.Future[list[None]] | None = None
         while names := list(map(name_of, islice(in_order, BULK_PAGE))):  # overlaps with the write of the previous page
-            sums = {(tag := ENTRY_PREFIX + name): row_sum("refs", REGISTER.key, tag, blob, None) for name in names}
+            sums = {(tag := ENTRY_PREFIX + name): row_sum("refs", ACCESS_REPOSITORY.key, tag, blob, None) for name in names}
             checksum, total = reduce(xor, sums.values()), sum(entry_hash(tag, value) for tag in sums)
             totals = Totals(totals.rows + len(sums), totals.checksum ^ checksum, (totals.total + total) % MODULUS)
             terms = [prefix + name for prefix in prefixes for name in names]
@@ -132,8 +134,8 @@ async def list_idlers_in_bulk(configs: Sequence[Config], numbers: range) -> None
 
 
 def _add_rows(sums: str, blob: Oid, checksum: int, totals: Totals, db: sqlite3.Connection) -> None:
-    db.execute("INSERT INTO refs SELECT ?, key, ?, NULL, value FROM json_each(?)", (REGISTER.key, blob, sums))
-    register, _ = read_row(db, REGISTER.key)
+    db.execute("INSERT INTO refs SELECT ?, key, ?, NULL, value FROM json_each(?)", (ACCESS_REPOSITORY.key, blob, sums))
+    register, _ = read_row(db, ACCESS_REPOSITORY.key)
     assert register is not None
     write_row(db, register._replace(refs_sum=register.refs_sum ^ checksum))
     write_totals(db, totals)

@@ -18,7 +18,7 @@ from node.peers.breaker import Breakers
 from node.peers.peers import Peers
 from node.protocol.model.ids import RepoId, TxnId
 from node.replica.host import ReplicaHost
-from node.replica.registry import Registry
+from node.replica.replicas import Replicas
 from node.runtime import Runtime
 from node.storage.git.receive.index_pack import IndexPack
 from node.storage.git.store import DiskObjects
@@ -31,8 +31,8 @@ T = TypeVar("T")
 # ---------------------------------------------------------------- a node
 
 
-def registry(runtime: Runtime) -> Registry:
-    return runtime.replication.registry
+def replicas(runtime: Runtime) -> Replicas:
+    return runtime.replication.replicas
 
 
 def packing(runtime: Runtime) -> PackScheduler:
@@ -50,7 +50,7 @@ def sweeping(runtime: Runtime) -> GarbageCollector:
 
 def loaded(runtime: Runtime) -> Sized:
     """The replicas that are in memory."""
-    return runtime.replication.registry._replicas
+    return runtime.replication.replicas._replicas
 
 
 def peers(runtime: Runtime) -> Peers:

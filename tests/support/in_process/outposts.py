@@ -16,7 +16,7 @@ from node.service.cluster.nodes import NodeUpdate, PlacementUpdate
 from tests.support.asgi import ask
 from tests.support.cluster.harness import git
 from tests.support.in_process.forwarding import forwarding_site
-from tests.support.in_process.insides import registry
+from tests.support.in_process.insides import replicas
 from tests.support.in_process.moves import node_ids
 from tests.support.in_process.runtime import OPERATOR, A
 from tests.support.waiting import until
@@ -87,7 +87,7 @@ class OutpostRegions:
         """Returns the applied register. Reads it from a voter if ``region`` is the home region, or else from the outpost."""
         key = WEB if region == "us" else self.outpost(region).id
         node = self.cluster[A].runtime.cluster.catalog.wanted(key)[0] if region == "us" else self.leader(region)
-        return registry(self.cluster[node].runtime).peek(key).applied_register
+        return replicas(self.cluster[node].runtime).peek(key).applied_register
 
     def refs(self, region="us"):
         refs = self.register(region).refs

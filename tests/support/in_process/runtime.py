@@ -41,7 +41,7 @@ from node.storage.lfs.bucket import S3Bucket
 from tests.support.fakes.fakes import FakeObjects, FakePeers, FakeTransport, LoopClock, Network, SeededEntropy
 from tests.support.fakes.hooks import KEY, FakeReceiver, FakeReceivers, MemoryMarks
 from tests.support.fakes.journal import MemoryJournal
-from tests.support.in_process.insides import registry
+from tests.support.in_process.insides import replicas
 from tests.support.in_process.stalls import ignore_stalls
 from tests.support.waiting import until
 
@@ -215,7 +215,7 @@ class Box:
         runtime = self.release()
         self._cluster.network.down.add(self.node)
         self.journal.failure = StorageError("killed")
-        for replica in runtime.replication.registry._replicas.values():
+        for replica in runtime.replication.replicas._replicas.values():
             replica._applier._gave_up = True  # otherwise ``stop`` would write pending changes to the repository
         with contextlib.suppress(StorageError):
             await runtime.stop()
@@ -236,7 +236,7 @@ class Box:
         return self.journal.copy(), copy.deepcopy(self.store)
 
     async def replica(self, name: RepositoryName = NAME) -> ReplicaHost:
-        return await registry(self.runtime).get(name.key)
+        return await replicas(self.runtime).get(name.key)
 
 
 class InProcessCluster:

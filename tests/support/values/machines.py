@@ -18,8 +18,8 @@ A, B, C = NodeId("node-1"), NodeId("node-2"), NodeId("node-3")
 VOTERS = VoterSet.of((A, B, C))
 TIMING = Timing()
 CREATION = creation(VOTERS)
-REGISTER = Register(REPOSITORY, VOTERS).applied(CREATION)
-BASE = REGISTER.position
+ACCESS_REPOSITORY = Register(REPOSITORY, VOTERS).applied(CREATION)
+BASE = ACCESS_REPOSITORY.position
 RECORD, _ = CommitOp(REPOSITORY, CREATION).on(AcceptorRecord())
 
 E = TypeVar("E")
@@ -34,7 +34,7 @@ def change(txn: str, base: Position = BASE, branch: str | None = None, *, packed
     packs = (pack(txn),) if packed else ()
     request = Request(TxnId(txn), "alice", A, 0, (update(branch or txn, "-", txn),), packs=packs)
     made = Change(REPOSITORY, base, ChangeKind.UPDATE, (request,))
-    return replace(made, value=REGISTER.value_after(made)) if base == BASE else made
+    return replace(made, value=ACCESS_REPOSITORY.value_after(made)) if base == BASE else made
 
 
 def submitted(

@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.repositories import entry_tag
 from node.command.backup.folder import Backup, Saved, backup_file, file_of, writing
 from node.command.backup.objects import objects_of
@@ -70,16 +70,16 @@ def test_verifying_a_snapshot_does_not_load_the_repository_list_into_memory(monk
     monkeypatch.setattr("node.protocol.model.certificate.Certificate.flaw", lambda *_: None)
     refs = {"refs/tags/ada": Ref("1" * 40)} | {entry_tag(f"acme/{name}"): Ref("2" * 40) for name in "abc"}
     made = snapshot()
-    register = replace(made.register, repository=REGISTER.key, refs=RefTable(refs))
-    change = replace(made.entry.change, repository=REGISTER.key, name=REGISTER.key, value=register.value)
-    certificate = replace(made.entry.certificate, repository=REGISTER.key, position=change.position)
+    register = replace(made.register, repository=ACCESS_REPOSITORY.key, refs=RefTable(refs))
+    change = replace(made.entry.change, repository=ACCESS_REPOSITORY.key, name=ACCESS_REPOSITORY.key, value=register.value)
+    certificate = replace(made.entry.certificate, repository=ACCESS_REPOSITORY.key, position=change.position)
     made = replace(made, register=register, entry=replace(made.entry, change=change, certificate=certificate))
     first, second = (msgspec.json.encode(made.page(number)) for number in range(2))
-    assert list(value_in([first, second], REGISTER.key, SIGNERS).refs) == ["refs/tags/ada"]
-    assert dict(value_in([first, second], REGISTER.key, SIGNERS, with_list=True).refs) == refs
+    assert list(value_in([first, second], ACCESS_REPOSITORY.key, SIGNERS).refs) == ["refs/tags/ada"]
+    assert dict(value_in([first, second], ACCESS_REPOSITORY.key, SIGNERS, with_list=True).refs) == refs
     for lines in ([first], [first, second, second], [first, second.replace(b"acme/c", b"acme/d")]):
         with pytest.raises(HistoryRefused, match="not the value that was committed"):
-            value_in(lines, REGISTER.key, SIGNERS)
+            value_in(lines, ACCESS_REPOSITORY.key, SIGNERS)
 
 
 def test_a_large_backup_uses_separate_table_files_in_format_3(tmp_path, monkeypatch, capsys):
@@ -106,16 +106,16 @@ def test_dataloss_loads_only_the_relevant_entries_of_the_repository_list(monkeyp
     stays = {"same": "1", "moved": "2", "deleted": "3", "accepted": "4", "recent": "5"}
     disks = {"node-2": {**stays, "moved": "6", "new": "7"}, "node-3": {"same": "0"}}
     del disks["node-2"]["deleted"]
-    monkeypatch.setattr(dataloss, "_queried_refs", lambda node, names: [(REGISTER.key, stays)])
-    monkeypatch.setattr(dataloss, "_read_refs", lambda node, names: [(REGISTER.key, disks[node.id])])
+    monkeypatch.setattr(dataloss, "_queried_refs", lambda node, names: [(ACCESS_REPOSITORY.key, stays)])
+    monkeypatch.setattr(dataloss, "_read_refs", lambda node, names: [(ACCESS_REPOSITORY.key, disks[node.id])])
     sources = [Source("node-1", "answers"), Source("node-2", "disk"), Source("node-3", "disk")]
     for source, held in zip(
         sources, (Holding(3, "a"), Holding(4, "b", accepted=(("accepted", "8"),)), Holding(1, "c")), strict=True
     ):
-        source.holds[REGISTER.key] = held
-    dataloss._add_refs([ClusterNode(source.id, 3000, Path("/nowhere")) for source in sources], sources, [REGISTER.key])
-    assert set(sources[0].holds[REGISTER.key].refs) == {"moved", "deleted", "accepted"}
-    found = dataloss._repository(REGISTER.key, sources)
+        source.holds[ACCESS_REPOSITORY.key] = held
+    dataloss._add_refs([ClusterNode(source.id, 3000, Path("/nowhere")) for source in sources], sources, [ACCESS_REPOSITORY.key])
+    assert set(sources[0].holds[ACCESS_REPOSITORY.key].refs) == {"moved", "deleted", "accepted"}
+    found = dataloss._repository(ACCESS_REPOSITORY.key, sources)
     assert [(each["ref"], each["oid"], each["kept"]) for each in (*found["lost"], *found["undecided"])] == [
         ("moved", "6", "2"),
         ("new", "7", None),

@@ -21,7 +21,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 from node.protocol.unset import UNSET
 from tests.support.fakes.journal import MemoryJournal
-from tests.support.in_process.insides import registry
+from tests.support.in_process.insides import replicas
 from tests.support.in_process.moves import Placed
 from tests.support.in_process.runtime import NAME, A, B, InProcessCluster, simulated
 
@@ -229,5 +229,5 @@ async def test_a_restarted_node_loads_only_the_repositories_that_are_behind() ->
                 await cluster.settle(15)
             compared = {summary.repository for call in lacking.call_args_list for summary in call.args[0]}
             assert len(compared - {names[0].key}) == (9 if forgotten else 0)
-            assert [name for name in names if registry(box.runtime).peek(name.key)] == names[:1]
+            assert [name for name in names if replicas(box.runtime).peek(name.key)] == names[:1]
             assert len(await cluster.positions(names[0])) == 1

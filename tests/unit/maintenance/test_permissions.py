@@ -12,7 +12,7 @@ from node.storage.errors import refusal
 from node.storage.journal.journal import SqliteJournal
 from tests.longruns.crash.subject import Subject
 from tests.longruns.crash.values import MAIN, NAME, A, packed
-from tests.support.in_process.insides import registry
+from tests.support.in_process.insides import replicas
 from tests.support.waiting import until
 
 
@@ -59,7 +59,7 @@ async def test_a_folder_that_cannot_be_synced_is_not_a_disk_failure(node, denied
 async def test_a_pack_that_cannot_be_read_is_not_treated_as_damaged(node, denied, tmp_path):
     assert await node.push(MAIN, packed(tmp_path / "packs", "one", size=2000)[0])
     await node.settle()
-    replica = await registry(node.runtime).get(NAME.key)
+    replica = await replicas(node.runtime).get(NAME.key)
     (pack,) = node.store.path(str(NAME)).glob("objects/pack/*.pack")
     pack.touch()
     denied.add(str(pack))

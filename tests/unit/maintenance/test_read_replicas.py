@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from node.access.records import REGISTER, RecordRefused
+from node.access.records import ACCESS_REPOSITORY, RecordRefused
 from node.access.rules import Credential
 from node.catalog.node_edits import NodeChangeRefused
 from node.ports.errors import ReadUnavailable
@@ -26,7 +26,7 @@ OTHER = RepositoryName("alice", "other")
 async def test_each_repository_has_one_non_voting_replica_in_the_other_region():
     async with Regions() as cluster:
         assert cluster.holders() == {*HOME, cluster.replica}
-        assert set(cluster.voters().nodes) == set(cluster.voters(REGISTER).nodes) == HOME
+        assert set(cluster.voters().nodes) == set(cluster.voters(ACCESS_REPOSITORY).nodes) == HOME
         await cluster.create(A, OTHER)
         await cluster.settle(30)  # heartbeats slow down
         await cluster.advance(1, OTHER)
@@ -177,7 +177,7 @@ async def test_the_home_region_can_be_changed_for_a_repository_or_the_whole_clus
         await cluster.wait_for(lambda: len(cluster.holders(OTHER) & HOME) == 1)
         await cluster.place(home="eu")
         await cluster.rebalanced()
-        assert set(cluster.voters().nodes) == set(cluster.voters(REGISTER).nodes) == set(cluster.far)
+        assert set(cluster.voters().nodes) == set(cluster.voters(ACCESS_REPOSITORY).nodes) == set(cluster.far)
         assert len(cluster.holders() & HOME) == 1
         assert await cluster.main(cluster.read_replicas()[0]) == 1
 

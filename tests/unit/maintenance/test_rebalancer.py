@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.peers.catalog import Catalog
 from node.placement.moves.plan import next_step
 from node.placement.moves.rebalancer import AT_ONCE
@@ -59,7 +59,7 @@ async def test_the_copies_of_a_dead_node_are_recreated_automatically():
     async with Placed(6, replace_after_s=8) as cluster:
         names, dead = [NAME, *await filled(cluster, 6)], cluster.first
         await cluster.rebalanced()
-        lost = sum(dead in cluster.voters(name).nodes for name in (*names, REGISTER))
+        lost = sum(dead in cluster.voters(name).nodes for name in (*names, ACCESS_REPOSITORY))
         await cluster[dead].crash()
         earlier = total(cluster, "handovers_total")
         await cluster.settle(5)
@@ -86,7 +86,7 @@ async def test_changing_the_replica_count_affects_repositories_but_not_access_re
         await cluster[A].service.nodes.set_placement("operator", PlacementUpdate(3))
         await cluster.begin_move()
         await cluster.rebalanced()
-        assert cluster.leaver in cluster.holders(REGISTER) - set(cluster.voters(REGISTER).nodes)
+        assert cluster.leaver in cluster.holders(ACCESS_REPOSITORY) - set(cluster.voters(ACCESS_REPOSITORY).nodes)
 
 
 @simulated
@@ -97,7 +97,7 @@ async def test_a_node_receives_at_most_two_copies_at_a_time():
         await filled(cluster, 7, LARGE * 10)
         await cluster.move_back()
         transfers = cluster[cluster.leaver].runtime.activity.transfers
-        await cluster.wait_for(lambda: transfers.incoming.keys() - {REGISTER.key})
+        await cluster.wait_for(lambda: transfers.incoming.keys() - {ACCESS_REPOSITORY.key})
         assert total(cluster, "moves_pending")
         before, at_once = transfers.received_bytes, set()
         for _ in range(15):

@@ -19,7 +19,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.recovery.epochs import MemberState
 from node.service.read.reads import Consistency
-from tests.support.in_process.insides import registry, rows
+from tests.support.in_process.insides import replicas, rows
 from tests.support.in_process.maintenance import FAST, KEY, cluster_with_pushes, look, pushed, scrub
 from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, cluster_with_repository, oid, simulated
 
@@ -141,7 +141,7 @@ async def test_the_scrub_repairs_a_replica_that_failed_during_replay() -> None:
     """The replica was set aside during replay and is not loaded. The scrub must not wait for the replica to apply changes."""
     async with cluster_with_pushes() as cluster:
         runtime, journal = cluster[B].runtime, cluster[B].journal
-        await registry(runtime).leave("a start that replayed nothing of it")
+        await replicas(runtime).leave("a start that replayed nothing of it")
         await journal.flush()
         rows(journal)[KEY].synced = 1
         rows(journal)[KEY].aside = SetAside(Cause.DAMAGED, "replay met a row")
@@ -178,7 +178,7 @@ async def test_an_alarm_raised_late_in_a_repair_is_not_cleared(
         async def flush() -> None:
             """Triggers an alarm at the last moment before the replica would be readmitted."""
             await plain()
-            if rows(journal)[KEY].aside and cluster[B].up and (replica := registry(cluster[B].runtime).peek(KEY)):
+            if rows(journal)[KEY].aside and cluster[B].up and (replica := replicas(cluster[B].runtime).peek(KEY)):
                 replica.alarm("version 2 has two digests", set_aside=True)
 
         monkeypatch.setattr(journal, "flush", flush)

@@ -15,7 +15,7 @@ from node.protocol.model.ids import ZERO_OID, RefName, RepoId, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
-from tests.support.in_process.insides import registry
+from tests.support.in_process.insides import replicas
 from tests.support.in_process.runtime import NAME, A, B, cluster_with_repository, oid, simulated
 from tests.support.waiting import until
 
@@ -156,7 +156,7 @@ async def test_a_replica_is_reloaded_if_a_rejoin_happens_while_it_is_loading() -
         await box.start()
         await cluster.settle(2)
         runtime, load, slow, read = box.runtime, box.journal.load, [True], asyncio.Event()
-        await registry(runtime).leave("a test says so")
+        await replicas(runtime).leave("a test says so")
 
         async def loaded(repository: RepoId, members: VoterSet) -> Loaded:
             old = await load(repository, members)
@@ -166,7 +166,7 @@ async def test_a_replica_is_reloaded_if_a_rejoin_happens_while_it_is_loading() -
             return old
 
         box.journal.load = loaded  # type: ignore[method-assign]
-        getting = asyncio.create_task(registry(runtime).get(NAME.key))
+        getting = asyncio.create_task(replicas(runtime).get(NAME.key))
         await cluster.settle(0.1)
         assert not slow
         runtime.membership.lose("a test says so")

@@ -6,7 +6,7 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.node_edits import NodeChangeRefused
 from node.catalog.recovery_edits import may_succeed, successor_id
 from node.command.doctor import recovery as doctor_recovery
@@ -14,7 +14,7 @@ from node.ports.errors import RepositoryAbsent
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.recovery import successor, survey
 from node.recovery.reports import RecoveryRefused
-from tests.support.in_process.insides import registry
+from tests.support.in_process.insides import replicas
 from tests.support.in_process.moves import node_ids
 from tests.support.in_process.names import Client, committed, parse
 from tests.support.in_process.runtime import OPERATOR, A, B, C, InProcessCluster, simulated
@@ -73,7 +73,7 @@ async def test_a_trashed_repository_can_be_recovered_even_if_its_name_was_reused
         namesake = client.lists.id_of(key)
         await cluster.settle(1)
         assert await stranded(cluster) == []
-        assert {each.id for each in await stranded(cluster, voter=A)} == {key, namesake, REGISTER.key}
+        assert {each.id for each in await stranded(cluster, voter=A)} == {key, namesake, ACCESS_REPOSITORY.key}
         await lose(cluster, A, B)
         await cluster.settle(10)
 
@@ -198,7 +198,7 @@ async def test_access_records_that_have_lost_their_majority_are_listed_as_strand
         for node in (A, B, E):
             await cluster[node].crash()
         await cluster.settle(3)
-        assert {each.id: bool(each.commands) for each in await stranded(cluster)} == {key: True, REGISTER.key: False}
+        assert {each.id: bool(each.commands) for each in await stranded(cluster)} == {key: True, ACCESS_REPOSITORY.key: False}
 
 
 @simulated
@@ -220,7 +220,7 @@ async def test_a_set_aside_copy_is_reported_and_does_not_block_recovery():
     async with stored_on_abc() as (cluster, _, key):
         await lose(cluster, A, B)
         await cluster[C].journal.set_aside(key, SetAside(Cause.HISTORY, "two values"))
-        await registry(cluster[C].runtime).reload(key, "set aside")
+        await replicas(cluster[C].runtime).reload(key, "set aside")
         report = (await recover_all_and_remove(cluster, A, B))[key]
         assert (report.new_id, report.unusable_copies) == (None, (C,))
 

@@ -31,7 +31,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.recovery.epochs import MemberState
 from node.service.read.reads import Consistency
 from tests.support.fakes.journal import MemoryJournal
-from tests.support.in_process.insides import peers, registry
+from tests.support.in_process.insides import peers, replicas
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, simulated
 from tests.support.waiting import until
 
@@ -417,7 +417,7 @@ def test_a_bug_in_any_step_restarts_the_rejoin(broken: str, monkeypatch: pytest.
                 return call
 
             holder, name = {
-                "replay_once": (registry(runtime), "replay_once"),
+                "replay_once": (replicas(runtime), "replay_once"),
                 "restore": (Restoring, "restore"),
             }.get(broken, (cluster[B].journal.epochs, broken))
             monkeypatch.setattr(holder, name, failing(getattr(holder, name)))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.ports.errors import ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from tests.support.in_process.names import Client, committed
@@ -69,7 +69,7 @@ async def test_pushes_continue_after_the_repository_list_loses_a_rename():
         committed(await Client(cluster).create("acme/web"))
         await cluster.settle(2)
         cluster.network.rule = lambda sender, to, message: (
-            None if A in (sender, to) and REGISTER.key in repr(message) else 0.001
+            None if A in (sender, to) and ACCESS_REPOSITORY.key in repr(message) else 0.001
         )
         renamed = committed(await Client(cluster, C).rename("acme/web", "acme/shop"))
         await cluster.settle(2)

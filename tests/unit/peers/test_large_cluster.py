@@ -4,7 +4,7 @@ import asyncio
 from collections import Counter
 from dataclasses import replace
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.peers.heartbeats import IDLE_BEATS, IDLE_SLOWER, NEIGHBORS
 from node.peers.ping_limiter import PingLimiter
 from node.protocol.consensus.outcome import OutcomeKind
@@ -202,7 +202,7 @@ async def test_a_relayed_confirmation_of_access_rights_keeps_its_age():
         await cluster[source].service.nodes.update("operator", source, NodeUpdate(weight=1.001))
         await cluster[source].service.access.refresh()
         confirmed, _ = cluster[source].service.access.confirmation
-        assert confirmed > (await cluster[last].replica(REGISTER)).applied
+        assert confirmed > (await cluster[last].replica(ACCESS_REPOSITORY)).applied
         await cluster.settle(IDLE_SLOWER * BEAT_S)
         assert access.age_s >= now() - began_at - 0.001, "a node that lacks the confirmed version takes over nothing"
 

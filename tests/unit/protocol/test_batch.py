@@ -12,7 +12,7 @@ from node.protocol.model.change import REQUESTS_PER_CHANGE_MAX, Change, ChangeKi
 from node.protocol.model.ids import NodeId, RefName, TxnId
 from node.protocol.model.register import Register
 from tests.simulation.scenarios.values import REPOSITORY, oid, update
-from tests.support.values.machines import REGISTER, VOTERS, submitted
+from tests.support.values.machines import ACCESS_REPOSITORY, VOTERS, submitted
 
 
 def pending(txn: str, branch: str, old: str = "-", **more: bool) -> Pending:
@@ -31,15 +31,16 @@ def whole(kind: ChangeKind, txn: str) -> Pending:
 
 
 def test_requests_are_combined_in_order() -> None:
-    batch = form(REGISTER, [pending("t1", "a"), pending("t2", "b")])
+    batch = form(ACCESS_REPOSITORY, [pending("t1", "a"), pending("t2", "b")])
     assert batch.change is not None
     assert batch.change.txns == ("t1", "t2")
-    assert REGISTER.refuses(batch.change) is None
+    assert ACCESS_REPOSITORY.refuses(batch.change) is None
 
 
 def test_a_rejected_request_does_not_affect_the_others() -> None:
     batch = form(
-        REGISTER, [pending("t1", "a"), pending("t2", "a"), pending("t3", "a/b"), pending("t4", "b", "x"), pending("t5", "c")]
+        ACCESS_REPOSITORY,
+        [pending("t1", "a"), pending("t2", "a"), pending("t3", "a/b"), pending("t4", "b", "x"), pending("t5", "c")],
     )
     assert batch.change is not None
     assert batch.change.txns == ("t1", "t5")
@@ -47,27 +48,29 @@ def test_a_rejected_request_does_not_affect_the_others() -> None:
 
 
 def test_a_non_atomic_push_applies_its_valid_refs_and_rejects_the_others() -> None:
-    batch = form(REGISTER, [push("t1", update("a", "-", "x"), update("b", "z", "y"))])
+    batch = form(ACCESS_REPOSITORY, [push("t1", update("a", "-", "x"), update("b", "z", "y"))])
     assert batch.change is not None
     assert [u.ref for u in batch.change.requests[0].updates] == ["refs/heads/a"]
     assert batch.included[0].rejections[0][0] == "refs/heads/b"
 
 
 def test_an_atomic_push_is_all_or_nothing() -> None:
-    batch = form(REGISTER, [push("t1", update("a", "-", "x"), update("b", "z", "y"), atomic=True)])
+    batch = form(ACCESS_REPOSITORY, [push("t1", update("a", "-", "x"), update("b", "z", "y"), atomic=True)])
     assert batch.change is None
     assert batch.rejected[0][1] == "reference does not exist"
 
 
 def test_deletions_are_applied_first_to_avoid_directory_file_conflicts() -> None:
-    here = REGISTER.applied(form(REGISTER, [push("t0", update("main", "-", "m"), update("a/b", "-", "x"))]).change or _never())
+    here = ACCESS_REPOSITORY.applied(
+        form(ACCESS_REPOSITORY, [push("t0", update("main", "-", "m"), update("a/b", "-", "x"))]).change or _never()
+    )
     batch = form(here, [push("t1", update("a", "-", "y"), update("a/b", "x", "-"))])
     assert batch.change is not None
     assert here.refuses(batch.change) is None
 
 
 def test_a_push_that_updates_the_same_ref_twice_is_refused() -> None:
-    batch = form(REGISTER, [push("t1", update("a", "-", "x"), update("a", "x", "y"))])
+    batch = form(ACCESS_REPOSITORY, [push("t1", update("a", "-", "x"), update("a", "x", "y"))])
     assert batch.included[0].rejections == ((RefName("refs/heads/a"), "multiple updates for one ref"),)
 
 
@@ -77,7 +80,7 @@ def test_creations_and_deletions_are_never_batched() -> None:
     assert batch.change is not None
     assert (batch.change.kind, batch.change.txns, batch.change.voters) == (ChangeKind.CREATE, ("t1",), VOTERS)
     assert [one.txn for one in batch.left] == ["t2"]
-    batch = form(REGISTER, [pending("t1", "a"), whole(ChangeKind.DELETE, "t2"), pending("t3", "b")])
+    batch = form(ACCESS_REPOSITORY, [pending("t1", "a"), whole(ChangeKind.DELETE, "t2"), pending("t3", "b")])
     assert batch.change is not None
     assert batch.change.txns == ("t1",)
     assert [one.txn for one in batch.left] == ["t2", "t3"]
@@ -88,45 +91,46 @@ def test_a_request_is_rejected_if_the_repository_is_unexpectedly_missing_or_pres
     assert [reason for _, reason in form(absent, [pending("t1", "a"), whole(ChangeKind.DELETE, "t2")]).rejected] == [
         "repository does not exist"
     ] * 2
-    assert form(REGISTER, [whole(ChangeKind.CREATE, "t1")]).rejected[0][1] == "alice/project exists"
+    assert form(ACCESS_REPOSITORY, [whole(ChangeKind.CREATE, "t1")]).rejected[0][1] == "alice/project exists"
 
 
 def test_requests_are_proposed_one_at_a_time_after_a_rejecting_vote() -> None:
     again = [one.again(alone=True) for one in (pending("t1", "a"), pending("t2", "b"))]
-    batch = form(REGISTER, again)
+    batch = form(ACCESS_REPOSITORY, again)
     assert batch.change is not None
     assert batch.change.txns == ("t1.2",)
     assert [one.txn for one in batch.left] == ["t2.2"]
 
 
 def test_the_size_of_a_change_is_limited() -> None:
-    batch = form(REGISTER, [pending(f"t{n}", f"b{n}") for n in range(REQUESTS_PER_CHANGE_MAX + 3)])
+    batch = form(ACCESS_REPOSITORY, [pending(f"t{n}", f"b{n}") for n in range(REQUESTS_PER_CHANGE_MAX + 3)])
     assert (len(batch.included), len(batch.left)) == (REQUESTS_PER_CHANGE_MAX, 3)
     heavy = [pending(f"t{n}", f"b{n}") for n in range(3)]
     for one in heavy:
         one.submitted = replace(one.submitted, inline_bytes=INLINE_TOTAL_BYTES_MAX // 2)
-    assert (len(form(REGISTER, heavy).included), len(form(REGISTER, heavy).left)) == (2, 1)
-    assert len(form(REGISTER, [pending(f"t{n}", "x" * 900 + str(n)) for n in range(9)]).included) == 9
+    assert (len(form(ACCESS_REPOSITORY, heavy).included), len(form(ACCESS_REPOSITORY, heavy).left)) == (2, 1)
+    assert len(form(ACCESS_REPOSITORY, [pending(f"t{n}", "x" * 900 + str(n)) for n in range(9)]).included) == 9
 
 
 def test_the_first_push_moves_head_to_the_pushed_branch() -> None:
-    batch = form(REGISTER, [pending("t1", "master")])
+    batch = form(ACCESS_REPOSITORY, [pending("t1", "master")])
     assert batch.change is not None
-    assert REGISTER.applied(batch.change).head == "refs/heads/master"
+    assert ACCESS_REPOSITORY.applied(batch.change).head == "refs/heads/master"
 
 
 def test_the_old_default_branch_can_be_deleted_after_the_default_is_changed() -> None:
     batch = form(
-        REGISTER, [pending("t1", "main"), pending("t2", "b"), push("t3", head="b"), push("t4", update("main", "t1", "-"))]
+        ACCESS_REPOSITORY,
+        [pending("t1", "main"), pending("t2", "b"), push("t3", head="b"), push("t4", update("main", "t1", "-"))],
     )
     assert batch.change is not None
     assert batch.change.txns == ("t1", "t2", "t3", "t4")
-    after = REGISTER.applied(batch.change)
+    after = ACCESS_REPOSITORY.applied(batch.change)
     assert (after.head, list(after.refs)) == ("refs/heads/b", ["refs/heads/b"])
 
 
 def test_the_default_branch_moves_only_to_an_existing_branch() -> None:
-    here = REGISTER.applied(form(REGISTER, [pending("t1", "main")]).change or _never())
+    here = ACCESS_REPOSITORY.applied(form(ACCESS_REPOSITORY, [pending("t1", "main")]).change or _never())
     batch = form(here, [push("t2", head="b"), push("t3", update("c", "-", "x"), head="b")])
     assert [reason for _, reason in batch.rejected] == ["refs/heads/b is not a branch here: push it first"]
     assert [one.rejections for one in batch.included] == [
@@ -148,9 +152,9 @@ pushes = st.lists(st.tuples(st.lists(updates, max_size=3), st.booleans(), heads)
 @given(pushes)
 def test_a_batch_has_the_same_effect_as_its_requests_in_sequence(many: list[tuple[list[RefUpdate], bool, str]]) -> None:
     waiting = [push(f"t{n}", *each, atomic=atomic, head=head) for n, (each, atomic, head) in enumerate(many)]
-    together = form(REGISTER, waiting)
+    together = form(ACCESS_REPOSITORY, waiting)
     assert len(together.included) + len(together.rejected) == len(waiting)
-    one_by_one, taken = REGISTER, []
+    one_by_one, taken = ACCESS_REPOSITORY, []
     for n, (each, atomic, head) in enumerate(many):
         alone = form(one_by_one, [push(f"t{n}", *each, atomic=atomic, head=head)])
         if alone.change is not None:
@@ -159,8 +163,8 @@ def test_a_batch_has_the_same_effect_as_its_requests_in_sequence(many: list[tupl
             taken.append(f"t{n}")
     assert [one.txn for one in together.included] == taken
     if together.change is not None:
-        assert REGISTER.refuses(together.change) is None
-        after = REGISTER.applied(together.change)
+        assert ACCESS_REPOSITORY.refuses(together.change) is None
+        after = ACCESS_REPOSITORY.applied(together.change)
         assert (after.refs, after.head) == (one_by_one.refs, one_by_one.head)
 
 

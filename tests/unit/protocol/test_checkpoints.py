@@ -15,13 +15,13 @@ from node.protocol.model.register import Register
 from node.protocol.replica import Replica, machines
 from tests.simulation.scenarios.values import oid, pack
 from tests.support.machine_harness import prepare, replies, voter_harness
-from tests.support.values.machines import RECORD, REGISTER, TIMING, A, B, change, only
+from tests.support.values.machines import ACCESS_REPOSITORY, RECORD, TIMING, A, B, change, only
 
-WRONG = replace(REGISTER, refs=REGISTER.refs.changed({RefName("refs/heads/ghost"): Ref(oid("g"))}))
+WRONG = replace(ACCESS_REPOSITORY, refs=ACCESS_REPOSITORY.refs.changed({RefName("refs/heads/ghost"): Ref(oid("g"))}))
 
 
 def pushed(*names: str) -> Register:
-    register = REGISTER
+    register = ACCESS_REPOSITORY
     for name in names:
         register = register.applied(change(name, register.position, packed=True))
     return register
@@ -50,7 +50,9 @@ def test_k1_a_pack_that_is_not_listed_cannot_be_replaced() -> None:
 
 def test_k1_a_push_cannot_replace_packs() -> None:
     with pytest.raises(ValueError, match="must replace packs, and no other change may"):
-        Change(REGISTER.repository, REGISTER.position, ChangeKind.UPDATE, (joining("j", "a").submitted.request,))
+        Change(
+            ACCESS_REPOSITORY.repository, ACCESS_REPOSITORY.position, ChangeKind.UPDATE, (joining("j", "a").submitted.request,)
+        )
 
 
 def test_k6_a_voter_rejects_a_change_with_a_mismatched_state_checksum() -> None:
@@ -61,7 +63,7 @@ def test_k6_a_voter_rejects_a_change_with_a_mismatched_state_checksum() -> None:
     assert [alarm.set_aside for alarm in only(Alarm, effects)] == [False], "the coordinator may be the one that is wrong"
 
 
-@pytest.mark.parametrize(("register", "alarms"), [(REGISTER, 0), (WRONG, 1)])
+@pytest.mark.parametrize(("register", "alarms"), [(ACCESS_REPOSITORY, 0), (WRONG, 1)])
 def test_k6_a_replica_is_set_aside_if_its_checksum_differs_from_the_decided_checksum(register: Register, alarms: int) -> None:
     replica = Replica(*machines(B, RECORD, register, TIMING, now=0.0), register)
     assert len(only(KeepAside, replica.handle(Decided(change("t1"), None), 0.0))) == alarms

@@ -13,7 +13,7 @@ from node.protocol.effects import Answer
 from node.protocol.events import Committed
 from node.protocol.model.change import Change
 from tests.support.machine_harness import vote
-from tests.support.values.machines import BASE, REGISTER, TIMING, VOTERS, A, B, C, ballot, change, submitted
+from tests.support.values.machines import ACCESS_REPOSITORY, BASE, TIMING, VOTERS, A, B, C, ballot, change, submitted
 
 DEADLINE = TIMING.prepare_s
 
@@ -35,7 +35,7 @@ def add(clients: Clients, *txns: str, deadline_at: float = DEADLINE) -> None:
 
 def propose(clients: Clients, now: float = 0.0) -> Proposal:
     """Forms the next change and marks it as accepted by this node."""
-    batch, answers = clients.next_batch(REGISTER, now)
+    batch, answers = clients.next_batch(ACCESS_REPOSITORY, now)
     assert not answers
     assert batch.change is not None
     proposal = Proposal(ProposalKind.NEW, ballot(1), BASE, batch.change, 2, DEADLINE, 1.0, batch.change.position)
@@ -45,7 +45,7 @@ def propose(clients: Clients, now: float = 0.0) -> Proposal:
 
 
 def committed(change: Change) -> Committed:
-    return Committed(change, REGISTER.applied(change), None)
+    return Committed(change, ACCESS_REPOSITORY.applied(change), None)
 
 
 def txns(proposal: Proposal) -> tuple[str, ...]:
@@ -65,7 +65,7 @@ class TestQueue:
     def test_a_request_too_close_to_its_deadline_is_not_proposed(self, clients: Clients) -> None:
         add(clients, "late", deadline_at=0.1)
         add(clients, "t1")
-        batch, answers = clients.next_batch(REGISTER, 0.0)
+        batch, answers = clients.next_batch(ACCESS_REPOSITORY, 0.0)
         assert ([pending.txn for pending in batch.included], told(answers)) == (["t1"], [("late", OutcomeKind.ABORTED)])
 
     def test_an_unsent_request_is_refused_at_its_deadline(self, clients: Clients) -> None:

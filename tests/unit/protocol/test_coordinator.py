@@ -17,7 +17,7 @@ from node.protocol.model.quorum import VoterSet
 from tests.simulation.scenarios.values import REPOSITORY
 from tests.support.machine_harness import Harness, coordinator_harness, promise, refused, sent, state, vote, wake_times
 from tests.support.machine_harness import made as change
-from tests.support.values.machines import BASE, RECORD, REGISTER, TIMING, A, B, C, ballot, only, submitted
+from tests.support.values.machines import ACCESS_REPOSITORY, BASE, RECORD, TIMING, A, B, C, ballot, only, submitted
 
 DEADLINE = TIMING.prepare_s
 
@@ -134,7 +134,7 @@ class TestOwning:
 
     def test_c2_two_promises_from_five_voters_do_not_win_the_round(self) -> None:
         five = VoterSet.of(NodeId(f"node-{n}") for n in range(1, 6))
-        harness = Harness(Coordinator(A, RECORD, replace(REGISTER, voters=five), TIMING), RECORD)
+        harness = Harness(Coordinator(A, RECORD, replace(ACCESS_REPOSITORY, voters=five), TIMING), RECORD)
         harness.feed(submitted("t1"))
         harness.receive(replace(promise(), voters=five.digest))
         harness.receive(replace(promise(), voters=five.digest))
@@ -352,7 +352,7 @@ class TestAbort:
 
     def test_c5_with_two_voters_either_voter_can_abort_a_change_alone(self) -> None:
         two = VoterSet.of([A, B])
-        harness = Harness(Coordinator(A, RECORD, replace(REGISTER, voters=two), TIMING), RECORD)
+        harness = Harness(Coordinator(A, RECORD, replace(ACCESS_REPOSITORY, voters=two), TIMING), RECORD)
         harness.feed(submitted("t1"))
         harness.receive(replace(promise(), voters=two.digest))
         assert told(harness.tick(DEADLINE)) == [("t1", OutcomeKind.ABORTED)]

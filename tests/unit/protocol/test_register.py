@@ -12,17 +12,17 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import Ref
 from node.protocol.model.register import DEFAULT_HEAD, Register, preferred
 from tests.simulation.scenarios.values import REPOSITORY, oid, update
-from tests.support.values.machines import REGISTER, VOTERS, A, B, C, change
+from tests.support.values.machines import ACCESS_REPOSITORY, VOTERS, A, B, C, change
 
-DELETION = Change(REPOSITORY, REGISTER.position, ChangeKind.DELETE, (Request(TxnId("d"), "alice", A, 0),))
+DELETION = Change(REPOSITORY, ACCESS_REPOSITORY.position, ChangeKind.DELETE, (Request(TxnId("d"), "alice", A, 0),))
 
 
-def pushed(*updates: RefUpdate, register: Register = REGISTER, head: str | None = None) -> Change:
+def pushed(*updates: RefUpdate, register: Register = ACCESS_REPOSITORY, head: str | None = None) -> Change:
     request = Request(TxnId("t"), "alice", A, 0, updates, RefName(head) if head else None)
     return Change(REPOSITORY, register.position, ChangeKind.UPDATE, (request,))
 
 
-FULL = REGISTER.applied(pushed(update("main", "-", "a"), update("topic/one", "-", "b")))
+FULL = ACCESS_REPOSITORY.applied(pushed(update("main", "-", "a"), update("topic/one", "-", "b")))
 
 
 @pytest.mark.parametrize(
@@ -63,7 +63,7 @@ def test_a_change_applies_only_to_its_base() -> None:
 
 
 def test_a_deletion_adds_a_version_and_preserves_the_voters() -> None:
-    gone = REGISTER.applied(DELETION)
+    gone = ACCESS_REPOSITORY.applied(DELETION)
     assert (gone.exists, gone.position.version, gone.deleted_at_version, gone.voters) == (False, 2, 2, VOTERS)
     assert gone.refuses(pushed(update("main", "-", "a"), register=gone)) == "repository does not exist"
     again = Change(REPOSITORY, gone.position, ChangeKind.CREATE, (Request(TxnId("c"), "alice", A, 0),), str(REPOSITORY), VOTERS)
@@ -74,14 +74,19 @@ def test_a_deletion_adds_a_version_and_preserves_the_voters() -> None:
 
 def test_an_existing_repository_is_not_created_again() -> None:
     again = Change(
-        REPOSITORY, REGISTER.position, ChangeKind.CREATE, (Request(TxnId("c"), "alice", A, 0),), str(REPOSITORY), VOTERS
+        REPOSITORY,
+        ACCESS_REPOSITORY.position,
+        ChangeKind.CREATE,
+        (Request(TxnId("c"), "alice", A, 0),),
+        str(REPOSITORY),
+        VOTERS,
     )
-    assert REGISTER.refuses(again) == "alice/project exists"
+    assert ACCESS_REPOSITORY.refuses(again) == "alice/project exists"
 
 
 def test_a_request_can_move_head() -> None:
-    assert REGISTER.head == DEFAULT_HEAD
-    after = REGISTER.applied(pushed(update("master", "-", "a"), head="refs/heads/master"))
+    assert ACCESS_REPOSITORY.head == DEFAULT_HEAD
+    after = ACCESS_REPOSITORY.applied(pushed(update("master", "-", "a"), head="refs/heads/master"))
     assert after.head == "refs/heads/master"
     assert after.refs[RefName("refs/heads/master")] == Ref(oid("a"))
 

@@ -9,7 +9,7 @@ from node.protocol.events import Committed, Decided, Event, ObjectsStaged, Recei
 from node.protocol.messages import Claim, Refused
 from node.protocol.model.ids import NO_BALLOT
 from node.protocol.replica import Replica
-from tests.support.values.machines import REGISTER, REPOSITORY, VOTERS, B, ballot, change, submitted
+from tests.support.values.machines import ACCESS_REPOSITORY, REPOSITORY, VOTERS, B, ballot, change, submitted
 
 REQUEST = Requested(1, B, Claim(REPOSITORY, VOTERS.digest, ballot(1, B, 0), 2.0))
 DIGEST = change("t1").position.digest
@@ -36,7 +36,7 @@ class Harness:
     def __init__(self) -> None:
         self.received: list[tuple[str, str]] = []
         self.voter, self.coordinator = FakeMachine("voter", self.received), FakeMachine("coordinator", self.received)
-        self.replica = Replica(self.voter, self.coordinator, REGISTER)
+        self.replica = Replica(self.voter, self.coordinator, ACCESS_REPOSITORY)
         self.feed(Tick())
 
     def feed(self, event: Event, now: float = 0.0) -> list[Effect]:
@@ -66,7 +66,7 @@ def test_the_voter_and_the_coordinator_receive_a_commit_before_the_write_result(
     harness.voter.effects_for[Committed] = [Note("first")]
     effects = harness.feed(Written(CommitOp(REPOSITORY, one), WriteVerdict.DONE, AcceptorRecord()))
     assert harness.received == [(half, event) for event in ("Committed", "Written") for half in ("voter", "coordinator")]
-    assert harness.replica.register == REGISTER.applied(one)
+    assert harness.replica.register == ACCESS_REPOSITORY.applied(one)
     assert effects == [Apply(one, harness.replica.register, None), Note("first")]
 
 
@@ -75,7 +75,7 @@ def test_j1_a_decided_change_is_applied_as_soon_as_its_journal_write_is_queued()
     harness.voter.effects_for[Requested] = [Decided(one, None)]
     harness.coordinator.effects_for[Committed] = [Note("stands on it")]
     effects = harness.feed(REQUEST)
-    assert harness.replica.register == REGISTER.applied(one)
+    assert harness.replica.register == ACCESS_REPOSITORY.applied(one)
     queued = WriteLater(CommitOp(REPOSITORY, one), None)
     assert effects == [queued, Apply(one, harness.replica.register, None), Note("stands on it")]
 

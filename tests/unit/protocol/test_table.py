@@ -13,7 +13,7 @@ from node.protocol.model.ids import RefName
 from node.protocol.model.refs import Ref, RefTable
 from node.protocol.model.table import SMALL_MAX
 from tests.simulation.scenarios.values import oid
-from tests.support.values.machines import REGISTER, submitted
+from tests.support.values.machines import ACCESS_REPOSITORY, submitted
 
 
 def name(number: int) -> RefName:
@@ -51,8 +51,8 @@ def test_the_checksum_covers_the_name_the_value_and_the_peeled_value() -> None:
 
 def test_the_cost_of_adding_a_branch_does_not_grow_with_the_number_of_refs() -> None:
     def calls(refs: int) -> int:
-        main = {REGISTER.head: Ref(oid("a"))}
-        register = replace(REGISTER, refs=RefTable(main | {name(number): Ref(oid("a")) for number in range(refs)}))
+        main = {ACCESS_REPOSITORY.head: Ref(oid("a"))}
+        register = replace(ACCESS_REPOSITORY, refs=RefTable(main | {name(number): Ref(oid("a")) for number in range(refs)}))
         with cProfile.Profile() as profile:
             change = form(register, [Pending.of(submitted("t1", branch="3/new/one"))]).change
             assert change is not None

@@ -15,7 +15,7 @@ from node.protocol.model.ids import Digest, Position
 from node.protocol.model.quorum import VoterSet
 from tests.simulation.scenarios.values import REPOSITORY
 from tests.support.machine_harness import Harness, abort, claim, commit, prepare, replies, voter_harness, wake_times
-from tests.support.values.machines import BASE, RECORD, REGISTER, TIMING, A, B, C, ballot, change, only
+from tests.support.values.machines import ACCESS_REPOSITORY, BASE, RECORD, TIMING, A, B, C, ballot, change, only
 
 ONE = change("t1")
 TWO = change("t2", ONE.position)
@@ -381,4 +381,4 @@ def test_a_base_with_a_different_digest_at_the_local_version_raises_an_alarm() -
 
 
 def test_repr_shows_live_state() -> None:
-    assert "in doubt" in repr(Voter(B, 1, in_doubt(), REGISTER, TIMING, now=0.0))
+    assert "in doubt" in repr(Voter(B, 1, in_doubt(), ACCESS_REPOSITORY, TIMING, now=0.0))

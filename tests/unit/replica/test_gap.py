@@ -15,7 +15,7 @@ from node.protocol.model.change import Change, Needs
 from node.protocol.model.register import Register
 from node.protocol.recovery.epochs import MemberState
 from node.service.read.reads import Consistency
-from tests.support.in_process.insides import registry, repair, rows
+from tests.support.in_process.insides import repair, replicas, rows
 from tests.support.in_process.maintenance import FAST, KEY
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, simulated
 
@@ -279,7 +279,7 @@ async def test_a_change_committed_during_a_repair_is_not_assumed_to_be_applied()
 async def test_a_replica_stays_set_aside_despite_a_concurrent_load() -> None:
     async with cluster_with_repository(settle_s=3, **FAST) as cluster:
         box = cluster[B]
-        await registry(box.runtime).leave("a test")
+        await replicas(box.runtime).leave("a test")
         stop = box.journal.set_aside
 
         async def stopped(*arguments: str) -> None:

@@ -13,7 +13,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from node.access import operators
-from node.access.records import REGISTER, RecordRefused, User
+from node.access.records import ACCESS_REPOSITORY, RecordRefused, User
 from node.access.rules import CLUSTER, Credential, Right, Ruling
 from node.config import Issuer
 from node.ports.errors import AccessRefused, Busy, DiskFull, PackRefused, ReadUnavailable, RepositoryAbsent
@@ -149,7 +149,7 @@ async def test_a_user_can_be_disabled_with_two_disks_full_and_one_node_dead() ->
         cluster[A].store.free = cluster[B].store.free = 1024
         await edit(cluster, {"ada": {"disabled": True}})
         assert await answer(cluster, B, "ada-read") is Ruling.UNIDENTIFIED
-        register = await cluster[A].service.reads.read(REGISTER, Consistency.LINEARIZABLE)
+        register = await cluster[A].service.reads.read(ACCESS_REPOSITORY, Consistency.LINEARIZABLE)
         assert register.voters == VoterSet.of((A, B, C))
 
 
@@ -369,7 +369,7 @@ async def test_a_node_keeps_running_if_its_access_records_are_set_aside() -> Non
     async with closed() as cluster:
         await edit(cluster, ADA)
         with capture_logs() as logs:
-            (await cluster[A].replica(REGISTER)).alarm("it is wrong", set_aside=True)
+            (await cluster[A].replica(ACCESS_REPOSITORY)).alarm("it is wrong", set_aside=True)
             await asyncio.sleep(60)
         assert await answer(cluster, A, "ada-read") is Ruling.UNKNOWN
         assert await answer(cluster, B, "ada-read") is Ruling.ALLOWED
@@ -432,7 +432,7 @@ async def test_a_deletion_commits_even_if_the_access_record_cannot_be_removed() 
         await make(cluster, "ada/web", "ada-all")
         await edit(cluster, {"ada/web": {"public": True}})
         with capture_logs() as logs:
-            (await cluster[A].replica(REGISTER)).alarm("it is wrong", set_aside=True)
+            (await cluster[A].replica(ACCESS_REPOSITORY)).alarm("it is wrong", set_aside=True)
             outcome = await cluster[A].service.names.delete(named("ada/web"), by=OPERATOR, key=None)
         assert outcome.kind is OutcomeKind.COMMITTED
         assert "access record not removed" in [line["event"] for line in logs]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
 from node.catalog.node_edits import NodeChangeRefused
 from node.catalog.nodes import CONTINUE_ADVICE
@@ -33,7 +33,7 @@ async def test_every_node_lists_every_repository_even_when_its_voters_are_down(m
         for box in cluster.boxes.values():
             pages = [await box.service.directory.repositories(after, size) for after, size in (("", 5), ("ada/r4", 4))]
             assert [(each.name, each.position.version) for page in pages for each in page] == [(str(name), 1) for name in names]
-            latest = [each.name async for each in box.service.contents.latest() if each.repository != REGISTER.key]
+            latest = [each.name async for each in box.service.contents.latest() if each.repository != ACCESS_REPOSITORY.key]
             assert latest == [str(name) for name in reversed(names)]
 
         for voter in await voters_of(cluster, names[0]):
@@ -54,7 +54,7 @@ async def test_a_node_is_ready_for_writes_only_if_the_access_records_have_a_quor
         for number in range(8):
             await cluster[A].service.names.create(RepositoryName("ada", f"r{number}"), by=operator, head=None, key=None)
         await cluster.rebalanced()
-        voters = await voters_of(cluster, REGISTER)
+        voters = await voters_of(cluster, ACCESS_REPOSITORY)
         writer, listener = (cluster[node] for node in SEVEN if node not in voters)
         assert (await writer.service.edits.edit(operator, {"bob": {"kind": "user"}})).kind is OutcomeKind.COMMITTED
         await cluster.settle(0.1)  # shorter than the lag detector's delay

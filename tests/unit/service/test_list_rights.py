@@ -3,7 +3,7 @@
 import pytest
 
 from api.rest.repositories import RepositoryRoutes
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.repositories import entry_tag
 from node.command.local import authority
 from node.crypto.certificates import AUTHORITY_NAME
@@ -22,11 +22,11 @@ async def test_clients_cannot_write_the_repository_list_even_in_an_open_cluster(
     async with with_web(access="open") as (cluster, client):
         removal = Command(entry_tag(WEB), client.service.access.refs[entry_tag(WEB)].oid, ZERO_OID)
         for attempt in (
-            lambda: push_to(client.service, REGISTER, [removal], by=client.by),
-            lambda: client.service.writes.mark(REGISTER, by=client.by, now=True),
-            lambda: client.create(REGISTER.key),
-            lambda: client.delete(REGISTER.key),
-            lambda: client.rename(WEB, REGISTER.key),
+            lambda: push_to(client.service, ACCESS_REPOSITORY, [removal], by=client.by),
+            lambda: client.service.writes.mark(ACCESS_REPOSITORY, by=client.by, now=True),
+            lambda: client.create(ACCESS_REPOSITORY.key),
+            lambda: client.delete(ACCESS_REPOSITORY.key),
+            lambda: client.rename(WEB, ACCESS_REPOSITORY.key),
         ):
             with pytest.raises(AccessRefused, match="reserved"):
                 await attempt()

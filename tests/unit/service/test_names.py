@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
 from node.catalog import repository_edits as naming
 from node.catalog.repository_edits import NameTaken
@@ -51,7 +51,7 @@ async def holder(cluster, name, may="write"):
 def hide_list(cluster, node):
     """Drops the node's incoming and outgoing messages about ``gitquorum/access``."""
     cluster.network.rule = lambda sender, to, message: (
-        None if node in (sender, to) and getattr(message, "repository", "") == REGISTER.key else LATENCY_S
+        None if node in (sender, to) and getattr(message, "repository", "") == ACCESS_REPOSITORY.key else LATENCY_S
     )
 
 
@@ -84,7 +84,7 @@ async def test_the_first_rename_builds_the_repository_list_despite_concurrent_cr
         committed(await client.delete("acme/gone"))
         with pytest.raises(NameTaken):
             await client.rename(WEB, "acme/docs")
-        assert (await cluster[A].replica(REGISTER)).register.position.version == 0
+        assert (await cluster[A].replica(ACCESS_REPOSITORY)).register.position.version == 0
 
         async def create(n):
             await asyncio.sleep(0.02 * n)
@@ -171,7 +171,7 @@ async def test_a_transfer_requires_rights_for_both_owners_and_drops_the_old_gran
             with pytest.raises(AccessRefused):
                 await owner.rename(WEB, "bob/web")
         with pytest.raises(AccessRefused, match="reserved"):
-            await client.rename(WEB, str(REGISTER))
+            await client.rename(WEB, str(ACCESS_REPOSITORY))
         committed(await client.rename(WEB, "eve/web", keep_access=True))
         assert await deployer.main(WEB) == 1
         committed(await client.rename(WEB, "bob/web"))

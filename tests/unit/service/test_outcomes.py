@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
 from node.ports.errors import AccessRefused
 from node.protocol.consensus.outcome import Base, OutcomeKind
@@ -31,10 +31,10 @@ async def furnish(cluster: InProcessCluster) -> TxnId:
         ("eve-all", Base(NAME.key, 1), None),
         ("eve-all", Base(NAME.key, 99), None),
         ("eve-all", Base(RepoId("alice/absent"), 0), None),
-        ("eve-all", Base(REGISTER.key, 2), ABORTED),
-        ("eve-read", Base(REGISTER.key, 2), UNKNOWN),
-        ("revoked", Base(REGISTER.key, 0), None),
-        ("", Base(REGISTER.key, 0), None),
+        ("eve-all", Base(ACCESS_REPOSITORY.key, 2), ABORTED),
+        ("eve-read", Base(ACCESS_REPOSITORY.key, 2), UNKNOWN),
+        ("revoked", Base(ACCESS_REPOSITORY.key, 0), None),
+        ("", Base(ACCESS_REPOSITORY.key, 0), None),
     ],
 )
 @simulated

@@ -9,7 +9,7 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import Query
 from node.service.read.reads import Consistency
-from tests.support.in_process.insides import registry
+from tests.support.in_process.insides import replicas
 from tests.support.in_process.runtime import NAME, A, B, InProcessCluster, simulated
 
 COMMITTED = OutcomeKind.COMMITTED
@@ -31,7 +31,7 @@ def test_a_queued_read_uses_the_current_replica(look: bool) -> None:
             second = asyncio.create_task(_outcome(cluster, look))
             await cluster.settle(0.1)
             old = await cluster[B].replica()
-            new = await registry(cluster[B].runtime).reload(NAME.key, "this replica was repaired")
+            new = await replicas(cluster[B].runtime).reload(NAME.key, "this replica was repaired")
             assert old is not new
             await asyncio.gather(first, return_exceptions=True)
             assert await second == (0 if look else 1)

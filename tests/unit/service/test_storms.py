@@ -15,7 +15,7 @@ from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import Ballot, RefName, TxnId
 from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
-from tests.support.in_process.insides import registry, unanswered
+from tests.support.in_process.insides import replicas, unanswered
 from tests.support.in_process.messaging import reply_to
 from tests.support.in_process.runtime import NAME, A, B, InProcessCluster, cluster_with_repository, simulated
 
@@ -153,7 +153,7 @@ async def test_a_queued_push_is_answered_even_if_its_replica_is_reloaded() -> No
         await asyncio.sleep(0.1)
         second = asyncio.create_task(push(cluster, 2, NAME))
         await asyncio.sleep(0.1)
-        await registry(cluster[A].runtime).reload(NAME.key, "this replica is being repaired")
+        await replicas(cluster[A].runtime).reload(NAME.key, "this replica is being repaired")
         async with asyncio.timeout(20):
             answers = await asyncio.gather(first, second)
         assert all(isinstance(answer, Outcome) for answer in answers)
@@ -165,17 +165,17 @@ async def test_a_queued_push_is_answered_even_if_its_replica_is_reloaded() -> No
 async def test_requesting_a_replica_during_a_reload_returns_the_reloaded_replica() -> None:
     """If the new replica were loaded while the old one was still writing a commit, the new replica would miss that commit."""
     async with cluster_with_repository() as cluster:
-        replicas, old = registry(cluster[A].runtime), await cluster[A].replica()
-        loading = asyncio.create_task(replicas.reload(NAME.key, "this replica is being repaired"))
+        table, old = replicas(cluster[A].runtime), await cluster[A].replica()
+        loading = asyncio.create_task(table.reload(NAME.key, "this replica is being repaired"))
         await asyncio.sleep(0)
-        again = asyncio.create_task(replicas.reload(NAME.key, "this replica is being repaired"))
-        asked = [asyncio.create_task(replicas.get(NAME.key)) for _ in range(3)]
+        again = asyncio.create_task(table.reload(NAME.key, "this replica is being repaired"))
+        asked = [asyncio.create_task(table.get(NAME.key)) for _ in range(3)]
         first, second, *got = await asyncio.gather(loading, again, *asked)
         assert old is not second
         assert first is not second
         assert set(got) == {second}
-        assert replicas.peek(NAME.key) is second
-        assert not replicas._loading
+        assert table.peek(NAME.key) is second
+        assert not table._loading
 
 
 @simulated

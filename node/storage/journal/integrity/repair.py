@@ -8,7 +8,7 @@ A row whose acceptor record is damaged is not repaired, because the node has los
 import sqlite3
 from collections.abc import Iterator
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.ports.errors import DamagedPart, JournalDamaged
 from node.protocol.consensus.set_aside import Cause, SetAside, harder
 from node.protocol.messages import HistoryEntry, InlinePack
@@ -80,7 +80,7 @@ def repair_value(db: sqlite3.Connection, value: Register) -> bool:
     (sequence,) = db.execute("SELECT COALESCE(MAX(sequence), 0) FROM history WHERE repository = ?", (repository,)).fetchone()
     row = kept._replace(sequence=sequence, synced=kept.synced if whole else 0).with_skipped(range(0))
     repaired = store_value(db, row, value)
-    if repository == REGISTER.key:
+    if repository == ACCESS_REPOSITORY.key:
         distrust_totals(db)
     write_row(db, repaired if whole else repaired.with_aside(harder(_believed(kept), REPAIRED)))
     return True

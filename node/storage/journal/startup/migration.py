@@ -15,7 +15,7 @@ from pathlib import Path
 
 import structlog
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.ports.errors import DamagedPart, JournalDamaged, JournalRefused, StorageError
 from node.protocol.model.ids import RepoId
 from node.storage.files import fsync
@@ -30,9 +30,9 @@ OLD_SCHEMA_SUM = 2770846579119151411
 COPY_NAME = "format-4.sqlite"
 
 ACCESS_REPOSITORY_EXISTS = (
-    f"the repository {REGISTER} exists, and this release keeps access rights under that name. Nothing was migrated. "
-    f"Start all nodes with the old release, save the repository (git clone --mirror URL/{REGISTER}.git), "
-    f"delete it (gitquorum repo delete {REGISTER}), and upgrade again"
+    f"the repository {ACCESS_REPOSITORY} exists, and this release keeps access rights under that name. Nothing was migrated. "
+    f"Start all nodes with the old release, save the repository (git clone --mirror URL/{ACCESS_REPOSITORY}.git), "
+    f"delete it (gitquorum repo delete {ACCESS_REPOSITORY}), and upgrade again"
 )
 
 
@@ -107,7 +107,9 @@ def _check(db: sqlite3.Connection) -> None:
     schema = db.execute("SELECT type, name, tbl_name, sql FROM sqlite_schema ORDER BY type, name")
     if row_sum("schema", *schema) != OLD_SCHEMA_SUM:
         raise JournalDamaged(None, DamagedPart.DATABASE, "its tables do not match format 4")
-    if db.execute("SELECT 1 FROM registers WHERE repository = ? AND (present OR in_doubt)", (REGISTER.key,)).fetchone():
+    if db.execute(
+        "SELECT 1 FROM registers WHERE repository = ? AND (present OR in_doubt)", (ACCESS_REPOSITORY.key,)
+    ).fetchone():
         raise JournalRefused(ACCESS_REPOSITORY_EXISTS)
 
 

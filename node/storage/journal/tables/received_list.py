@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from tempfile import mkstemp
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.ports.errors import ListUnreadable
 from node.protocol.consensus.acceptor import Op, SnapshotOp
 from node.protocol.model.ids import Oid, RefName
@@ -71,12 +71,12 @@ class ReceivedList(Moment):
 
     def _add(self, tags: Sequence[tuple[RefName, Oid, Oid | None]]) -> None:
         rows = [
-            (check_stored_ref(name), oid, peeled, row_sum("refs", REGISTER.key, name, oid, peeled))
+            (check_stored_ref(name), oid, peeled, row_sum("refs", ACCESS_REPOSITORY.key, name, oid, peeled))
             for name, oid, peeled in tags
         ]
         try:
             with self._db:
-                self._db.executemany("INSERT INTO refs VALUES (?, ?, ?, ?, ?)", ((REGISTER.key, *row) for row in rows))
+                self._db.executemany("INSERT INTO refs VALUES (?, ?, ?, ?, ?)", ((ACCESS_REPOSITORY.key, *row) for row in rows))
         except sqlite3.IntegrityError as error:
             raise ValueError("a tag occurs twice in the list of repositories") from error
         except sqlite3.Error as error:

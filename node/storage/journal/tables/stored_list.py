@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from threading import Lock
 from typing import Any, NamedTuple
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.repositories import ENTRY_PREFIX, belongs_on_disk
 from node.ports.errors import DamagedPart, JournalDamaged, ListUnreadable
 from node.protocol.consensus.acceptor import CommitOp, Op, SnapshotOp
@@ -130,7 +130,7 @@ class StoredList:
     def query(self, statement: str, *parameters: object) -> list[Row]:
         """Raises ``ListUnreadable``."""
         try:
-            return self.read(statement, REGISTER.key, *parameters)
+            return self.read(statement, ACCESS_REPOSITORY.key, *parameters)
         except UnicodeEncodeError:
             return []  # no stored ref has such a name
         except sqlite3.Error as error:
@@ -155,7 +155,7 @@ class StoredList:
         newer than the snapshot of ``db``. Recomputed totals are passed to ``computed``. Raises ``JournalDamaged``."""
         if not _is_on_disk(db):
             return None
-        below, above = (db.execute(f"{_ROWS} {side} ?", (REGISTER.key, name)).fetchall() for side, name in _OUTSIDE)
+        below, above = (db.execute(f"{_ROWS} {side} ?", (ACCESS_REPOSITORY.key, name)).fetchall() for side, name in _OUTSIDE)
         wanted = row.refs_sum
         for each in (*below, *above):
             wanted ^= each[3]
@@ -192,7 +192,7 @@ class StoredList:
 
     def dropping(self, db: sqlite3.Connection, repository: RepoId) -> None:
         """Copies the list's rows into memory before they are deleted, because older registers may still read them."""
-        if repository == REGISTER.key and _is_on_disk(db):
+        if repository == ACCESS_REPOSITORY.key and _is_on_disk(db):
             self._save((row[0], row) for row in _all(db))
 
     def committed(self) -> None:
@@ -246,23 +246,23 @@ def _has_table(db: sqlite3.Connection) -> bool:
 
 
 def _count(db: sqlite3.Connection) -> int:
-    return int(db.execute("SELECT COUNT(*) FROM refs WHERE repository = ?", (REGISTER.key,)).fetchone()[0])
+    return int(db.execute("SELECT COUNT(*) FROM refs WHERE repository = ?", (ACCESS_REPOSITORY.key,)).fetchone()[0])
 
 
 def _one(db: sqlite3.Connection, name: str) -> Row | None:
-    row: Row | None = db.execute(f"{_ROWS} = ?", (REGISTER.key, name)).fetchone()
+    row: Row | None = db.execute(f"{_ROWS} = ?", (ACCESS_REPOSITORY.key, name)).fetchone()
     return row
 
 
 def _all(db: sqlite3.Connection) -> Iterator[Row]:
-    return db.execute(f"{_ROWS} >= ? AND name < ?", (REGISTER.key, ENTRY_PREFIX, _END))
+    return db.execute(f"{_ROWS} >= ? AND name < ?", (ACCESS_REPOSITORY.key, ENTRY_PREFIX, _END))
 
 
 def _verified(row: Row) -> Ref:
-    if row_sum("refs", REGISTER.key, *row[:3]) != row[3]:
+    if row_sum("refs", ACCESS_REPOSITORY.key, *row[:3]) != row[3]:
         raise _damage()
     return Ref(row[1], row[2])
 
 
 def _damage(detail: str = "the table of refs is corrupt") -> JournalDamaged:
-    return JournalDamaged(REGISTER.key, DamagedPart.REFS, detail)
+    return JournalDamaged(ACCESS_REPOSITORY.key, DamagedPart.REFS, detail)

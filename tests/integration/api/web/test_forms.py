@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from node.access import operators
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
 from node.protocol.model.names import RepositoryName
 from node.service.admin.access_edits import TokenRequest
@@ -37,7 +37,7 @@ class SignedInSite:
         return await self.site.service.reads.read(RepositoryName.parse(name), Consistency.LINEARIZABLE)
 
     async def versions(self) -> dict[str, int]:
-        await self.register(str(REGISTER))
+        await self.register(str(ACCESS_REPOSITORY))
         return {each.name: each.position.version for each in await self.site.service.directory.repositories("", 100)}
 
     def sure(self, fields: dict[str, str]) -> dict[str, str]:
@@ -127,7 +127,7 @@ async def test_a_form_sent_twice_concurrently_is_applied_once(three: SignedInSit
         assert tuple(sorted(answer.status for answer in answers)) == form.twice, (name, [*map(words, answers)])
     await all_done(three)
     after = await three.versions()
-    assert (after["ada/shop"], after[str(REGISTER)] - before[str(REGISTER)]) == (1, len(FORMS) - 1)
+    assert (after["ada/shop"], after[str(ACCESS_REPOSITORY)] - before[str(ACCESS_REPOSITORY)]) == (1, len(FORMS) - 1)
 
 
 async def test_a_form_preserves_concurrent_changes_to_the_same_record(three: SignedInSite) -> None:

@@ -15,7 +15,7 @@ import pytest
 
 from node.__main__ import main
 from node.access.log import blobs_of
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
 from node.command.audit.audit import AuditFilter, records_of, write
 from node.command.audit.proof import Proofs
@@ -56,10 +56,10 @@ async def live(recorded: Recorded) -> None:
         command = Command(MAIN, ZERO_OID, oid(1))
         await push_to(cluster[B].service, NAME, [command], by=Credential.of("carol-write"))
         await asyncio.sleep(1)
-        for name in (REGISTER, NAME):
+        for name in (ACCESS_REPOSITORY, NAME):
             recorded.entries += await cluster[A].journal.history(name.key, 0, 100)
         wanted = set().union(*(blobs_of(entry.change) for entry in recorded.entries))
-        recorded.blobs = await cluster[A].store.reader.read_blobs(str(REGISTER), wanted)
+        recorded.blobs = await cluster[A].store.reader.read_blobs(str(ACCESS_REPOSITORY), wanted)
         recorded.config = cluster.config(A)
 
 
@@ -168,9 +168,9 @@ def test_the_audit_output_is_unchanged_after_history_is_compressed(
 ) -> None:
     async def age() -> None:
         journal = SqliteJournal.open(disk, node=A, cluster="test")
-        await journal.mark_synced(REGISTER.key, 100)
+        await journal.mark_synced(ACCESS_REPOSITORY.key, 100)
         await journal.flush()
-        assert await compress(journal, REGISTER.key) == [(1, 2)]
+        assert await compress(journal, ACCESS_REPOSITORY.key) == [(1, 2)]
         await journal.close()
 
     before = lines(recorded, disk, capsys)
@@ -183,7 +183,7 @@ def test_the_audit_output_is_unchanged_after_history_is_compressed(
 
 def test_the_audit_order_does_not_depend_on_the_download_order(recorded: Recorded, disk: Path, capsys: Capture) -> None:
     before = lines(recorded, disk, capsys)
-    edit(disk, "UPDATE history SET sequence = -1 WHERE repository = ? AND version = 3", REGISTER.key)
+    edit(disk, "UPDATE history SET sequence = -1 WHERE repository = ? AND version = 3", ACCESS_REPOSITORY.key)
     assert lines(recorded, disk, capsys) == before
 
 
@@ -259,7 +259,7 @@ async def test_old_access_records_can_be_read_from_the_packs_of_a_node(tmp_path:
     async with git_node(tmp_path, access="tokens") as node:
         for patch in ({"bob": {"kind": "user"}}, {"bob": {"admin": True}}):
             await node.edits.edit(OPERATOR, patch)
-        history = await node.cluster[A].journal.history(REGISTER.key, 0, 10)
+        history = await node.cluster[A].journal.history(ACCESS_REPOSITORY.key, 0, 10)
         wanted = set().union(*(blobs_of(entry.change) for entry in history))
         with records_of(tmp_path / "nodes" / A) as read:
             assert set(read(wanted).values()) == {b'{"kind":"user"}', b'{"kind":"user","admin":true}'}

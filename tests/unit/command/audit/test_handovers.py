@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from node.access.log import blobs_of
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.command.audit.audit import proofs_for
 from node.command.audit.cluster import list_blobs
 from node.command.audit.writers import Json
@@ -29,10 +29,10 @@ async def live(recorded):
         await cluster.make("bob/later", "bob/elsewhere")
         await cluster.rename("bob/web", "bob/site")
         await cluster.settle(2)
-        for key in ("bob/later", "bob/web", REGISTER.key):
+        for key in ("bob/later", "bob/web", ACCESS_REPOSITORY.key):
             recorded.entries += await cluster[A].journal.history(key, 0, 100)
         wanted = set().union(*(blobs_of(entry.change) | list_blobs(entry.change) for entry in recorded.entries))
-        recorded.blobs = await cluster[A].store.reader.read_blobs(str(REGISTER), wanted)
+        recorded.blobs = await cluster[A].store.reader.read_blobs(str(ACCESS_REPOSITORY), wanted)
         recorded.config = cluster.config(A)
         recorded.joined, recorded.nodes = cluster.config("node-4"), cluster[A].runtime.nodes.current
 

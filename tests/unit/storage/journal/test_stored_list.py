@@ -13,7 +13,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from node.access.records import REGISTER
+from node.access.records import ACCESS_REPOSITORY
 from node.catalog.index import Kind
 from node.catalog.repositories import Entry, Listing, Lists, Outpost, entry_tag
 from node.peers.catalog import Catalog
@@ -33,7 +33,7 @@ from tests.support.in_process import insides
 from tests.support.values.journal import ME, MEMBERS, commit, create, oid, update
 from tests.support.waiting import until
 
-KEY = REGISTER.key
+KEY = ACCESS_REPOSITORY.key
 NAMES = [f"{owner}/{name}" for owner in ("a", "a-b", "b") for name in ("x", "x.", "x-1", "x.y", ".x", "-x", "y", "z")]
 RIGHTS = ["refs/tags/cluster/nodes", "refs/tags/keys", "refs/tags/list0", "refs/tags/repo/a/x"]
 TAGS = [*map(entry_tag, NAMES), *RIGHTS]

@@ -27,14 +27,14 @@ REPLICAS_MAX = 1024
 log = structlog.get_logger()
 
 
-class Registry:
+class Replicas:
     """The replicas in memory, keyed by repository ID."""
 
     def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, activity: NodeActivity) -> None:
         self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
         self._journal = storage.journal
         self._members = env.config.voters
-        self._replicas: OrderedDict[RepoId, ReplicaHost] = OrderedDict()
+        self._loaded: OrderedDict[RepoId, ReplicaHost] = OrderedDict()
         self._loading: dict[RepoId, asyncio.Task[ReplicaHost]] = {}
         self._closing: set[asyncio.Task[None]] = set()
         self._drops = 0
@@ -55,7 +55,7 @@ class Registry:
         self.check()
         if (known := self.at_hand(repository)) is not None:
             return known
-        if repository in self._replicas:
+        if repository in self._loaded:
             return await self.reload(repository, "its voters are read from the list of repositories")
         check_name_level(repository, self._journal.levels.current.sending)
         loading = self._loading.get(repository) or self._load_by(repository, self._load(repository))
@@ -63,13 +63,13 @@ class Registry:
 
     def at_hand(self, repository: RepoId) -> ReplicaHost | None:
         """Return the replica if it is in memory and this node is serving, and mark it as recently used."""
-        known = self._replicas.get(repository) if self.open else None
+        known = self._loaded.get(repository) if self.open else None
         if known is not None:
             if repository in self._provisional and self._cluster.catalog.complete and not known.has_copy:
                 listing = self._cluster.catalog.get(repository)
                 if listing is None or listing.voters != known.voters:
                     return None
-            self._replicas.move_to_end(repository)
+            self._loaded.move_to_end(repository)
         return known
 
     @property
@@ -81,7 +81,7 @@ class Registry:
     def doubt_s(self) -> float:
         """The age of the oldest change in doubt. A replica with a change in doubt stays in memory."""
         now = self._env.clock.now()
-        return now - min((replica.accepted_at for replica in self._replicas.values() if replica.in_doubt), default=now)
+        return now - min((replica.accepted_at for replica in self._loaded.values() if replica.in_doubt), default=now)
 
     def check(self) -> None:
         """Raise ``NotAMember`` if this node is not serving repositories."""
@@ -119,13 +119,13 @@ class Registry:
     async def leave(self, reason: str) -> None:
         """Close every replica, because the node is rejoining (R4). Waiting clients receive the outcome ``unknown``."""
         self._drops += 1
-        replicas = list(self._replicas.values())
-        self._replicas.clear()
+        replicas = list(self._loaded.values())
+        self._loaded.clear()
         await asyncio.gather(*(replica.close(reason) for replica in replicas))
 
     def peek(self, repository: RepoId) -> ReplicaHost | None:
         """The replica, if it is in memory."""
-        return self._replicas.get(repository)
+        return self._loaded.get(repository)
 
     async def aside(self, repository: RepoId) -> SetAside | None:
         """Why the replica is set aside, if it is. Raises ``StorageError``."""
@@ -140,15 +140,15 @@ class Registry:
         Raises:
             NotAMember, StorageError: as for ``get``.
         """
-        work = self._reload_state(repository, self._replicas.pop(repository, None), self._loading.get(repository), reason)
+        work = self._reload_state(repository, self._loaded.pop(repository, None), self._loading.get(repository), reason)
         return await asyncio.shield(self._load_by(repository, work))
 
     async def drop(self, repository: RepoId, moved: Moved) -> bool:
         """Delete this node's copy, unless its voters differ from ``moved.voters`` (P7, P13). See ``get`` for the errors."""
-        old = self._replicas.get(repository)
+        old = self._loaded.get(repository)
         if old is None or old.voters != moved.voters or self._env.config.me in moved.voters.nodes:
             return False
-        del self._replicas[repository]
+        del self._loaded[repository]
         return not (await asyncio.shield(self._load_by(repository, self._drop(old, moved)))).has_copy
 
     async def _drop(self, old: ReplicaHost, moved: Moved) -> ReplicaHost:
@@ -164,7 +164,7 @@ class Registry:
     def suspect(self, nodes: frozenset[NodeId]) -> None:
         """Pass the new set of suspected nodes to every replica."""
         self._activity.transfers.changed.set()
-        for replica in list(self._replicas.values()):
+        for replica in list(self._loaded.values()):
             try:
                 replica.suspect(nodes)
             except Exception:  # one broken replica must not stop the others from getting the event
@@ -172,7 +172,7 @@ class Registry:
 
     def enrolled(self, node: NodeId, incarnation: int) -> None:
         """Pass a node's newly persisted incarnation to every replica (R4). Replicas loaded later find it in the journal."""
-        for replica in list(self._replicas.values()):
+        for replica in list(self._loaded.values()):
             replica.enrolled(node, incarnation)
 
     async def close(self) -> None:
@@ -180,8 +180,8 @@ class Registry:
         for loading in list(self._loading.values()):
             loading.cancel()
         await asyncio.gather(*self._loading.values(), *self._closing, return_exceptions=True)
-        await asyncio.gather(*(replica.write_out() for replica in self._replicas.values() if replica.busy))  # git reads files
-        for replica in list(self._replicas.values()):
+        await asyncio.gather(*(replica.write_out() for replica in self._loaded.values() if replica.busy))  # git reads files
+        for replica in list(self._loaded.values()):
             await replica.close()
 
     def _load_by(self, repository: RepoId, work: Coroutine[None, None, ReplicaHost]) -> asyncio.Task[ReplicaHost]:
@@ -202,7 +202,7 @@ class Registry:
     ) -> ReplicaHost:
         if loading is not None:  # the load in progress may have read outdated rows
             await asyncio.gather(loading, return_exceptions=True)
-            old = self._replicas.pop(repository, None) or old
+            old = self._loaded.pop(repository, None) or old
         if old is not None:
             await old.write_out()
             await old.close(reason)
@@ -220,8 +220,8 @@ class Registry:
                 loaded = await self._without_copy(loaded)
             self.check()
         replica = ReplicaHost(repository, self._env, self._storage, self._cluster, self._activity, loaded)
-        self._replicas[repository] = replica
-        if len(self._replicas) > REPLICAS_MAX:
+        self._loaded[repository] = replica
+        if len(self._loaded) > REPLICAS_MAX:
             self._forget_idle(spare=replica)
         return replica
 
@@ -240,10 +240,10 @@ class Registry:
 
     def _forget_idle(self, spare: ReplicaHost) -> None:
         """Drop surplus idle replicas, least recently used first. Keep ``spare``, which was just loaded and is not used yet."""
-        surplus = len(self._replicas) - REPLICAS_MAX
-        idle = (known for known in self._replicas.items() if known[1] is not spare and not known[1].busy)
+        surplus = len(self._loaded) - REPLICAS_MAX
+        idle = (known for known in self._loaded.items() if known[1] is not spare and not known[1].busy)
         for repository, replica in list(islice(idle, surplus)):
-            del self._replicas[repository]
+            del self._loaded[repository]
             self._provisional.discard(repository)
             closing = asyncio.create_task(replica.close())
             self._closing.add(closing)
