@@ -66,7 +66,7 @@ def _own_and_peers(body: Body) -> tuple[list[Body], list[Body]]:
 
 
 def _coordinator(body: Body) -> str:
-    """Returns the node that timed the votes. That node's own vote has no transit time. After a hand-off, the round's owner
+    """Returns the node that timed the votes. That node's own vote has no transit time. After a delegation, the round's owner
     times the votes, instead of the node that received the push (C9)."""
     local = [v["node_id"] for v in body.get("votes", ()) if v.get("after_ms") is not None and v["after_ms"] == v["held_ms"]]
     return str(local[0] if len(local) == 1 else body["node_id"])

@@ -126,7 +126,7 @@ class Answer:
 
 
 @dataclass(frozen=True, slots=True)
-class HandOff:
+class DelegateToOwner:
     """Send attempt ``txn`` of a request to the node that owns round ``in_round``. The result is ``events.Returned`` (C9)."""
 
     owner: NodeId
@@ -137,7 +137,7 @@ class HandOff:
 
 @dataclass(frozen=True, slots=True)
 class RoundsEnded:
-    """The result of ``events.EndRounds``: this node has claimed round ``in_round``. A request that was handed off before that
+    """The result of ``events.EndRounds``: this node has claimed round ``in_round``. A request that was delegated before that
     claim has either committed by ``version`` or will never commit (C12)."""
 
     in_round: int
@@ -212,7 +212,7 @@ Effect = (
     | Discard
     | Aborted
     | Answer
-    | HandOff
+    | DelegateToOwner
     | RoundsEnded
     | Settle
     | Wake

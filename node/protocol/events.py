@@ -95,15 +95,15 @@ class Submitted:
     """The version of the repository list used to check the request. A newer name or state change rejects the request (N5)."""
     tries: int = 1
     """The number of the request's next attempt. It exceeds 1 if another node has already proposed the request (C6)."""
-    may_hand_off: bool = False
-    """Whether this node may hand the request to the owner of the round (C9)."""
+    may_delegate: bool = False
+    """Whether this node may delegate the request to the owner of the round (C9)."""
     in_round: int | None = None
-    """The only round in which this request may be proposed. Set only if another voter handed it to this node (C10)."""
+    """The only round in which this request may be proposed. Set only if another voter delegated it to this node (C10)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Returned:
-    """The reply from the node that attempt ``txn`` was handed to. ``outcome`` is ``None`` if that node reported none."""
+    """The reply from the node that attempt ``txn`` was delegated to. ``outcome`` is ``None`` if that node reported none."""
 
     txn: TxnId
     outcome: Outcome | None
@@ -128,7 +128,7 @@ class SettleNow:
 @dataclass(frozen=True, slots=True)
 class EndRounds:
     """Asks the coordinator to claim a new round, even if it owns the current one. A client needs this to learn the outcome of
-    a handed-off request (C12). The event is ignored if this node is not a voter, or is still handling another ``EndRounds``."""
+    a delegated request (C12). The event is ignored if this node is not a voter, or is still handling another ``EndRounds``."""
 
 
 @dataclass(frozen=True, slots=True)

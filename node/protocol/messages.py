@@ -331,7 +331,7 @@ class Delegated:
     outcome: Outcome | None
     refusal: str = ""
     version: int | Unset = UNSET
-    """After a hand-off, the version that the voter has committed."""
+    """After a delegation, the version that the voter has committed."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,10 +1,10 @@
 """Passes a validated request to another node, which coordinates it. ``service/cluster/delegated.py`` is the receiving side.
 
-A node calls ``delegate`` if it does not vote on the repository (P15). This lets a push succeed even if a handover replaces the
+A node calls ``delegate_to_voter`` if it does not vote on the repository (P15). This lets a push succeed even if a handover replaces the
 node that received it. It also lets every node write to ``gitquorum/access``. A request that may have reached one voter is never
 sent to another. If that voter does not answer, the outcome is unknown.
 
-A voter calls ``hand_off`` if the repository is busy (C9). The voter recalls the request if the round's owner does not answer.
+A voter calls ``delegate_to_owner`` if the repository is busy (C9). The voter recalls the request if the round's owner does not answer.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from node.peers.peers import Peers
 from node.ports.errors import NoAnswer, TransportError
 from node.ports.objects import ObjectStore
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.effects import HandOff
+from node.protocol.effects import DelegateToOwner
 from node.protocol.events import Submitted
 from node.protocol.features import Feature
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX, Delegate, Delegated, Query
@@ -31,10 +31,10 @@ from node.replica.parts import ClusterView, Storage
 PROBE_S = 1.0
 STAGE_S = 60.0
 """How long the voter may take to fetch the objects. Large packs have already been copied to a quorum."""
-HAND_OFF_UPDATES_MAX = 100
+DELEGATION_UPDATES_MAX = 100
 
 
-def may_hand_off(storage: Storage, repository: RepoId, submitted: Submitted) -> bool:
+def may_delegate(storage: Storage, repository: RepoId, submitted: Submitted) -> bool:
     """Whether the request is a small push, which fits into one message together with its packs."""
     request = submitted.request
     return (
@@ -43,13 +43,15 @@ def may_hand_off(storage: Storage, repository: RepoId, submitted: Submitted) -> 
         and storage.journal.levels.current.allows(Feature.DELEGATED_PUSHES)
         and request.head is None
         and not request.lfs
-        and request.update_count <= HAND_OFF_UPDATES_MAX
+        and request.update_count <= DELEGATION_UPDATES_MAX
         and submitted.inline_bytes <= INLINE_TOTAL_BYTES_MAX
         and len(storage.store.inline(request.packs)) == len(request.packs)
     )
 
 
-async def hand_off(config: Config, store: ObjectStore, peers: Peers, register: Register, effect: HandOff) -> Delegated:
+async def delegate_to_owner(
+    config: Config, store: ObjectStore, peers: Peers, register: Register, effect: DelegateToOwner
+) -> Delegated:
     """Send the request to the owner of the round. The outcome in the reply may be ``None``."""
     message = replace(_message(store, register, effect.submitted), in_round=effect.in_round)
     try:
@@ -58,7 +60,7 @@ async def hand_off(config: Config, store: ObjectStore, peers: Peers, register: R
         return Delegated(None, str(error))
 
 
-async def delegate(
+async def delegate_to_voter(
     config: Config, store: ObjectStore, cluster: ClusterView, register: Register, submitted: Submitted, refusal: Outcome
 ) -> Outcome:
     """Pass the request to a voter. The local coordinator answered with ``refusal``, and never proposed that transaction ID."""

@@ -36,9 +36,9 @@ from node.protocol.effects import (
     CheckHistory,
     CheckReadiness,
     Decide,
+    DelegateToOwner,
     Discard,
     Effect,
-    HandOff,
     KeepAside,
     Note,
     Reply,
@@ -85,7 +85,7 @@ from node.replica.advertisements import Advertisements
 from node.replica.applier import Applier
 from node.replica.catch_up import CatchingUp
 from node.replica.commits import Commits
-from node.replica.delegation import delegate, hand_off
+from node.replica.delegation import delegate_to_owner, delegate_to_voter
 from node.replica.journal_writer import JournalWriter
 from node.replica.messaging import Messaging
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
@@ -293,8 +293,8 @@ class ReplicaHost:
             raise Busy("an earlier attempt of this request is still waiting")
         answer = self._answers.expect(submitted)
         try:
-            handed_in = submitted.in_round is not None
-            self._activity.transactions.begin(self.repository, submitted.kind, submitted.request, watch, handed_in=handed_in)
+            from_peer = submitted.in_round is not None
+            self._activity.transactions.begin(self.repository, submitted.kind, submitted.request, watch, from_peer=from_peer)
             self.feed(submitted)
         except BaseException:
             self._answers.forget(txn)
@@ -346,7 +346,7 @@ class ReplicaHost:
         self.feed(SettleNow(version))
 
     def end_rounds(self) -> None:
-        """Asks the coordinator to end all rounds. History then shows which handed-off requests were committed (C12)."""
+        """Asks the coordinator to end all rounds. History then shows which delegated requests were committed (C12)."""
         self.feed(EndRounds())
 
     def catch_up(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None = None) -> None:
@@ -496,9 +496,9 @@ class ReplicaHost:
                 self._tasks.spawn(self._delegate(submitted, outcome))
             case Answer(submitted, outcome):
                 self._answers.answer_when_visible(submitted, outcome)
-            case HandOff():
-                self._activity.transactions.handed_off(effect.txn, self.register.position.version)
-                self._tasks.spawn(self._hand_off(effect))
+            case DelegateToOwner():
+                self._activity.transactions.delegated_to_owner(effect.txn, self.register.position.version)
+                self._tasks.spawn(self._delegate_to_owner(effect))
             case RoundsEnded():
                 self.rounds_ended = effect
             case Settle():
@@ -522,21 +522,23 @@ class ReplicaHost:
 
     async def _delegate(self, txn: TxnId, outcome: Outcome) -> None:
         """Passes a request to the current voters (P15). Most maintenance is not passed on: the voters do it themselves.
-        A request that was handed to this node goes back to its sender (C10)."""
+        A request that was delegated to this node goes back to its sender (C10)."""
         submitted = self._answers.submitted(txn)
         if submitted and submitted.in_round is None and submitted.kind not in MAINTENANCE - {ChangeKind.LABEL, ChangeKind.MARK}:
             self._activity.transactions.delegated(txn)
-            outcome = await delegate(self._env.config, self._storage.store, self._cluster, self.register, submitted, outcome)
+            outcome = await delegate_to_voter(
+                self._env.config, self._storage.store, self._cluster, self.register, submitted, outcome
+            )
         if outcome.position is not None and (self.has_copy or self.repository == ACCESS_REPOSITORY.key):
             self.catch_up(outcome.position.version, tuple(vote.node for vote in outcome.votes), outcome.position)
             self._answers.answer_when_visible(txn, outcome)
         else:
             self._answers.answer(txn, outcome)
 
-    async def _hand_off(self, effect: HandOff) -> None:
+    async def _delegate_to_owner(self, effect: DelegateToOwner) -> None:
         """Passes a request to the owner of the round (C9). If the owner rejects it, this node waits briefly to catch up with
         the owner. The caller's next attempt can then use current refs."""
-        reply = await hand_off(self._env.config, self._storage.store, self._cluster.peers, self.register, effect)
+        reply = await delegate_to_owner(self._env.config, self._storage.store, self._cluster.peers, self.register, effect)
         if reply.version and reply.outcome and reply.outcome.kind is OutcomeKind.REJECTED:
             await self.wait_applied(reply.version, self._env.config.timing.recall_s)
         self.feed(Returned(effect.txn, reply.outcome))

@@ -98,7 +98,7 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
             "member", "1 for this node's current membership state.", state=("member", "new", "starting", "rejoining", "stopped")
         ),
         gauge("peer_up", "1 if the peer answers heartbeats.", peer=PEERS),
-        counter("requests_delegated_total", "Pushes that this node has handed to the owner of a busy repository's round."),
+        counter("requests_delegated_total", "Pushes that this node has delegated to the owner of a busy repository's round."),
         counter("heartbeats_total", "Heartbeats that this node has sent."),
         counter("asked_total", "Prepares sent to the peer, not counting resends.", peer=PEERS),
         counter(

@@ -65,7 +65,7 @@ def of_credentials(access: Access, certificate: ServerCertificate | None) -> Ite
 def of_peers(counts: Report, peers: Peers) -> Iterator[Reading]:
     yield from each("peer_up", dict.fromkeys(peers.heartbeats.heard, 1))
     yield Reading("heartbeats_total", peers.heartbeats.sent)
-    yield Reading("requests_delegated_total", counts.hand_offs)
+    yield Reading("requests_delegated_total", counts.delegations)
     yield from each("asked_total", counts.prepares_sent)
     yield from each("votes_total", counts.votes)
     yield from each("peer_delay_seconds", counts.vote_seconds)

@@ -30,7 +30,7 @@ ELSEWHERE = {
     "tests/cluster/operations/test_metrics.py": "dropped_total",
     "tests/unit/membership/test_upgrade.py": "level",
     "tests/cluster/clients/test_lfs.py": "lfs_missing",
-    "tests/unit/replica/test_hand_offs.py": "requests_delegated_total",
+    "tests/unit/replica/test_delegations.py": "requests_delegated_total",
     "tests/unit/replica/test_snapshots.py": "history_whole",
     "tests/unit/maintenance/test_rebalancer.py": "under_replicated moves_pending handovers_total moved_bytes_total",
     "tests/unit/maintenance/test_read_replicas.py": "read_replicas",

@@ -49,9 +49,9 @@ class Schedule:
     """``run`` returns how often clients got each outcome, or raises ``Broken`` with the seed in the message."""
 
     def __init__(
-        self, seed: int, on_log: Log | None = None, profiles: tuple[Profile, ...] = PROFILES, *, hand_offs: bool = True
+        self, seed: int, on_log: Log | None = None, profiles: tuple[Profile, ...] = PROFILES, *, delegations: bool = True
     ) -> None:
-        """If ``hand_offs`` is false, the schedule simulates a cluster below level 3."""
+        """If ``delegations`` is false, the schedule simulates a cluster below level 3."""
         self.seed = seed
         self._rng = rng = Random(seed)
         if seed >= REGION_SEEDS:
@@ -78,7 +78,7 @@ class Schedule:
             voters=voters,
         )
         self._crowd_rng = Random(f"crowds {seed}")
-        self.sim.hand_offs = hand_offs and self._crowd_rng.random() < 0.7
+        self.sim.delegations = delegations and self._crowd_rng.random() < 0.7
         self._losses = losses
         self._snapshots: dict[NodeId, Disk] = {}
         self._names = self.sim.members.nodes
@@ -179,7 +179,7 @@ class Schedule:
             conditions.recording = self.sim.forgers = True
             for _ in range(intrusions * 4):
                 self.sim.after(rng.uniform(0, profile.faults_s + 3.0), conditions.intrude, self.sim)
-        if self.sim.hand_offs:
+        if self.sim.delegations:
             self._plan_crowd()
 
     def _plan_crowd(self) -> None:
@@ -196,7 +196,7 @@ class Schedule:
 
     def _look_up(self) -> None:
         node = self.sim.nodes[self._crowd_rng.choice(self._names)]
-        if node.awake and self.sim.invariants.handed:
+        if node.awake and self.sim.invariants.delegated:
             node.delegation.look_up()
 
     def _crash_owner(self) -> None:

@@ -5,7 +5,7 @@ on that node returns an outcome. A client that was cut off has no id. Its push c
 advanced too far to include it: the killed coordinator has forgotten the push, and its changes in flight were at most two
 versions ahead of the other nodes. A coordinator that is only paused or cut off may still continue the push. That case
 is decided at the end of the round, when all replicas are equal and none is in doubt. History is then searched once more for
-every "never committed" push, because the killed node may have handed the push to another node (C9).
+every "never committed" push, because the killed node may have delegated the push to another node (C9).
 """
 
 import threading

@@ -48,12 +48,12 @@ class Pending:
     answered: bool = False
     """Whether the client was already told ``unknown``. If so, the final outcome is recorded but not sent."""
     rejections: tuple[tuple[RefName, str], ...] = ()
-    handed_to: int = 0
-    """The most recent round in which this node handed the request to the round's owner."""
+    delegated_in: int = 0
+    """The most recent round in which this node delegated the request to the round's owner."""
 
     @property
-    def handed_in(self) -> bool:
-        """Whether another voter has handed the request to this node. Only that voter may try it again (C10)."""
+    def from_peer(self) -> bool:
+        """Whether another voter has delegated the request to this node. Only that voter may try it again (C10)."""
         return self.submitted.in_round is not None
 
     @classmethod

@@ -84,9 +84,9 @@ class Clients:
 
     @property
     def shared(self) -> bool:
-        """Whether any undecided request may be handed to another voter, or was received from another voter (C9)."""
+        """Whether any undecided request may be delegated to another voter, or was received from another voter (C9)."""
         pendings = chain(self._queue, self.doubt.pendings if self.doubt else ())
-        return any(each.submitted.may_hand_off or each.handed_in for each in pendings)
+        return any(each.submitted.may_delegate or each.from_peer for each in pendings)
 
     @property
     def waiting(self) -> bool:
@@ -132,7 +132,7 @@ class Clients:
         return taken
 
     def retry(self, pending: Pending) -> list[Answer]:
-        """Queues a retry of a request that was handed off but not committed."""
+        """Queues a retry of a request that was delegated but not committed."""
         return self.add(pending) + self.fail_fast()
 
     def next_batch(self, register: Register, now: float) -> tuple[Batch, list[Answer]]:
@@ -155,7 +155,7 @@ class Clients:
     def on_not_accepted(self) -> None:
         """Requeues the requests of a change that was never sent and never accepted, not even by this node."""
         if self.doubt is not None:
-            self._queue = [each if each.handed_in else each.again() for each in self.doubt.pendings] + self._queue
+            self._queue = [each if each.from_peer else each.again() for each in self.doubt.pendings] + self._queue
             self.doubt = None
 
     def on_given_up(self, proposal: Proposal) -> None:
@@ -212,7 +212,7 @@ class Clients:
         refused_by_vote = bool(doubt.proposal.noes)
         hopeful = not doubt.fruitless or (refused_by_vote and len(doubt.pendings) > 1)
         again, over = _split(
-            doubt.pendings, lambda each: hopeful and not (each.answered or each.handed_in) and each.submitted.deadline_at > now
+            doubt.pendings, lambda each: hopeful and not (each.answered or each.from_peer) and each.submitted.deadline_at > now
         )
         self._queue = [pending.again(alone=refused_by_vote) for pending in again] + self._queue
         return [self._answer(OutcomeKind.ABORTED, each, doubt.proposal, doubt.reason) for each in over] + self.fail_fast()
@@ -260,8 +260,8 @@ class Clients:
                     pending.answered = True
                     reason = self.doubt.reason or shortfall(self.doubt.proposal, self._reach)
                     answers.append(self._answer(OutcomeKind.UNKNOWN, pending, self.doubt.proposal, reason))
-            # A handed-off request needs no second answer: its sender resolves an unknown outcome by itself.
-            self.doubt.pendings = [each for each in self.doubt.pendings if not (each.answered and each.handed_in)]
+            # A delegated request needs no second answer: its sender resolves an unknown outcome by itself.
+            self.doubt.pendings = [each for each in self.doubt.pendings if not (each.answered and each.from_peer)]
         return answers
 
     def _answer(

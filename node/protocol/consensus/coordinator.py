@@ -4,7 +4,7 @@ One change is in flight at a time. While the machine owns a round (C2), it propo
 or "no change" to abort or settle. ``coordinator_states.py`` has the transition table; only ``_move`` writes ``state``.
 
 Client requests wait in ``clients.py``, which tracks the change in doubt and decides the outcome reported to each client.
-Requests that were handed to another node wait in ``hand_offs.py``.
+Requests that were delegated to another node wait in ``delegations.py``.
 Ownership is kept in memory only: after a restart a node owns nothing and claims a higher round.
 
 The machine tracks the newest known incarnation of each node, and ignores votes and promises from older incarnations. If such
@@ -18,7 +18,7 @@ from node.protocol.consensus.acceptor import Accepted, AcceptOp, AcceptorRecord,
 from node.protocol.consensus.batch import Pending
 from node.protocol.consensus.clients import Clients
 from node.protocol.consensus.coordinator_states import TRANSITIONS, State, Trigger
-from node.protocol.consensus.hand_offs import INTAKE_MAX, HandOffs, Intake
+from node.protocol.consensus.delegations import INTAKE_MAX, Delegations, Intake
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.consensus.promises import Promises
 from node.protocol.consensus.proposal import Proposal, ProposalKind
@@ -92,10 +92,10 @@ class Coordinator:
         self._timing = timing
         self._reach = Reach(me, register.voters, quorum_rule)
         self._clients = Clients(self._reach, timing)
-        self._hand_offs = HandOffs(self._clients, self._reach, timing)
+        self._delegations = Delegations(self._clients, self._reach, timing)
         self._intake: Intake | None = None
         self._busy_until = -math.inf
-        """Until this time, this node hands its requests to the owner of the round instead of claiming one (C9)."""
+        """Until this time, this node delegates its requests to the owner of the round instead of claiming one (C9)."""
         self._spread = spread
         self._incarnation = incarnation
         self._incarnations = incarnations
@@ -125,7 +125,7 @@ class Coordinator:
             case Submitted():
                 self._on_submitted(event, now)
             case Returned():
-                self._out += self._hand_offs.on_returned(event)
+                self._out += self._delegations.on_returned(event)
             case Received():
                 self._on_received(event, now)
             case Written():
@@ -162,7 +162,7 @@ class Coordinator:
     def busy(self) -> bool:
         """Whether any work is queued, in doubt or in progress. If so, this object must stay in memory."""
         resting = self.state in (State.IDLE, State.OWNING, State.SET_ASIDE)
-        return self._clients.waiting or self._hand_offs.waiting or self._settling or self._ending is not None or not resting
+        return self._clients.waiting or self._delegations.waiting or self._settling or self._ending is not None or not resting
 
     @property
     def last_round(self) -> int:
@@ -179,7 +179,7 @@ class Coordinator:
         if event.in_round is not None and not self._admit(pending, event.in_round):
             return
         rival = self.record.in_doubt is not None and self.record.accepted_ballot.node != self.me
-        if event.may_hand_off and (rival or self._hand_offs.waiting):
+        if event.may_delegate and (rival or self._delegations.waiting):
             self._busy_until = now + self._timing.busy_s
         if self.state is State.SET_ASIDE:
             self._out.append(clients.refuse(pending, "this replica is set aside; another node can take the write"))
@@ -192,7 +192,7 @@ class Coordinator:
         self._out += clients.fail_fast()
 
     def _admit(self, pending: Pending, in_round: int) -> bool:
-        """Returns whether a handed-off request may enter the queue, and otherwise refuses the request (C10). The refusal says
+        """Returns whether a delegated request may enter the queue, and otherwise refuses the request (C10). The refusal says
         ``aborted`` only if this node has certainly not processed a duplicate of the request."""
         intake = self._intake
         if intake is None or not intake.first_round <= in_round <= self._ballot.round or pending.txn in intake.taken:
@@ -206,12 +206,12 @@ class Coordinator:
         return False
 
     def _work(self, now: float) -> None:
-        """Proposes pending work if this node owns the round. Otherwise hands the work to the owner, or claims a new round."""
+        """Proposes pending work if this node owns the round. Otherwise delegates the work to the owner, or claims a new round."""
         if self.state is State.OWNING and self._ending == self.last_round:
-            self._pause(now)  # another voter's hand-off for this round may still be in transit
+            self._pause(now)  # another voter's delegation for this round may still be in transit
         if self.state is State.OWNING and self._ending is not None:
             self._issue(ProposalKind.NONE, self.register.position, None, now + self._timing.prepare_s, now)
-        if self.state is State.OWNING and self._hand_offs.recalling:
+        if self.state is State.OWNING and self._delegations.recalling:
             self._issue(ProposalKind.NONE, self.register.position, None, now + self._timing.prepare_s, now)
         if self.state is State.OWNING and self._clients.queued:
             self._issue_next(now)
@@ -220,8 +220,8 @@ class Coordinator:
         if self.state not in _BETWEEN_CLAIMS:
             return
         if now < self._busy_until:
-            self._hand_off(now)
-        wanted = self._clients.undecided or self._settling or self._hand_offs.recalling or self._ending is not None
+            self._delegate_queued(now)
+        wanted = self._clients.undecided or self._settling or self._delegations.recalling or self._ending is not None
         if self.state is State.WAITING and now < self._pause_end():
             return
         if not wanted:
@@ -232,14 +232,14 @@ class Coordinator:
         else:
             self._resume_at = now + self._timing.resend_s
 
-    def _hand_off(self, now: float) -> None:
-        """Hands the queued requests to the owner of the round (C9). Pauses instead if this node has accepted no proposal from
+    def _delegate_queued(self, now: float) -> None:
+        """Delegates the queued requests to the owner of the round (C9). Pauses instead if this node has accepted no proposal from
         that round yet. A promise alone does not show that the owner's claim succeeded, or on which version."""
         owner = self.record.promised
         if owner.node not in self._reach.peers or owner.set_number != self.register.voters.number:
             return
         if self.record.accepted_ballot.owned_by_same(owner):
-            self._out += self._hand_offs.send(owner, now)
+            self._out += self._delegations.send(owner, now)
         elif self.state is State.IDLE and self._clients.shared:
             self._pause(now)
 
@@ -444,7 +444,7 @@ class Coordinator:
                 Aborted(change, f"settled by {self.me}: no change was accepted by a blocking set at {self._ballot}")
             )
         self._out += self._clients.on_aborted(now)
-        self._out += self._hand_offs.on_round_ended()
+        self._out += self._delegations.on_round_ended()
         if self._ending is not None and self._ending < self.last_round:
             self._ending = None
             self._out.append(RoundsEnded(self.last_round, self.register.position.version))
@@ -486,7 +486,7 @@ class Coordinator:
         owning = self.state in (State.OWNING, State.PREPARING, State.ABORTING, State.CLAIMING, State.LEARNING, State.STAGING)
         if ballot > self._ballot and not ballot.owned_by_same(self._ballot):
             self._seen_round = max(self._seen_round, ballot.round)
-            self._hand_offs.on_progress(now)
+            self._delegations.on_progress(now)
             if self._clients.shared:
                 self._busy_until = now + self._timing.busy_s
             if owning:
@@ -554,8 +554,8 @@ class Coordinator:
 
     def _on_committed(self, event: Committed, now: float) -> None:
         if event.change.base != self.register.position:
-            self._out += self._hand_offs.on_skipped()
-        self._hand_offs.on_committed(event, now)
+            self._out += self._delegations.on_skipped()
+        self._delegations.on_committed(event, now)
         before, self.register = self.register.voters, event.register
         self._reach.voters = event.register.voters
         self.record = self.record.at(event.register.position)
@@ -584,7 +584,7 @@ class Coordinator:
         if self.state not in _BETWEEN_CLAIMS:
             self._pause(now)
             self._resume_at = now
-        self._out += self._hand_offs.on_round_ended()
+        self._out += self._delegations.on_round_ended()
         self._abstains = abstention(self.me, self.register.voters, self._departed)
         if self._abstains is not None:
             self._settling, self._ending = False, None
@@ -605,7 +605,7 @@ class Coordinator:
 
     def _on_time(self, now: float) -> None:
         self._out += self._clients.on_time(now, self._why_queued)
-        self._out += self._hand_offs.on_time(now)
+        self._out += self._delegations.on_time(now)
         if self.state in (State.CLAIMING, State.LEARNING):
             grace_s = self._timing.prepare_s if self.state is State.LEARNING else 0.0
             if now >= self._claim_deadline_at + grace_s:
@@ -639,7 +639,7 @@ class Coordinator:
         return "waited too long for other changes of this repository, or for another node's turn; nothing was sent"
 
     def _wake(self, now: float) -> None:
-        wishes = [*self._clients.deadlines, *self._hand_offs.deadlines]
+        wishes = [*self._clients.deadlines, *self._delegations.deadlines]
         if self._proposal is not None and self.state in (State.PREPARING, State.ABORTING):
             new = self._proposal.kind is ProposalKind.NEW
             wishes.append(min(self._proposal.deadline_at, self._proposal.resend_at) if new else self._proposal.resend_at)
@@ -658,7 +658,7 @@ class Coordinator:
     def _pause(self, now: float) -> None:
         """Back off after losing a round or a claim. Pauses grow each time, but are shorter on the preferred voter (C6, C7)."""
         self._move(Trigger.LOST)
-        self._out += (self._clients.refuse(each, _ROUND_ENDED) for each in self._clients.take(lambda each: each.handed_in))
+        self._out += (self._clients.refuse(each, _ROUND_ENDED) for each in self._clients.take(lambda each: each.from_peer))
         self._proposal = None
         self._readiness = None
         self._found = None
@@ -689,7 +689,7 @@ class Coordinator:
         if self._reach.quorum > self.register.voters.majority and self.record.in_doubt is not None:
             return False
         if self._clients.doubt and self._clients.shared:
-            return False  # the owner's next commit settles the doubt, and the requests can then be handed off (C9)
+            return False  # the owner's next commit settles the doubt, and the requests can then be delegated (C9)
         if accepted is None or accepted.change is None or accepted.ballot != promised or promised.round < self._seen_round:
             return False
         return promised.attempt > 1 or accepted.change.requests[0].node == promised.node

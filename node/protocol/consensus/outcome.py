@@ -42,8 +42,8 @@ class VoterReport:
         return f"{self.node} {self.vote}" + (f": {self.reason}" if self.reason else "")
 
 
-HANDED = 10**15
-"""A flag that marks a handed-off request, which may commit at any later version (C12). The request's base is the sender's
+DELEGATED = 10**15
+"""A flag that marks a delegated request, which may commit at any later version (C12). The request's base is the sender's
 version plus this flag. The flag is part of the number, so a client cannot drop it without changing the base. The sum is exact
 in JSON, and fits the 16-digit limit of ``tx show``."""
 
@@ -51,7 +51,7 @@ in JSON, and fits the 16-digit limit of ``tx show``."""
 @dataclass(frozen=True, slots=True)
 class Base:
     """The repository version on which a transaction was proposed. The next committed change determines the outcome (C6). That
-    rule does not apply if the ``HANDED`` flag was added to the version."""
+    rule does not apply if the ``DELEGATED`` flag was added to the version."""
 
     repository: RepoId
     version: int

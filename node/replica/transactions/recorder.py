@@ -15,7 +15,7 @@ from node.ports.errors import StorageError
 from node.ports.journal import Journal, TransactionRecord
 from node.ports.system import Clock
 from node.protocol.consensus.acceptor import AcceptOp
-from node.protocol.consensus.outcome import HANDED, Outcome, OutcomeKind, VoterReport
+from node.protocol.consensus.outcome import DELEGATED, Outcome, OutcomeKind, VoterReport
 from node.protocol.messages import HistoryEntry, Refused, Vote
 from node.protocol.model.change import MAINTENANCE, Change, ChangeKind, Request
 from node.protocol.model.ids import Ballot, NodeId, RepoId, TxnId
@@ -39,11 +39,11 @@ class _Running:
     times: BallotTimes | None = None
     """The times of the last ballot that included the transaction."""
     last_try: tuple[TxnId, int] | None = None
-    """The transaction ID used in the last ballot or hand-off, and that attempt's ``Base`` version."""
+    """The transaction ID used in the last ballot or delegation, and that attempt's ``Base`` version."""
     delegated: bool = False
-    handed_off: bool = False
-    """Whether the current attempt was handed to the round's owner. The owner may propose it on any base version (C9)."""
-    handed_in: bool = False
+    delegated_to_owner: bool = False
+    """Whether the current attempt was delegated to the round's owner. The owner may propose it on any base version (C9)."""
+    from_peer: bool = False
     """Whether this node received the request from another voter. If so, that voter records and counts the transaction."""
 
 
@@ -75,34 +75,34 @@ class Transactions:
     def running(self, txn: TxnId) -> TransactionRecord | None:
         """Return a running transaction's record. Ignore requests from other voters, whose clients may have an answer by now."""
         running = self._running.get(txn)
-        return replace(running.record, phases_ms=dict(running.watch.phases_ms)) if running and not running.handed_in else None
+        return replace(running.record, phases_ms=dict(running.watch.phases_ms)) if running and not running.from_peer else None
 
     # ------------------------------------------------------------ while it runs, in this order
 
     def begin(
-        self, repository: RepoId, kind: ChangeKind, request: Request, watch: Stopwatch | None = None, *, handed_in: bool = False
+        self, repository: RepoId, kind: ChangeKind, request: Request, watch: Stopwatch | None = None, *, from_peer: bool = False
     ) -> None:
         """Start recording a request that is about to be submitted. ``watch`` holds the timings of the earlier phases."""
         record = _record(repository, kind, request)
-        if not handed_in:
+        if not from_peer:
             self._journal.keep_transaction(record)
         if len(self._running) < RUNNING_MAX:
-            self._running[request.txn] = _Running(record, watch or Stopwatch("queue", self._clock.now()), handed_in=handed_in)
+            self._running[request.txn] = _Running(record, watch or Stopwatch("queue", self._clock.now()), from_peer=from_peer)
 
     def delegated(self, txn: TxnId) -> None:
         """Record that a voter is taking over the transaction. That voter will count it in its own metrics (P15)."""
         if (running := self._running.get(txn)) is not None:
             running.delegated, running.times = True, None
 
-    def handed_off(self, txn: TxnId, version: int) -> None:
+    def delegated_to_owner(self, txn: TxnId, version: int) -> None:
         """Record that this attempt is being sent to the round's owner. ``version`` is this node's current version (C9)."""
-        self._report.hand_offs += 1
+        self._report.delegations += 1
         if (running := self._running.get(first_try(txn))) is not None:
-            running.handed_off, running.times, running.last_try = True, None, (txn, HANDED + version)
+            running.delegated_to_owner, running.times, running.last_try = True, None, (txn, DELEGATED + version)
             running.watch.enter("prepare", self._clock.now())
 
     def with_vote_times(self, txn: TxnId, outcome: Outcome) -> Outcome:
-        """Add the vote timings to an outcome, so that the voter that handed off the request can record them."""
+        """Add the vote timings to an outcome, so that the voter that delegated the request can record them."""
         running = self._running.get(txn)
         return replace(outcome, votes=with_times(outcome.votes, running.times.heard)) if running and running.times else outcome
 
@@ -117,7 +117,7 @@ class Transactions:
         for request in op.change.requests:
             if (running := self._running.get(first_try(request.txn))) is not None:
                 running.watch.enter("prepare", now)
-                running.times, running.last_try, running.handed_off = times, (request.txn, op.base.version), False
+                running.times, running.last_try, running.delegated_to_owner = times, (request.txn, op.base.version), False
                 times.watches.append(running.watch)
 
     def accepted(self, op: AcceptOp, disk_s: float) -> None:
@@ -146,12 +146,14 @@ class Transactions:
         if self._running:
             for request in requests:
                 if (running := self._running.get(first_try(request.txn))) is not None:
-                    if running.handed_off:  # add the "decide" phase to the record, although another node made the decision
+                    if (
+                        running.delegated_to_owner
+                    ):  # add the "decide" phase to the record, although another node made the decision
                         running.watch.enter("decide", self._clock.now())
                     running.watch.enter("answer", self._clock.now())
 
     def last_try(self, submitted: TxnId) -> tuple[TxnId, int | None] | None:
-        """Return the ID and base version of the last proposal or hand-off. All earlier attempts were aborted (C6). If nothing
+        """Return the ID and base version of the last proposal or delegation. All earlier attempts were aborted (C6). If nothing
         was sent, the version is ``None``. If the transaction is not running or was delegated (P15), return ``None``."""
         running = self._running.get(submitted)
         return (running.last_try or (submitted, None)) if running and not running.delegated else None
@@ -162,7 +164,7 @@ class Transactions:
         running = self._running.pop(submitted, None)
         if running is None:
             return None
-        if running.handed_in:
+        if running.from_peer:
             return running.record
         running.watch.enter("", self._clock.now())
         times = running.times

@@ -36,7 +36,7 @@ class Report:
         self.phase_seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
         self.prepares_sent: Counter[str] = Counter()
         """The number of prepares sent to each peer."""
-        self.hand_offs = 0
+        self.delegations = 0
         self.votes: Counter[tuple[str, str]] = Counter()
         self.vote_seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
         self.joins = self.sweeps = self.packs_replaced = self.bytes_saved = self.packs_deleted = 0

@@ -9,7 +9,7 @@ the transaction may have been proposed after it. A "no change" counts only if th
 then a majority had promised the transaction's round, so a blocking set can accept the "no change" only at a higher ballot.
 Committing an empty change would be simpler, but would let a ``GET`` write history.
 
-A handed-off request may commit at any later version while the owner's round lasts. Its base is marked with ``HANDED``.
+A delegated request may commit at any later version while the owner's round lasts. Its base is marked with ``DELEGATED``.
 This node ends all rounds, and then looks for the ID in the index of its history (C12).
 """
 
@@ -22,7 +22,7 @@ from node.common.bounded_dict import BoundedDict
 from node.peers.majority import VotersChanged
 from node.ports.errors import ReadUnavailable, VersionNotReached
 from node.ports.journal import Journal
-from node.protocol.consensus.outcome import HANDED, OutcomeKind
+from node.protocol.consensus.outcome import DELEGATED, OutcomeKind
 from node.protocol.messages import Status
 from node.protocol.model.ids import Ballot, NodeId, Position, RepoId, TxnId
 from node.protocol.model.quorum import VoterSet
@@ -61,12 +61,12 @@ class Settling:
         Raises:
             VersionNotReached: a majority does not know the base version, so the client cannot have received it from a node.
         """
-        if handed := base >= HANDED:
-            base -= HANDED
+        if delegated := base >= DELEGATED:
+            base -= DELEGATED
         replica.readers += 1
         try:
             async with asyncio.timeout(self._env.config.read_timeout_s):
-                return await (self._handed_fate if handed else self._fate)(replica, txn, base, may_settle)
+                return await (self._delegated_fate if delegated else self._fate)(replica, txn, base, may_settle)
         except VersionNotReached:
             raise
         except ReadUnavailable as error:
@@ -94,7 +94,7 @@ class Settling:
             await replica.wait_applied(base + 1, PAUSE_S)
         return await self._from_history(replica, txn, base)
 
-    async def _handed_fate(self, replica: ReplicaHost, txn: TxnId, base: int, may_settle: bool) -> Fate:
+    async def _delegated_fate(self, replica: ReplicaHost, txn: TxnId, base: int, may_settle: bool) -> Fate:
         claimed = replica.coordinator.last_round
         await self._reader.linearizable(replica, base)
         if committed := await self._from_index(replica, txn):

@@ -36,14 +36,14 @@ class DelegatedWrites:
     async def coordinate(self, sender: NodeId, message: Delegate) -> Delegated:
         """Coordinate a delegated request. A repeated message gets the same answer as the first."""
         if message.in_round:
-            return await self._take_hand_off(message, message.in_round)
+            return await self._take_delegation(message, message.in_round)
         key = sender, message.request.txn
         if key not in self._answers:
             self._answers[key] = self._tasks.spawn(self._coordinate(sender, message))
             asyncio.get_running_loop().call_later(REMEMBERED_S, self._answers.pop, key, None)
         return await asyncio.shield(self._answers[key])
 
-    async def _take_hand_off(self, message: Delegate, in_round: int) -> Delegated:
+    async def _take_delegation(self, message: Delegate, in_round: int) -> Delegated:
         """Submit a request whose sender believes that this node owns the round. The coordinator detects duplicates (C10)."""
         try:
             replica = await self._replicas.get(message.repository)

@@ -27,7 +27,7 @@ from node.protocol.model.names import RepositoryName, check_name_level
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.reasons import Reason
 from node.protocol.unset import UNSET
-from node.replica.delegation import may_hand_off
+from node.replica.delegation import may_delegate
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.replicas import Replicas
 from node.replica.transactions.lookup import Records
@@ -292,9 +292,9 @@ class Writes:
                     replica = await self._replicas.get(name.key)  # the earlier replica may have closed during the wait
                     details = atomic, created, inline_bytes, patient_until, after, judged_head
                     submitted = Submitted(kind, request, deadline_at, *details, listed=listed)
-                    # Never hand off a retry. It may reuse the ID, so a late reply to the first attempt could be misattributed.
-                    if not (stale or again) and may_hand_off(self._storage, name.key, submitted):
-                        submitted = replace(submitted, may_hand_off=True)
+                    # Never delegate a retry. It may reuse the ID, so a late reply to the first attempt could be misattributed.
+                    if not (stale or again) and may_delegate(self._storage, name.key, submitted):
+                        submitted = replace(submitted, may_delegate=True)
                     outcome = await replica.submit(submitted, watch)
                     if outcome.code is not Reason.RELABELED or admit is always:
                         break

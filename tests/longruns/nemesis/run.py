@@ -94,7 +94,7 @@ class Summary:
     pushes_to_renamed: int = 0
     """The number of acknowledged pushes to repositories in the rename workload."""
     delegated: int = 0
-    """A lower bound on the number of requests handed off between nodes."""
+    """A lower bound on the number of requests delegated between nodes."""
     answers_dropped: int = 0
     """The number of pushes whose first answer the load balancer kept from git."""
     posts_repeated: int = 0
@@ -457,7 +457,7 @@ def _judge_renames(summary: Summary, cluster: FaultyCluster, recorder: Recorder)
     if not summary.names_passed:
         summary.bad.append("no rename passed a name to another repository")
     if not summary.delegated:
-        summary.bad.append("no push was handed to another node")
+        summary.bad.append("no push was delegated to another node")
 
 
 def _judge_regions(summary: Summary, cluster: FaultyCluster, recorder: Recorder, seen: replicas.FinalChecks) -> None:

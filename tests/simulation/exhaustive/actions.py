@@ -187,7 +187,7 @@ class Answered:
 
 
 @dataclass(frozen=True, slots=True)
-class Handed:
+class Outstanding:
     """A node hands this push attempt off to the round's owner (C9)."""
 
     txn: TxnId
@@ -195,7 +195,7 @@ class Handed:
 
 @dataclass(frozen=True, slots=True)
 class LookedUp:
-    """A client asks for the outcome of all attempts handed off so far (C12). Each search has at most one such lookup."""
+    """A client asks for the outcome of all attempts delegated so far (C12). Each search has at most one such lookup."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,7 +205,7 @@ class RoundsEnded:
     version: int
 
 
-Fact = Committed | Decided | Aborted | Answered | Handed | LookedUp | RoundsEnded
+Fact = Committed | Decided | Aborted | Answered | Outstanding | LookedUp | RoundsEnded
 
 
 @dataclass(frozen=True, slots=True)

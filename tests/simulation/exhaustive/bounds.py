@@ -41,7 +41,7 @@ class Bound:
     pushes: tuple[tuple[int, str], ...]
     """Pairs of (node number, transaction name). Each push may arrive at any time. The name encodes the request. Suffix "p"
     adds a pack. Prefix "c" creates the repository. "h124" is a handover to nodes 1, 2 and 4. With suffix "s", the push arrives
-    while its node is in doubt, and may be handed off (C9). "lookup" asks for the outcome of handed-off pushes (C12)."""
+    while its node is in doubt, and may be delegated (C9). "lookup" asks for the outcome of delegated pushes (C12)."""
     budget: Budget
     crashers: tuple[int, ...] = (1,)
     """The nodes that may crash, at any point. If ``restarts`` is set, each may restart at any time."""
@@ -274,7 +274,7 @@ _TABLE = (
         prompt=True,
     ),
     Bound(
-        "hand-off",
+        "delegation",
         "1 pushes; 2 hands it a push, and may recall that by a takeover; any losses and copies, none between 1 and 3",
         3,
         ((1, "t1"), (2, "t2s")),
@@ -283,7 +283,7 @@ _TABLE = (
         prompt=True,
     ),
     Bound(
-        "hand-off-crash",
+        "delegation-crash",
         "the same, and 1 crashes at any point and may start again; one timer of 2",
         3,
         ((1, "t1"), (2, "t2s")),

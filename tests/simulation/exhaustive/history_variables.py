@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import Digest, TxnId
 from node.protocol.model.quorum import VoterSet
-from tests.simulation.exhaustive.actions import Aborted, Answered, Committed, Decided, Fact, Handed, LookedUp, RoundsEnded
+from tests.simulation.exhaustive.actions import Aborted, Answered, Committed, Decided, Fact, LookedUp, Outstanding, RoundsEnded
 from tests.simulation.scenarios.invariants import Broken
 from tests.simulation.scenarios.values import stem
 
@@ -34,9 +34,9 @@ class HistoryVariables:
     """The highest version that was acknowledged."""
     sets: tuple[tuple[int, VoterSet], ...] = ()
     """The initial voters and the voters after each decided handover, each with the version at which they take effect."""
-    handed: tuple[TxnId, ...] = ()
+    delegated: tuple[TxnId, ...] = ()
     looked_up: tuple[TxnId, ...] = ()
-    """The push attempts that had been handed off when the lookup arrived."""
+    """The push attempts that had been delegated when the lookup arrived."""
     ended: int | None = None
     """The lookup's answer: no attempt in ``looked_up`` can commit after this version (C12)."""
 
@@ -56,10 +56,10 @@ class HistoryVariables:
                     history_vars = history_vars._aborted(fact)
                 case Answered():
                     history_vars = history_vars._answered(fact)
-                case Handed(txn):
-                    history_vars = replace(history_vars, handed=tuple(sorted({*history_vars.handed, txn})))
+                case Outstanding(txn):
+                    history_vars = replace(history_vars, delegated=tuple(sorted({*history_vars.delegated, txn})))
                 case LookedUp():
-                    history_vars = replace(history_vars, looked_up=history_vars.handed)
+                    history_vars = replace(history_vars, looked_up=history_vars.delegated)
                 case RoundsEnded(version):
                     history_vars = replace(history_vars, ended=version)
         return history_vars

@@ -41,9 +41,9 @@ from node.protocol.effects import (
     CheckHistory,
     CheckReadiness,
     Decide,
+    DelegateToOwner,
     Discard,
     Effect,
-    HandOff,
     KeepAside,
     Note,
     Reply,
@@ -107,7 +107,7 @@ from tests.simulation.exhaustive import actions
 from tests.simulation.exhaustive.copying import FAR, NOW, Keys, copied
 from tests.simulation.exhaustive.timers import fire, fire_at
 from tests.simulation.scenarios.invariants import Broken
-from tests.simulation.scenarios.values import REPOSITORY, delegate, file, genuine, handed_in, pack, sign, try_of, update
+from tests.simulation.scenarios.values import REPOSITORY, delegate, file, from_peer, genuine, pack, sign, try_of, update
 
 TIMING = Timing(hold_s=0.0, turn_s=0.0, grace_s=0.0)
 """Zero delays lose no cases: a slow network also delays a claim (C7), and waiting for votes only postpones an answer."""
@@ -167,8 +167,8 @@ class Local:
         self.history = self.history[: self.register.position.version]
         self.writes: tuple[RunningWrite, ...] = ()
         self.staging: tuple[Change, ...] = ()
-        self.handed_in: tuple[tuple[TxnId, NodeId, TxnId], ...] = ()
-        """The unanswered requests that peers handed off to this node, as (transaction ID, sender, attempt ID)."""
+        self.from_peer: tuple[tuple[TxnId, NodeId, TxnId], ...] = ()
+        """The unanswered requests that peers delegated to this node, as (transaction ID, sender, attempt ID)."""
         self.catch_to = 0
         self.known_committed: tuple[Position, ...] = ()
 
@@ -245,7 +245,7 @@ class Local:
             self.voter_key,
             self.coordinator_key,
             (self.rejoin_key, self.incarnation, self.enrolled, self.rejoining, self.tried, self.restoring),
-            (self.departure, self.unrestored, self.pages, self.handed_in),
+            (self.departure, self.unrestored, self.pages, self.from_peer),
         )
 
 
@@ -364,7 +364,7 @@ class Step:
             self._feed_rejoin(Answered(sender, message))
             return
         if isinstance(message, Delegate):
-            self._take_hand_off(sender, message)
+            self._take_delegation(sender, message)
             return
         if isinstance(message, Returned):
             self._feed(message)
@@ -381,23 +381,23 @@ class Step:
         self.senders[number] = sender
         self._feed(Requested(number, sender, message))
 
-    def _take_hand_off(self, sender: NodeId, message: Delegate) -> None:
+    def _take_delegation(self, sender: NodeId, message: Delegate) -> None:
         """Submits the request, unless this node is behind the sender or an earlier attempt is still pending."""
         local, txn = self.local, message.request.txn
-        if local.register.position.version < message.committed.version or any(each[0] == txn for each in local.handed_in):
+        if local.register.position.version < message.committed.version or any(each[0] == txn for each in local.from_peer):
             self._leave(actions.Packet(local.me, sender, Returned(try_of(message), None)))
         else:
-            local.handed_in = (*local.handed_in, (txn, sender, try_of(message)))
-            self._feed(handed_in(message, FAR))
+            local.from_peer = (*local.from_peer, (txn, sender, try_of(message)))
+            self._feed(from_peer(message, FAR))
 
     def _answer(self, submitted: TxnId, outcome: Outcome) -> None:
-        """Sends the outcome to the client or, for a handed-off request, to the sending node."""
+        """Sends the outcome to the client or, for a delegated request, to the sending node."""
         local = self.local
-        waiter = next((each for each in local.handed_in if each[0] == submitted), None)
+        waiter = next((each for each in local.from_peer if each[0] == submitted), None)
         if waiter is None:
             self._leave(actions.Answered(submitted, outcome.kind, outcome.position, outcome.txn, outcome.quorum))
             return
-        local.handed_in = tuple(each for each in local.handed_in if each != waiter)
+        local.from_peer = tuple(each for each in local.from_peer if each != waiter)
         told = Outcome(outcome.kind, outcome.txn, outcome.quorum, position=outcome.position) if outcome.settled else None
         self._leave(actions.Packet(local.me, waiter[1], Returned(waiter[2], told)))
 
@@ -420,7 +420,7 @@ class Step:
             return
         packs: tuple[PackRef, ...] = (pack(txn),) if txn.endswith("p") else ()
         request = Request(txn, "alice", self.local.me, 0, (update(txn, "-", txn),), packs=packs)
-        self._feed(Submitted(ChangeKind.UPDATE, request, FAR, may_hand_off=txn.endswith("s")))
+        self._feed(Submitted(ChangeKind.UPDATE, request, FAR, may_delegate=txn.endswith("s")))
 
     def _start(self) -> None:
         local = self.local
@@ -675,8 +675,8 @@ class Step:
                 self._answer(submitted, outcome)
             case RoundsEnded(_, version):
                 self.facts.append(actions.RoundsEnded(version))
-            case HandOff(owner):
-                self.facts.append(actions.Handed(effect.txn))
+            case DelegateToOwner(owner):
+                self.facts.append(actions.Outstanding(effect.txn))
                 self._leave(actions.Packet(local.me, owner, delegate(effect, local.register.position)))
             case Settle():
                 later.append(("settle", None))

@@ -5,7 +5,7 @@ Every undelivered message doubles the number of states. These messages are remov
 * claims, prepares and aborts to which the voter can only send a refusal or repeat an earlier answer, if the coordinator has
   permanently abandoned that ballot;
 * commits that the voter has already stored together with their certificate, or that belong to an earlier voter set;
-* answers to a hand-off that has ended. The next attempt has a different ID;
+* answers to a delegation that has ended. The next attempt has a different ID;
 * all messages to or for a node that is permanently down.
 
 Each removal is verified by delivering the message to a copy of the node. The delivery must change nothing and cause no relevant
@@ -80,7 +80,7 @@ def _over(message: object, receiver: Local) -> bool:
     coordinator = receiver.coordinator
     assert coordinator is not None
     if isinstance(message, Returned):
-        return all(each.pending.txn != message.txn for each in coordinator._hand_offs._handed)
+        return all(each.pending.txn != message.txn for each in coordinator._delegations._delegated)
     if isinstance(message, Promise):
         return message.ballot != coordinator._ballot or coordinator.state is not State.CLAIMING
     if isinstance(message, Vote):

@@ -48,10 +48,10 @@ def pending(voter: Voter, coordinator: Coordinator) -> Iterable[Timer]:
     doubted = clients.doubt.pendings if clients.doubt is not None else []
     if any(not one.answered for one in doubted) or clients._queue:
         yield Timer("give up")
-    handed = coordinator._hand_offs._handed
-    if any(not one.recalled for one in handed):
+    delegated = coordinator._delegations._delegated
+    if any(not one.recalled for one in delegated):
         yield Timer("recall")
-    if any(one.recalled and not one.pending.answered for one in handed):
+    if any(one.recalled and not one.pending.answered for one in delegated):
         yield Timer("recall too late")
 
 
@@ -102,10 +102,10 @@ def fire(timer: Timer, voter: Voter, coordinator: Coordinator) -> Voter | Coordi
             if clients.doubt is not None:
                 _expire(clients.doubt.pendings, PAST)
         case "recall":
-            for one in coordinator._hand_offs._handed:
+            for one in coordinator._delegations._delegated:
                 one.recall_at = PAST
         case "recall too late":
-            _expire([one.pending for one in coordinator._hand_offs._handed if one.recalled], PAST)
+            _expire([one.pending for one in coordinator._delegations._delegated if one.recalled], PAST)
         case _:
             raise ValueError(f"no timer is called {timer.name!r}")
     return coordinator

@@ -105,11 +105,11 @@ def _fact(fact: actions.Fact) -> str:
             return f"DECIDED version {position.version} ({position.digest[:8]})"
         case actions.Aborted(position):
             return f"certainly aborted: {position.version} ({position.digest[:8]})"
-        case actions.Handed(txn):
-            return f"hands off {txn}"
+        case actions.Outstanding(txn):
+            return f"delegates {txn}"
         case actions.LookedUp():
-            return "is asked about the handed pushes"
+            return "is asked about the delegated pushes"
         case actions.RoundsEnded(version):
-            return f"ANSWER aborted, for handed pushes that are not in history up to version {version}"
+            return f"ANSWER aborted, for delegated pushes that are not in history up to version {version}"
         case actions.Answered(txn, kind, position):
             return f"ANSWER {txn} {kind.value}" + (f" at version {position.version}" if position else "")

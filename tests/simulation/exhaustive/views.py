@@ -34,7 +34,7 @@ class View:
     known: Incarnations
     """The incarnations that the node reports when it answers a reader."""
     departed_at: int
-    """The version at which the node handed the repository over to other voters (P7)."""
+    """The version at which the node delegated the repository over to other voters (P7)."""
 
 
 def view_of(local: Local) -> View:

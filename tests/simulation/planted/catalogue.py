@@ -22,7 +22,7 @@ from node.protocol.reads.barrier import Barrier
 from node.protocol.recovery import rejoin
 from node.protocol.recovery.epochs import JournalEpoch
 from node.protocol.recovery.rejoin import Rejoin
-from tests.simulation.planted.hand_offs import HAND_OFFS
+from tests.simulation.planted.delegations import DELEGATIONS
 from tests.simulation.planted.handovers import HANDOVERS
 from tests.simulation.planted.packs import PACKS
 from tests.simulation.planted.planting import Mutation, Patch, replaced, rewritten
@@ -1066,6 +1066,6 @@ CATALOGUE: tuple[Mutation, ...] = (
     *LIVENESS,
     *PACKS,
     *HANDOVERS,
-    *HAND_OFFS,
+    *DELEGATIONS,
     *REGIONS,
 )

@@ -446,8 +446,8 @@ SCENARIOS: dict[str, str] = {
         answered t1
     """,
     # While node-1 waits for a promise, node-2 commits t2 in a later round and deletes t2's branch. node-1 catches up, and then
-    # gets the promise. If t2 had been handed off to node-1, node-1 would now propose t2 again, and no recall would stop it.
-    "hand-off during a claim": """
+    # gets the promise. If t2 had been delegated to node-1, node-1 would now propose t2 again, and no recall would stop it.
+    "delegation during a claim": """
         cluster 3
         handing
         drop commit node-3 node-2
@@ -469,8 +469,8 @@ SCENARIOS: dict[str, str] = {
         run 0.3
         release
     """,
-    # node-2 recalls t2 and commits it. The delayed hand-off reaches node-1 in a later round, after node-1 deleted t2's branch.
-    "late hand-off": """
+    # node-2 recalls t2 and commits it. The delayed delegation reaches node-1 in a later round, after node-1 deleted t2's branch.
+    "late delegation": """
         cluster 3
         handing
         hold delegate node-2 node-1
@@ -483,8 +483,8 @@ SCENARIOS: dict[str, str] = {
         run 0.2
         release
     """,
-    # node-1 commits t2, and deletes t2's branch in the same round. A duplicate of the hand-off then arrives.
-    "hand-off repeated": """
+    # node-1 commits t2, and deletes t2's branch in the same round. A duplicate of the delegation then arrives.
+    "delegation repeated": """
         cluster 3
         handing
         echo delegate node-2 node-1
@@ -498,7 +498,7 @@ SCENARIOS: dict[str, str] = {
         release
     """,
     # node-2 is not told that t2 committed. After a repack, node-2 catches up from a snapshot, which skips t2's version.
-    "hand-off skipped": """
+    "delegation skipped": """
         cluster 3
         handing
         push node-1 t1 main - a pack
@@ -512,8 +512,8 @@ SCENARIOS: dict[str, str] = {
         run 1
         heal
     """,
-    # node-1 proposes t2 and restarts. A duplicate of the hand-off then arrives, while t2 can still commit.
-    "hand-off repeated after a restart": """
+    # node-1 proposes t2 and restarts. A duplicate of the delegation then arrives, while t2 can still commit.
+    "delegation repeated after a restart": """
         cluster 3
         handing
         double delegate node-2 node-1
@@ -544,7 +544,7 @@ SCENARIOS: dict[str, str] = {
         push node-1 t3 other - c
         run 0.5
     """,
-    # node-1 receives a lookup for t2 while the hand-off of t2 is still in flight.
+    # node-1 receives a lookup for t2 while the delegation of t2 is still in flight.
     "lookup at the owner": """
         cluster 3
         handing
@@ -577,7 +577,7 @@ SCENARIOS: dict[str, str] = {
         run 0.5
     """,
     # node-1 commits t2, but its answer is lost. node-2 must look up the outcome in the history.
-    "answer to a hand-off lost": """
+    "answer to a delegation lost": """
         cluster 3
         handing
         drop returned node-1 node-2

@@ -70,10 +70,10 @@ def named(name: str) -> Mutation:
 
 
 def run_schedule(mutation: Mutation, seed: int) -> None:
-    """Runs one schedule, using the mutation's profiles. The caller must plant the bug. Hand-offs are disabled, because the
-    seeds were recorded without hand-offs. Directed scenarios cover the hand-off bugs."""
+    """Runs one schedule, using the mutation's profiles. The caller must plant the bug. Delegations are disabled, because the
+    seeds were recorded without delegations. Directed scenarios cover the delegation bugs."""
     profiles = tuple(profile for profile in PROFILES if mutation.profile in ("", profile.name))
-    Schedule(seed, profiles=profiles, hand_offs=False).run()
+    Schedule(seed, profiles=profiles, delegations=False).run()
 
 
 def search_with(options: argparse.Namespace, name: str) -> Result:

@@ -23,9 +23,9 @@ from node.protocol.effects import (
     CheckHistory,
     CheckReadiness,
     Decide,
+    DelegateToOwner,
     Discard,
     Effect,
-    HandOff,
     KeepAside,
     Note,
     Reply,
@@ -251,7 +251,7 @@ class Node:
         patient_until = deadline_at + PATIENCE_S
         submitted = Submitted(kind, request, deadline_at, name=name, patient_until=patient_until, after=after, listed=listed)
         small = kind is ChangeKind.UPDATE and head is None and len(updates) == 1
-        self.feed(replace(submitted, may_hand_off=True) if sim.hand_offs and small else submitted)
+        self.feed(replace(submitted, may_delegate=True) if sim.delegations and small else submitted)
 
     def join(self, txn: TxnId, replaces: Iterable[str]) -> None:
         """Submits a repack (K1). As in git, joining the same packs always produces the same pack."""
@@ -324,10 +324,10 @@ class Node:
     def feed(self, event: Event, now: float = -math.inf) -> None:
         epoch, sim = self.epoch, self.sim
         before = self.coordinator.state
-        handed = list(self.delegation.handed)
+        delegated = list(self.delegation.delegated)
         effects = self.replica.handle(event, max(now, self.clock()))
-        if handed:
-            self.delegation.count(handed, event)
+        if delegated:
+            self.delegation.count(delegated, event)
         if self.voter.record.committed.version < self.voter.register.position.version:
             raise Broken(
                 f"{self.name} has committed {self.voter.register.position}, and would tell {self.voter.record.committed}"
@@ -400,7 +400,7 @@ class Node:
             self.sim.log(self.name, describe_answer(effect.submitted, effect.outcome))
         self.sim.invariants.answered(effect.submitted, effect.outcome)
 
-    def _perform_hand_off(self, effect: HandOff, *_: object) -> None:
+    def _perform_delegation(self, effect: DelegateToOwner, *_: object) -> None:
         self.delegation.send(effect)
 
     def _perform_rounds_ended(self, effect: RoundsEnded, *_: object) -> None:
@@ -573,7 +573,7 @@ class Node:
             self.sim.invariants.skipped.update(map(stem, doubt.change.txns))
             self.sim.occasions[Occasion.DOUBT_SKIPPED] += 1
         if skips:
-            self.sim.invariants.skipped.update(stem(each.pending.txn) for each in self.delegation.handed)
+            self.sim.invariants.skipped.update(stem(each.pending.txn) for each in self.delegation.delegated)
         self.feed(written)
         if self.epoch == epoch and then is not None:
             then()
@@ -769,7 +769,7 @@ PERFORM: dict[type[Effect], Callable[..., None]] = {
     Discard: Node._perform_discard,
     Aborted: Node._perform_aborted,
     Answer: Node._perform_answer,
-    HandOff: Node._perform_hand_off,
+    DelegateToOwner: Node._perform_delegation,
     RoundsEnded: Node._perform_rounds_ended,
     Settle: Node._perform_settle,
     Wake: Node._perform_wake,

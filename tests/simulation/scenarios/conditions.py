@@ -36,7 +36,7 @@ class Lie(Enum):
 
 
 class Occasion(Enum):
-    """Notable events involving packs, snapshots, handovers and hand-offs. ``Simulator.occasions`` counts them."""
+    """Notable events involving packs, snapshots, handovers and delegations. ``Simulator.occasions`` counts them."""
 
     JOINED = "packs joined"
     SWEPT = "objects swept"
@@ -66,11 +66,11 @@ class Occasion(Enum):
     RESTORED = "repository restored after a handover"
     RESTORE_WAITS = "restore waits for a handover in doubt"
     LABELED = "label committed"
-    HANDED_COMMITTED = "push handed off and committed"
-    HANDED_BACK = "push handed off and returned"
+    DELEGATED_COMMITTED = "push delegated and committed"
+    DELEGATED_BACK = "push delegated and returned"
     RECALLED_FOUND = "push recalled and found in history"
     RECALLED_RETRIED = "push recalled and retried"
-    LOOKED_UP = "rounds ended for a lookup of a handed push"
+    LOOKED_UP = "rounds ended for a lookup of a delegated push"
 
 
 class Conditions:

@@ -1,47 +1,47 @@
-"""Implements hand-offs for a test node (C9–C12), in place of ``replica/delegation.py`` and ``service/cluster/delegated.py``.
+"""Implements delegations for a test node (C9–C12), in place of ``replica/delegation.py`` and ``service/cluster/delegated.py``.
 
-A real node sends a hand-off and its reply over direct HTTP. Here they travel in envelopes, so they can be lost, delayed,
+A real node sends a delegation and its reply over direct HTTP. Here they travel in envelopes, so they can be lost, delayed,
 duplicated and replayed like any other message. The ``Returned`` event serves as the reply, because it identifies the request.
 """
 
 from typing import TYPE_CHECKING
 
-from node.protocol.consensus.hand_offs import Handed
+from node.protocol.consensus.delegations import Outstanding
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.effects import Answer, HandOff, RoundsEnded
+from node.protocol.effects import Answer, DelegateToOwner, RoundsEnded
 from node.protocol.events import EndRounds, Event, Returned
 from node.protocol.messages import Delegate
 from node.protocol.model.ids import NodeId, TxnId
 from tests.simulation.scenarios.conditions import Occasion
-from tests.simulation.scenarios.values import delegate, handed_in, try_of
+from tests.simulation.scenarios.values import delegate, from_peer, try_of
 
 if TYPE_CHECKING:
     from tests.simulation.scenarios.cluster_node import Node
 
 
 class Delegation:
-    """Sends one process's hand-offs, and receives those of its peers."""
+    """Sends one process's delegations, and receives those of its peers."""
 
     def __init__(self, node: "Node") -> None:
         self._node = node
         self._waiting: dict[TxnId, tuple[NodeId, TxnId]] = {}
-        """Maps each hand-off that this node has yet to answer to its sender and attempt ID."""
+        """Maps each delegation that this node has yet to answer to its sender and attempt ID."""
         self._lookups: list[tuple[int, tuple[TxnId, ...]]] = []
-        """The pending lookups. Each entry records this node's last round and all handed-off attempts at the lookup's start."""
+        """The pending lookups. Each entry records this node's last round and all delegated attempts at the lookup's start."""
 
     @property
-    def handed(self) -> list[Handed]:
-        return self._node.coordinator._hand_offs._handed
+    def delegated(self) -> list[Outstanding]:
+        return self._node.coordinator._delegations._delegated
 
-    def send(self, effect: HandOff) -> None:
+    def send(self, effect: DelegateToOwner) -> None:
         node = self._node
-        node.sim.invariants.handed.append(effect.txn)
+        node.sim.invariants.delegated.append(effect.txn)
         node._transmit(effect.owner, delegate(effect, node.register.position))
         if not node.reaches(node.sim.nodes[effect.owner]):  # the connection fails, but the message may still arrive
             node.after(node.sim.conditions.direct_delay(), node.feed, Returned(effect.txn, None))
 
     def receive(self, sender: NodeId, message: Delegate) -> None:
-        """Submits a handed-off request. Sends it back instead if this node lags the sender or the request is pending here."""
+        """Submits a delegated request. Sends it back instead if this node lags the sender or the request is pending here."""
         node, request = self._node, message.request
         if node.register.position.version < message.committed.version or request.txn in self._waiting:
             node._transmit(sender, Returned(try_of(message), None))
@@ -49,10 +49,10 @@ class Delegation:
         self._waiting[request.txn] = (sender, try_of(message))
         node.disk.keep(request.txn, request.packs)
         prepare_s = node.sim.timing.prepare_s
-        node.feed(handed_in(message, node.clock() + prepare_s, node.clock() + 2 * prepare_s))
+        node.feed(from_peer(message, node.clock() + prepare_s, node.clock() + 2 * prepare_s))
 
     def returns(self, answer: Answer) -> bool:
-        """Sends the answer to the node that handed off the request. Returns False if the request came from a local client."""
+        """Sends the answer to the node that delegated the request. Returns False if the request came from a local client."""
         if answer.submitted not in self._waiting:
             return False
         sender, txn = self._waiting.pop(answer.submitted)
@@ -60,11 +60,11 @@ class Delegation:
         return True
 
     def look_up(self) -> None:
-        """Starts a lookup, which determines the outcome of every attempt that any node has handed off so far (C12)."""
+        """Starts a lookup, which determines the outcome of every attempt that any node has delegated so far (C12)."""
         node = self._node
         if node.coordinator._ending is None:  # when the coordinator stops voting, it drops its pending lookups
             self._lookups = []
-        self._lookups.append((node.coordinator.last_round, tuple(node.sim.invariants.handed)))
+        self._lookups.append((node.coordinator.last_round, tuple(node.sim.invariants.delegated)))
         node.feed(EndRounds())
 
     def rounds_ended(self, effect: RoundsEnded) -> None:
@@ -75,15 +75,15 @@ class Delegation:
             sim.invariants.closed(tries, effect.version)
         self._lookups = []
 
-    def count(self, before: list[Handed], event: Event) -> None:
-        """Updates the outcome counters for each hand-off that ``event`` has ended."""
+    def count(self, before: list[Outstanding], event: Event) -> None:
+        """Updates the outcome counters for each delegation that ``event`` has ended."""
         occasions = self._node.sim.occasions
         for each in before:
-            if any(each is other for other in self.handed):
+            if any(each is other for other in self.delegated):
                 continue
             if isinstance(event, Returned) and event.txn == each.pending.txn and event.outcome and event.outcome.settled:
-                occasions[Occasion.HANDED_COMMITTED] += event.outcome.kind is OutcomeKind.COMMITTED
-                occasions[Occasion.HANDED_BACK] += event.outcome.kind is OutcomeKind.ABORTED
+                occasions[Occasion.DELEGATED_COMMITTED] += event.outcome.kind is OutcomeKind.COMMITTED
+                occasions[Occasion.DELEGATED_BACK] += event.outcome.kind is OutcomeKind.ABORTED
             elif each.recalled:
                 occasions[Occasion.RECALLED_FOUND] += each.committed is not None
-                occasions[Occasion.RECALLED_RETRIED] += not each.pending.submitted.may_hand_off
+                occasions[Occasion.RECALLED_RETRIED] += not each.pending.submitted.may_delegate

@@ -57,9 +57,9 @@ def describe(message: TransportRequest | TransportReply | Delegate | Returned) -
         case Refused():
             return f"refused {message.ballot}: promised {message.promised}" + (f" ({message.reason})" if message.reason else "")
         case Delegate():
-            return f"hand-off of {message.request.txn}, try {message.tries}, for round {message.in_round}"
+            return f"delegation of {message.request.txn}, try {message.tries}, for round {message.in_round}"
         case Returned():
-            return f"hand-off of {message.txn} returns {message.outcome.kind.value if message.outcome else 'no outcome'}"
+            return f"delegation of {message.txn} returns {message.outcome.kind.value if message.outcome else 'no outcome'}"
         case Vote():
             what = "no change" if message.none else f"version {message.position.version}"
             reason = f" ({message.reason})" if message.reason else ""

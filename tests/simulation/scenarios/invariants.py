@@ -65,10 +65,10 @@ class Invariants:
         self._aborted: set[Digest] = set()
         self._in_history: dict[str, int] = {}
         self._gone: set[str] = set()
-        self.handed: list[TxnId] = []
-        """Every push attempt that was handed off."""
+        self.delegated: list[TxnId] = []
+        """Every push attempt that was delegated."""
         self._closed: dict[TxnId, int] = {}
-        """Maps a handed-off attempt to the last version in which it may commit, as determined by a lookup (C12)."""
+        """Maps a delegated attempt to the last version in which it may commit, as determined by a lookup (C12)."""
         self._promised: dict[tuple[NodeId, int], Ballot] = {}
         """The highest ballot promised in a message, by node and incarnation."""
         self._voted: dict[tuple[NodeId, int], Ballot] = {}

@@ -7,8 +7,8 @@ comments. A message takes 10 ms, a journal write 1 ms, and a direct query 5 ms. 
     placed 5 3 [all] [amnesia]    like "cluster", but with five members, of which the first three vote
     handover NODE TXN 1 2 4       make node-1, node-2 and node-4 the voters
     leave NODE                    the node drops its copy, if that is allowed (P13)
-    handing                       from now on, pushes may be handed to the owner of the round (C9)
-    lookup NODE                   ask the node for the outcome of all pushes that were handed off (C12)
+    handing                       from now on, pushes may be delegated to the owner of the round (C9)
+    lookup NODE                   ask the node for the outcome of all pushes that were delegated (C12)
     wipe NODE                     the node dies and its disk is lost; after a start it has to rejoin (R4)
     snapshot NODE / restore NODE  copy the node's disk / kill the node and roll its disk back to that copy
     push NODE TXN BRANCH OLD NEW [pack]     a, b … stand for git commits, and - stands for no commit
@@ -179,7 +179,7 @@ class Script:
         self.sim.nodes[NodeId(node)].mover.hand_over(TxnId(txn), (NodeId(f"node-{n}") for n in numbers))
 
     def _do_handing(self) -> None:
-        self.sim.hand_offs = True
+        self.sim.delegations = True
 
     def _do_lookup(self, node: str) -> None:
         self.sim.nodes[NodeId(node)].delegation.look_up()

@@ -56,8 +56,8 @@ class Simulator:
         self.occasions: Counter[Occasion] = Counter()
         self.invariants = Invariants(self)
         self.on_log = on_log
-        self.hand_offs = False
-        """Whether a node may hand off a push to the owner of the round (C9). Real clusters allow this from level 3."""
+        self.delegations = False
+        """Whether a node may delegate a push to the owner of the round (C9). Real clusters allow this from level 3."""
         self.forgers = False
         """True if the test forges messages. An invalid certificate is then refused, and does not fail the test."""
         self.amnesia = amnesia

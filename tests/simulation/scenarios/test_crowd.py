@@ -52,7 +52,7 @@ class Crowd:
     clients: int
     hop_s: float
     seed: int = 0
-    hand_offs: bool = False
+    delegations: bool = False
     hops: int = HOPS
     waits_s: list[float] = field(default_factory=list)
     refused: int = 0
@@ -61,7 +61,7 @@ class Crowd:
         self.uneven = Uneven(self.hop_s, self.seed)
         voters = VoterSet.of(NodeId(f"node-{n + 1}") for n in range(self.nodes))
         self._sim = sim = Simulator(self.nodes, self.uneven, history=[creation(voters)])
-        sim.hand_offs = self.hand_offs
+        sim.delegations = self.delegations
         self._waiting: dict[TxnId, tuple[int, int, float]] = {}
         self._judge, sim.invariants.answered = sim.invariants.answered, self._answered  # type: ignore[method-assign, assignment]
         for client in range(self.clients):
@@ -100,8 +100,8 @@ def test_every_push_is_accepted_within_a_few_turns(nodes: int, clients: int, hop
 
 
 @pytest.mark.slow
-def test_concurrent_pushes_are_mostly_handed_off_to_one_owner() -> None:
-    crowd = Crowd(5, 10, 0.06, hand_offs=True, hops=200).run()
+def test_concurrent_pushes_are_mostly_delegated_to_one_owner() -> None:
+    crowd = Crowd(5, 10, 0.06, delegations=True, hops=200).run()
     pushes, sent = len(crowd.waits_s), crowd.uneven.sent
     assert crowd.refused == 0
     assert sent["Delegate"] > pushes / 2

@@ -2,7 +2,7 @@
 
 from hashlib import sha1, sha256
 
-from node.protocol.effects import HandOff
+from node.protocol.effects import DelegateToOwner
 from node.protocol.events import Submitted
 from node.protocol.messages import Delegate
 from node.protocol.model.certificate import Certificate, SignedVote, Statement, StatementKind
@@ -71,8 +71,8 @@ def stem(txn: str) -> str:
     return txn.partition(".")[0]
 
 
-def delegate(effect: HandOff, committed: Position) -> Delegate:
-    """Returns the message of a hand-off."""
+def delegate(effect: DelegateToOwner, committed: Position) -> Delegate:
+    """Returns the message of a delegation."""
     asked = effect.submitted
     return Delegate(
         REPOSITORY,
@@ -86,8 +86,8 @@ def delegate(effect: HandOff, committed: Position) -> Delegate:
     )
 
 
-def handed_in(message: Delegate, deadline_at: float, patient_until: float = 0.0) -> Submitted:
-    """Converts a hand-off message into the request that the receiving node submits."""
+def from_peer(message: Delegate, deadline_at: float, patient_until: float = 0.0) -> Submitted:
+    """Converts a delegation message into the request that the receiving node submits."""
     return Submitted(
         message.kind,
         message.request,

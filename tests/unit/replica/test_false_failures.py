@@ -50,11 +50,11 @@ async def test_the_abort_of_a_first_attempt_is_not_reported_for_a_push_whose_sec
 
 @pytest.mark.parametrize("reason", [Reason.RELABELED.value, Reason.GC_BEGAN.value], ids=["renamed", "swept"])
 @simulated
-async def test_a_push_that_is_checked_again_is_neither_reported_as_rejected_nor_handed_off(reason, monkeypatch):
-    """A late answer to the first hand-off could be taken for the answer to a second one, because both have one ID."""
+async def test_a_push_that_is_checked_again_is_neither_reported_as_rejected_nor_delegated(reason, monkeypatch):
+    """A late answer to the first delegation could be taken for the answer to a second one, because both have one ID."""
 
     async def rejecting_once(submitted, watch):
-        attempts.append(submitted.may_hand_off)
+        attempts.append(submitted.may_delegate)
         if len(attempts) > 1:
             seen.append((await record_of(cluster, B, TXN)).outcome)
             return await submit(submitted, watch)

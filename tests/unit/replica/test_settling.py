@@ -11,7 +11,7 @@ import pytest
 from node.access.rules import Credential
 from node.ports.errors import NodeError, VersionNotReached
 from node.ports.journal import TransactionRecord
-from node.protocol.consensus.outcome import HANDED, Base, Outcome, OutcomeKind
+from node.protocol.consensus.outcome import DELEGATED, Base, Outcome, OutcomeKind
 from node.protocol.messages import Abort, Claim, Commit, Message, Prepare, Query, Vote
 from node.protocol.model.ids import NodeId, RefName, RepoId, TxnId
 from node.replica.transactions.settling import SETTLE_EVERY_S
@@ -201,7 +201,7 @@ async def test_reported_outcomes_stay_consistent_under_random_faults(nodes: int)
     for _ in range(12):
         async with InProcessCluster(tuple(NodeId(f"node-{number + 1}") for number in range(nodes))) as cluster:
             await _random_faults(cluster, chance, seen)
-    assert min(seen[what] for what in ("committed", "aborted", "unknown", "wiped", "handed")) > 0, seen
+    assert min(seen[what] for what in ("committed", "aborted", "unknown", "wiped", "delegated")) > 0, seen
 
 
 async def _random_faults(cluster: InProcessCluster, chance: random.Random, seen: Counter[str]) -> None:
@@ -254,7 +254,7 @@ async def _random_faults(cluster: InProcessCluster, chance: random.Random, seen:
     calm = True
     await asyncio.gather(*pushes)
     for ref, told in unknown.items():
-        seen["handed"] += told.base.version >= HANDED
+        seen["delegated"] += told.base.version >= DELEGATED
         for node in cluster.nodes:
             await note(ref, node)
             assert answers[-1][1] in (COMMITTED, ABORTED)

@@ -1,4 +1,4 @@
-"""When a repository is busy, nodes hand off their pushes to the owner of the round (C9–C11)."""
+"""When a repository is busy, nodes delegate their pushes to the owner of the round (C9–C11)."""
 
 import asyncio
 
@@ -34,7 +34,7 @@ async def crowd(cluster):
     return [push for pushes in clients for push in pushes]
 
 
-def handed(cluster):
+def delegated(cluster):
     return {message.request.txn for *_, message in cluster.network.log if isinstance(message, Delegate) and message.in_round}
 
 
@@ -44,12 +44,12 @@ async def committed(box):
 
 
 @simulated
-async def test_a_handed_off_push_is_recorded_only_by_the_node_that_the_client_pushed_to():
+async def test_a_delegated_push_is_recorded_only_by_the_node_that_the_client_pushed_to():
     async with InProcessCluster() as cluster:
         pushes = await crowd(cluster)
         assert {outcome.kind for _, outcome in pushes} == {OutcomeKind.COMMITTED}
         assert sorted(await committed(cluster[A])) == sorted(first_try(outcome.txn) for _, outcome in pushes)
-        assert len(handed(cluster)) > len(pushes) / 2
+        assert len(delegated(cluster)) > len(pushes) / 2
         assert sum(Figures.of(box.runtime)("requests_delegated_total") for box in cluster.boxes.values()) > len(pushes) / 2
         for node, outcome in pushes:
             assert [box.node for box in cluster.boxes.values() if await box.journal.transaction(outcome.txn)] == [node]
@@ -64,8 +64,8 @@ async def test_a_handed_off_push_is_recorded_only_by_the_node_that_the_client_pu
 
 @pytest.mark.parametrize(("fault", "sent"), [("dies", True), ("freezes", False)])
 @simulated
-async def test_a_handed_off_push_commits_exactly_once_if_the_owner_fails(fault, sent):
-    """With ``sent``, the owner's prepare reaches the other voters. B then finds the push when it recalls the hand-off."""
+async def test_a_delegated_push_commits_exactly_once_if_the_owner_fails(fault, sent):
+    """With ``sent``, the owner's prepare reaches the other voters. B then finds the push when it recalls the delegation."""
     async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster.push(A, 1)
@@ -77,16 +77,16 @@ async def test_a_handed_off_push_commits_exactly_once_if_the_owner_fails(fault, 
         txn, began_at, failed = cluster[B].next_txn, cluster[B].clock.now(), asyncio.Event()
 
         def rule(source, to, message):
-            """Delays the owner's traffic by three seconds, starting when the owner proposes the handed-off push."""
+            """Delays the owner's traffic by three seconds, starting when the owner proposes the delegated push."""
             if isinstance(message, Prepare) and source == A and txn in message.change.txns:
                 failed.set()
                 return HOP_S if sent else 3.0
             return 3.0 if failed.is_set() and A in (source, to) else HOP_S
 
         cluster.network.rule = rule
-        pushing = asyncio.create_task(cluster.push(B, 7, ref=RefName("refs/heads/topic"), content=b"handed"))
+        pushing = asyncio.create_task(cluster.push(B, 7, ref=RefName("refs/heads/topic"), content=b"delegated"))
         await asyncio.wait_for(failed.wait(), 1)
-        assert txn in handed(cluster)
+        assert txn in delegated(cluster)
         assert txn in owner.voter.record.in_doubt.txns
         if fault == "dies":
             await until(lambda: sender.in_doubt and txn in sender.voter.record.in_doubt.txns, 1, 0.001)
@@ -113,7 +113,7 @@ def test_the_wait_before_recalling_a_push_scales_with_the_deadline(deadline_s, r
 
 
 @simulated
-async def test_nothing_is_handed_off_below_level_3():
+async def test_nothing_is_delegated_below_level_3():
     async with at_level_1(upgraded=False) as cluster:
         assert {outcome.kind for _, outcome in await crowd(cluster)} == {OutcomeKind.COMMITTED}
-        assert not handed(cluster)
+        assert not delegated(cluster)

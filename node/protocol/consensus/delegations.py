@@ -1,6 +1,6 @@
-"""Hand-offs: at a busy repository, a voter passes its requests to the owner of the round instead of taking turns (C9–C11).
+"""Delegations: at a busy repository, a voter passes its requests to the owner of the round instead of taking turns (C9–C11).
 
-``HandOffs`` runs on the sender, and ``Intake`` on the owner. Only one node at a time may propose a request. The sender takes a
+``Delegations`` runs on the sender, and ``Intake`` on the owner. Only one node at a time may propose a request. The sender takes a
 request back only if the owner reports that it will never commit the request, or after ending the owner's round (a *recall*).
 """
 
@@ -11,27 +11,27 @@ from node.protocol.consensus.clients import QUEUE_MAX, Clients
 from node.protocol.consensus.outcome import Outcome, OutcomeKind, VoterReport
 from node.protocol.consensus.proposal import refusal
 from node.protocol.consensus.reach import Reach
-from node.protocol.effects import Answer, HandOff
+from node.protocol.effects import Answer, DelegateToOwner
 from node.protocol.events import Committed, Returned
 from node.protocol.model.change import Request
 from node.protocol.model.ids import Ballot, NodeId, TxnId
 from node.protocol.timing import Timing
 
 INTAKE_MAX = 2048
-"""How many handed-off requests a round's owner tracks. It refuses any more, so that another node claims the next round."""
+"""How many delegated requests a round's owner tracks. It refuses any more, so that another node claims the next round."""
 
 
 @dataclass(slots=True)
 class Intake:
-    """The requests that were handed to this process since it claimed ``first_round``."""
+    """The requests that were delegated to this process since it claimed ``first_round``."""
 
     first_round: int
     taken: set[TxnId] = field(default_factory=set)
 
 
 @dataclass(slots=True)
-class Handed:
-    """A request handed to the node ``owner``, which may now propose it."""
+class Outstanding:
+    """A request delegated to the node ``owner``, which may now propose it."""
 
     pending: Pending
     owner: NodeId
@@ -48,91 +48,93 @@ class Handed:
         return min(self.recall_at, self.pending.submitted.deadline_at)
 
 
-class HandOffs:
-    """The requests that one coordinator has handed off. Methods return the effects that are due, in order."""
+class Delegations:
+    """The requests that one coordinator has delegated. Methods return the effects that are due, in order."""
 
     def __init__(self, clients: Clients, reach: Reach, timing: Timing) -> None:
         self._clients = clients
         self._reach = reach
         self._timing = timing
-        self._handed: list[Handed] = []
+        self._delegated: list[Outstanding] = []
 
     @property
     def waiting(self) -> bool:
-        return bool(self._handed)
+        return bool(self._delegated)
 
     @property
     def recalling(self) -> bool:
         """Whether any request is being recalled, which requires this node to end the owner's round."""
-        return any(each.recalled for each in self._handed)
+        return any(each.recalled for each in self._delegated)
 
-    def send(self, owner: Ballot, now: float) -> list[HandOff]:
-        """Hands the queued requests to the owner of this ballot's round. No request is handed to the same round twice (C9)."""
-        if self.recalling or len(self._handed) >= QUEUE_MAX:
+    def send(self, owner: Ballot, now: float) -> list[DelegateToOwner]:
+        """Delegates the queued requests to the owner of this ballot's round. No request is delegated to the same round twice (C9)."""
+        if self.recalling or len(self._delegated) >= QUEUE_MAX:
             return []
-        taken = self._clients.take(lambda each: each.submitted.may_hand_off and each.handed_to < owner.round and not each.alone)
+        taken = self._clients.take(
+            lambda each: each.submitted.may_delegate and each.delegated_in < owner.round and not each.alone
+        )
         for pending in taken:
-            pending.handed_to = owner.round
-            self._handed.append(Handed(pending, owner.node, now + self._timing.recall_s, now + self._timing.prepare_s))
-        return [HandOff(owner.node, owner.round, each.txn, replace(each.submitted, tries=each.tries)) for each in taken]
+            pending.delegated_in = owner.round
+            self._delegated.append(Outstanding(pending, owner.node, now + self._timing.recall_s, now + self._timing.prepare_s))
+        return [DelegateToOwner(owner.node, owner.round, each.txn, replace(each.submitted, tries=each.tries)) for each in taken]
 
     def on_progress(self, now: float) -> None:
-        """Postpones recalling the handed-off requests, because another node is still proposing changes."""
-        for each in self._handed:
+        """Postpones recalling the delegated requests, because another node is still proposing changes."""
+        for each in self._delegated:
             if not each.committed:
                 each.recall_at = min(now + self._timing.recall_s, each.recall_by)
 
     def on_returned(self, event: Returned) -> list[Answer]:
         """Handles the owner's answer. Recalls the request unless the answer reports a final outcome for the current attempt."""
-        handed = next((each for each in self._handed if each.pending.txn == event.txn), None)
-        if handed is None:
+        delegated = next((each for each in self._delegated if each.pending.txn == event.txn), None)
+        if delegated is None:
             return []
-        outcome, pending = event.outcome, handed.pending
+        outcome, pending = event.outcome, delegated.pending
         if outcome is None or not outcome.settled or outcome.txn != pending.txn:
-            handed.recalled = True
+            delegated.recalled = True
             return []
-        self._handed.remove(handed)
+        self._delegated.remove(delegated)
         if outcome.kind is not OutcomeKind.ABORTED or pending.answered:
             return [Answer(pending.submitted.request.txn, outcome)]
         return self._clients.retry(pending.again(alone=any(vote.vote == "refused" for vote in outcome.votes)))
 
     def on_committed(self, event: Committed, now: float) -> None:
-        """Records the outcome of each handed-off request that is part of the committed change."""
-        if self._handed:
+        """Records the outcome of each delegated request that is part of the committed change."""
+        if self._delegated:
             self.on_progress(now)
-            self._clients.grant_time([each.pending for each in self._handed], now)
+            self._clients.grant_time([each.pending for each in self._delegated], now)
             requests = {request.txn: request for request in event.change.requests}
-            for each in self._handed:
+            for each in self._delegated:
                 if request := requests.get(each.pending.txn):
                     each.committed = self._from_history(each.pending, request, event)
 
     def on_skipped(self) -> list[Answer]:
-        """Stops waiting for the handed-off requests, because a snapshot skipped versions that may contain them (K9)."""
-        handed, self._handed = self._handed, []
+        """Stops waiting for the delegated requests, because a snapshot skipped versions that may contain them (K9)."""
+        delegated, self._delegated = self._delegated, []
         reason = "this node has skipped the versions that determine the outcome"
         return [
-            self._answer(each, OutcomeKind.UNKNOWN, reason) for each in handed if each.committed or not each.pending.answered
+            self._answer(each, OutcomeKind.UNKNOWN, reason) for each in delegated if each.committed or not each.pending.answered
         ]
 
     def on_round_ended(self) -> list[Answer]:
-        """Takes back the handed-off requests, because changes from earlier rounds can no longer commit (C11)."""
-        handed, self._handed, answers = self._handed, [], list[Answer]()
-        for each in handed:
+        """Takes back the delegated requests, because changes from earlier rounds can no longer commit (C11)."""
+        delegated, self._delegated, answers = self._delegated, [], list[Answer]()
+        for each in delegated:
             if each.committed or each.pending.answered:
                 answers.append(self._answer(each, OutcomeKind.ABORTED, "its round has ended"))
             else:
-                each.pending.submitted = replace(each.pending.submitted, may_hand_off=False)
+                each.pending.submitted = replace(each.pending.submitted, may_delegate=False)
                 answers += self._clients.retry(each.pending.again())
         return answers
 
     def on_time(self, now: float) -> list[Answer]:
         """Recalls requests from a slow or suspected owner, and returns the answers that are due."""
         answers = []
-        for each in list(self._handed):
+        for each in list(self._delegated):
             if now >= each.due_at or each.owner in self._reach.suspected:
                 each.recalled = True
             if each.recalled and each.committed:
-                self._handed.remove(each)
+                self._delegated.remove(each)
                 answers.append(Answer(each.pending.submitted.request.txn, each.committed))
             elif each.recalled and not each.pending.answered and now >= self._unknown_at(each):
                 each.pending.answered = True
@@ -142,16 +144,18 @@ class HandOffs:
     @property
     def deadlines(self) -> list[float]:
         """Returns the times at which ``on_time`` has work to do."""
-        return [self._unknown_at(each) if each.recalled else each.due_at for each in self._handed if not each.pending.answered]
+        return [
+            self._unknown_at(each) if each.recalled else each.due_at for each in self._delegated if not each.pending.answered
+        ]
 
-    def _unknown_at(self, handed: Handed) -> float:
-        return handed.pending.submitted.deadline_at + self._timing.abort_s
+    def _unknown_at(self, delegated: Outstanding) -> float:
+        return delegated.pending.submitted.deadline_at + self._timing.abort_s
 
-    def _answer(self, handed: Handed, kind: OutcomeKind, reason: str) -> Answer:
+    def _answer(self, delegated: Outstanding, kind: OutcomeKind, reason: str) -> Answer:
         """Returns the committed outcome if the request was found in history. Otherwise returns an outcome of ``kind``."""
-        pending, reach = handed.pending, self._reach
-        told = refusal(kind, pending, f"it was handed to {handed.owner}, and {reason}", reach.voters, reach.quorum)
-        return Answer(pending.submitted.request.txn, handed.committed or replace(told, sent=True))
+        pending, reach = delegated.pending, self._reach
+        told = refusal(kind, pending, f"it was delegated to {delegated.owner}, and {reason}", reach.voters, reach.quorum)
+        return Answer(pending.submitted.request.txn, delegated.committed or replace(told, sent=True))
 
     def _from_history(self, pending: Pending, request: Request, event: Committed) -> Outcome:
         certificate, applied = event.certificate, {update.ref for update in request.updates}
