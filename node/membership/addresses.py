@@ -54,7 +54,7 @@ class AddressFinder:
             await asyncio.sleep(CHECK_S)
             try:
                 await self._search()
-                if self._nodes.provisional and self._nodes.listed:
+                if self._nodes.provisional and self._nodes.from_list:
                     await self._record()
                 told = ""
             except (NodeError, NodeChangeRefused, RecordRefused) as error:

@@ -17,11 +17,12 @@ so exactly one is left.
 import asyncio
 import math
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Literal
 
 import structlog
+from msgspec import structs
 
 from node.common.tasks import Tasks
 from node.membership.rejoin import Rejoining, grantors
@@ -173,18 +174,18 @@ class Membership:
             self._on_outdated(peer, f"incarnation {message.granted} of it was granted, this one is {mine}")
         if isinstance(message, Pong) and message.others:
             self._seen.learn(each for each in message.others if each[0] != self._env.config.me)
-        if message.life is None or message.member_record is None:
+        if message.epoch is None or message.member_record is None:
             return
-        if has_been_member(message.life, message.member_record):
-            self._seen.accept(peer, message.life)
-        if self._cluster.nodes.listed:
+        if has_been_member(message.epoch, message.member_record):
+            self._seen.accept(peer, message.epoch)
+        if self._cluster.nodes.from_list:
             self._other_lists.clear()
         elif message.members in ((), self._env.config.voters.nodes):
             self._other_lists.pop(peer, None)
         else:
             self._other_lists[peer] = message.members
         before = self._heard.get(peer)
-        self._heard[peer] = (message.life.journal, message.member_record)
+        self._heard[peer] = (message.epoch.journal, message.member_record)
         if isinstance(message, Ping) and (before is None or before[1].state is not message.member_record.state):
             self._cluster.peers.doubt(peer)  # its state changed, so send a heartbeat now
         self._consider()
@@ -200,7 +201,7 @@ class Membership:
         unreached = tuple(peer for peer in self._others if not pongs.get(peer))
         if unreached and self._epochs.member_record.state is MemberState.MEMBER:
             relays = (peer for peer, pong in pongs.items() if pong and pong.levels.allows(Feature.RELAYED_EPOCHS))
-            await asyncio.gather(*(self._hello(peer, replace(ping(peer), unreached=unreached)) for peer in relays))
+            await asyncio.gather(*(self._hello(peer, structs.replace(ping(peer), unreached=unreached)) for peer in relays))
         self._grace_ends_at = self._env.clock.now() + self._grace_s
         if self._grace_s and not self._others:
             self._tasks.spawn(self._start_alone())
@@ -238,7 +239,7 @@ class Membership:
         """Asks the ``unreached`` peers what they know about a starting node that cannot reach them directly."""
         ping = self._cluster.peers.heartbeats.ping
         peers = (peer for peer in self._others if peer in unreached)
-        await asyncio.gather(*(self._hello(peer, replace(ping(peer), about=starting), RELAY_S) for peer in peers))
+        await asyncio.gather(*(self._hello(peer, structs.replace(ping(peer), about=starting), RELAY_S) for peer in peers))
 
     def seen_of_others(self, ping: Ping) -> Seen | Unset:
         """Returns the value of ``Pong.others``: the epochs of other nodes, as last seen by this node."""
@@ -251,7 +252,7 @@ class Membership:
         if self._epochs.member_record.state is not MemberState.NEW or self._deciding or self._losing or not self._peers_queried:
             return
         nodes = self._cluster.nodes
-        if self._other_lists or (nodes.joined and not (nodes.listed and self._env.config.me in nodes.members)):
+        if self._other_lists or (nodes.joined and not (nodes.from_list and self._env.config.me in nodes.members)):
             return
         verdict = founding(self._epochs.epoch.journal, self._identity.founders, self._others, self._heard)
         if isinstance(verdict, Found) and not nodes.joined:
@@ -381,7 +382,7 @@ class Membership:
             return self._plan_rest(sources, accept_loss=accept_loss)
         members = grantors(self._cluster.nodes)
         majority, voters = members.majority, len(members.nodes)
-        if len(sources) >= majority and not (accept_loss and self._cluster.nodes.listed):  # a majority may include no voter
+        if len(sources) >= majority and not (accept_loss and self._cluster.nodes.from_list):  # a majority may include no voter
             raise RejoinRefused("the given nodes are a majority, so this node will rejoin automatically once they answer")
         if not accept_loss:
             raise RejoinRefused(

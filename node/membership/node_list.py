@@ -125,7 +125,7 @@ class NodeListKeeper:
                     log.warning("list of nodes not updated", reason=told)
             pause_s = JOINING_CHECK_S if self._nodes.current.having("joining") else CHECK_S
             with suppress(TimeoutError):
-                async with asyncio.timeout(pause_s if self._nodes.listed else None):
+                async with asyncio.timeout(pause_s if self._nodes.from_list else None):
                     await self._changed.wait()
 
     async def _check_peers(self) -> None:

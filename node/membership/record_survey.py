@@ -6,6 +6,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 import structlog
+from msgspec import structs
 
 from node.common.tasks import cancel_all
 from node.config import Config
@@ -49,7 +50,7 @@ async def survey(
             page = await cluster.peers.request(node, question, timeout_s=ANSWER_S)
             if isinstance(page, AcceptorPage) and page.granted:
                 cluster.peers.epochs.learn(each for each in page.seen if each[0] != me)
-                if cluster.peers.epochs.accept(node, page.life) or sources is not None:
+                if cluster.peers.epochs.accept(node, page.epoch) or sources is not None:
                     pages[node] = page
                 else:
                     log.warning("outdated source skipped", peer=node, kind=type(page).__name__)
@@ -80,7 +81,7 @@ def _verdicts(
         answered = tuple(node for node in pages if repository not in unanswered[node])
         held = {node: (records[node][repository],) for node in answered if repository in records[node]}
         if held or (verdict := shared.get((first, answered))) is None:
-            own = {node: replace(pages[node], records=held.get(node, ()), unrestored=()) for node in answered}
+            own = {node: structs.replace(pages[node], records=held.get(node, ()), unrestored=()) for node in answered}
             verdict = decide(me, repository, first, own, accept_loss=accept_loss)
             if not held:
                 shared[first, answered] = verdict

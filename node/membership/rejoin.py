@@ -82,7 +82,7 @@ class Rejoining:
             self._env.config.me,
             self._members,
             incarnation=epochs.epoch.incarnation,
-            tried=max(epochs.member_record.tried, self._known() if self._cluster.nodes.listed else 0),
+            tried=max(epochs.member_record.tried, self._known() if self._cluster.nodes.from_list else 0),
             spread=self._env.entropy.uniform(1.0),
             sources=self._sources,
         )
@@ -156,7 +156,7 @@ class Rejoining:
         """Checks the ``members`` setting against a peer's records, because this node has no data of its own yet."""
         voters = self._env.config.voters
         stored = [record.voters for record in page.records if record.committed.version]
-        if not stored or voters in stored or self._cluster.nodes.listed:
+        if not stored or voters in stored or self._cluster.nodes.from_list:
             return ""
         return f"an operator: {MembersChanged(voters.nodes, stored[0].nodes, f'the data of {sender}')}"
 
@@ -166,7 +166,7 @@ class Rejoining:
         if isinstance(answer, AcceptorPage):
             members = self._cluster.nodes.others
             self._seen.learn((node, epoch) for node, epoch in answer.seen if node in members)
-        if self._seen.accept(sender, answer.life) or self._sources is not None:
+        if self._seen.accept(sender, answer.epoch) or self._sources is not None:
             return True
         log.warning("outdated source skipped", peer=sender, kind=type(answer).__name__)
         return False

@@ -4,6 +4,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 import structlog
+from msgspec import structs
 
 from node.membership.record_survey import NAMED_MAX
 from node.peers.fencing import UNRESTORED
@@ -31,28 +32,28 @@ class RejoinSource:
         self._replicas.check()
         known = newest(self._epochs.incarnations, node)
         seen = self._cluster.peers.epochs.of(node)
-        if self._cluster.nodes.listed and seen is not None and seen.incarnation > known:
+        if self._cluster.nodes.from_list and seen is not None and seen.incarnation > known:
             await self._epochs.enrol(node, seen.incarnation, "")  # store it here, as the nodes that granted it may be gone
         enrolment = await self._epochs.enrol(node, incarnation, epoch)
         self._replicas.enrolled(node, enrolment.newest)
         if enrolment.newest > known:
             log.warning("incarnation granted", peer=node, incarnation=enrolment.newest)
         self._replicas.check()
-        return replace(enrolment, life=self._epochs.epoch)
+        return structs.replace(enrolment, epoch=self._epochs.epoch)
 
     async def records(self, node: NodeId, message: AcceptorRecords) -> AcceptorPage:
         """Returns acceptor records if the caller's incarnation is enrolled (R4, step 2). The check is repeated here, as another
         process may have enrolled since step 1. A caller that names specific repositories is already enrolled by a majority."""
         epochs = self._epochs
-        enrolment = await self.enrol(node, message.incarnation, message.life)
+        enrolment = await self.enrol(node, message.incarnation, message.attempt)
         granted = enrolment.newest == message.incarnation if message.repositories else enrolment.granted
         page = AcceptorPage(granted, (), False, epochs.epoch.incarnation)
         if granted:
             page = await self._filled(page, message)
-            page = replace(page, seen=tuple(each for each in self._cluster.peers.epochs.all if each[0] != node))
+            page = structs.replace(page, seen=tuple(each for each in self._cluster.peers.epochs.all if each[0] != node))
         self._replicas.check()
         held = tuple(map(self._as_it_answers, page.records))
-        return replace(page, records=held, incarnations=epochs.incarnations, life=epochs.epoch)
+        return structs.replace(page, records=held, incarnations=epochs.incarnations, epoch=epochs.epoch)
 
     async def abstain(self, repository: RepoId) -> Status:
         """Abstains from a query about an unrestored repository (P6). An error or a delay would make peers avoid this node."""
@@ -69,11 +70,11 @@ class RejoinSource:
             intact = [each for each in message.repositories[:NAMED_MAX] if not self._fence.unrestored(each)]
             found = await self._epochs.records_of(intact, self._cluster.nodes.founders)
             unanswered = tuple(each for each in message.repositories if each not in found)
-            return replace(page, records=tuple(filter(None, found.values())), unrestored=unanswered)
+            return structs.replace(page, records=tuple(filter(None, found.values())), unrestored=unanswered)
         if self._cluster.catalog.complete or self._fence.restoring:
-            return replace(page, by_repository=True)
+            return structs.replace(page, by_repository=True)
         records, more = await self._epochs.records(message.after, RECORDS_PAGE, self._cluster.nodes.founders)
-        return replace(page, records=tuple(records), more=more)
+        return structs.replace(page, records=tuple(records), more=more)
 
     def _as_it_answers(self, record: HeldRecord) -> HeldRecord:
         """Flags the record if its replica is set aside. The stored record lacks that flag if writing the flag failed."""

@@ -38,7 +38,7 @@ class Scheduler:
     """Schedules the reconciliation of outposts on one node."""
 
     def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, parts: ReconcilerServices) -> None:
-        self.listed: dict[RepoId, Outpost] = {}
+        self.outposts: dict[RepoId, Outpost] = {}
         """All outposts of the cluster."""
         self._index = cluster.catalog.index
         self._parts = parts
@@ -61,14 +61,14 @@ class Scheduler:
         catalog, keys = self._cluster.catalog, [key for key in map(key_of, tags) if key]
         if catalog.index is not self._index:  # an on-disk list does not report which entries changed
             self._index = catalog.index
-            keys += [*self.listed, *(key for _, key in catalog.index.page(Kind.OUTPOSTS, "", sys.maxsize))]
+            keys += [*self.outposts, *(key for _, key in catalog.index.page(Kind.OUTPOSTS, "", sys.maxsize))]
         entries = catalog.lists.entries
         for key in keys:
-            if key in entries and (listing := entries[key].listing) and (listing.outposts or key in self.listed):
-                self.listed.pop(key, None)
-                self.listed |= {each.id: each for each in listing.outposts}
+            if key in entries and (listing := entries[key].listing) and (listing.outposts or key in self.outposts):
+                self.outposts.pop(key, None)
+                self.outposts |= {each.id: each for each in listing.outposts}
                 if outpost := self._cluster.catalog.lists.outpost(key):
-                    self.listed[key] = outpost
+                    self.outposts[key] = outpost
                 self._relisted.set()
 
     async def run(self) -> None:
@@ -97,7 +97,7 @@ class Scheduler:
         """Recomputes which outposts this node may vote on. The home region hosts outposts whose region has no active node."""
         self._relisted.clear()
         catalog, region = self._cluster.catalog, self._cluster.nodes.region
-        ids = [key for key in self.listed if region in (self.listed[key].region, catalog.home_of(key))]
+        ids = [key for key in self.outposts if region in (self.outposts[key].region, catalog.home_of(key))]
         self._here = set(ids)
         self._due = dict.fromkeys(ids)
         for key in {*self._cluster.outposts.own, *self._reconcilers, *self._pauses}.difference(ids):

@@ -116,8 +116,8 @@ class OutpostService:
 
     def page(self, after: str, limit: int) -> Sequence[OutpostState]:
         """Returns a page of the outposts of all repositories, ordered by outpost ID."""
-        listed = self._scheduler.listed
-        return [self._state(listed[key]) for key in heapq.nsmallest(limit, (key for key in listed if key > after))]
+        outposts = self._scheduler.outposts
+        return [self._state(outposts[key]) for key in heapq.nsmallest(limit, (key for key in outposts if key > after))]
 
     def _state(self, outpost: Outpost) -> OutpostState:
         lists = self._catalog.lists

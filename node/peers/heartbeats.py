@@ -28,6 +28,7 @@ from itertools import islice
 from typing import Protocol
 
 import structlog
+from msgspec import structs
 
 from node.common.tasks import Supervisor
 from node.config import Config
@@ -398,7 +399,7 @@ class Heartbeats:
         ping, self.sent = self.ping(node), self.sent + 1
         peer.told = ping.levels, ping.nodes_version
         if ping.nodes_version:
-            ping = replace(ping, since=self._since(node), lost=self._lost() or UNSET)
+            ping = structs.replace(ping, since=self._since(node), lost=self._lost() or UNSET)
         try:
             pong = await self._peers.request(node, ping, timeout_s=self._suspect_after_s)
         except TransportError as error:

@@ -70,7 +70,7 @@ class Nodes:
     def _set(self, current: NodeList) -> None:
         self.current = current
         self.version = current.version
-        self.listed = current.version > 0
+        self.from_list = current.version > 0
         self.replicas = current.replicas
         self.founders = VoterSet.of(current.founders)
         """The cluster's founders. With ``existing_cluster``, this value is only a guess until the node list arrives."""
@@ -155,7 +155,7 @@ class Nodes:
 
     def first_list(self, replicas: int | None = None) -> NodeList:
         """Returns the list to write when ``gitquorum/access`` has none."""
-        return self.current if self.listed else replace(self.current, version=1, replicas=replicas)
+        return self.current if self.from_list else replace(self.current, version=1, replicas=replicas)
 
     # ------------------------------------------------------------ changes
 
@@ -166,7 +166,7 @@ class Nodes:
     async def adopt(self, decided: NodeList) -> None:
         """Switches to a committed node list, unless a later list is already known."""
         async with self._adopting:
-            if self.listed and not decided.supersedes(self.current):
+            if self.from_list and not decided.supersedes(self.current):
                 return
             try:
                 if self._save is not None:
@@ -197,7 +197,7 @@ class Nodes:
 
     @property
     def encoded(self) -> bytes:
-        return encode_nodes(self.current) if self.listed else b""
+        return encode_nodes(self.current) if self.from_list else b""
 
     def update_for(self, peer: NodeId) -> bytes:
         """Returns the list to send in a heartbeat to ``peer``, or empty bytes if the peer already has it."""

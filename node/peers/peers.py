@@ -302,7 +302,7 @@ class Peers:
 
     async def observe(self, peer: NodeId, heartbeat: Ping | Pong) -> str:
         """Learns a peer's cluster and its list of nodes. Returns why the heartbeat must be ignored, or an empty string (I1)."""
-        if heartbeat.life is None or heartbeat.member_record is None:
+        if heartbeat.epoch is None or heartbeat.member_record is None:
             return ""
         founders = heartbeat.member_record.founders
         try:
@@ -313,7 +313,7 @@ class Peers:
             same = True  # this node already knows its cluster, so the failed write is harmless
         # Nodes of earlier releases rejoin before they know their cluster, so they are admitted without founders.
         checks_ids = Feature.CLUSTER_IDS.allowed_at(heartbeat.levels.supported)
-        self.epochs.set_admitted(peer, heartbeat.life, same and (bool(founders) or not checks_ids))
+        self.epochs.set_admitted(peer, heartbeat.epoch, same and (bool(founders) or not checks_ids))
         if not same:
             return f"it belongs to cluster {cluster_id(founders)}, and this node to {self.identity.id}"
         await self.nodes.observe(peer, heartbeat)

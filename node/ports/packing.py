@@ -113,6 +113,6 @@ class ObsoletePacks(Protocol):
         further packs to keep, or ``None`` to keep all packs."""
         ...
 
-    async def drop_torn(self, name: str, listed: Collection[str]) -> None:
+    async def drop_torn(self, name: str, pack_names: Collection[str]) -> None:
         """Deletes torn, unlisted packs during replay. Packs replaced before a sync may be torn, and are never rewritten."""
         ...

@@ -91,7 +91,7 @@ class Submitted:
     from inheriting a deleted repository's settings, and prevents a push from referring to a deleted repository's objects."""
     judged_head: RefName | None = None
     """The default branch at the time of the branch protection check. Updates to a newer default branch are refused."""
-    listed: int | None = None
+    list_version: int | None = None
     """The version of the repository list used to check the request. A newer name or state change rejects the request (N5)."""
     tries: int = 1
     """The number of the request's next attempt. It exceeds 1 if another node has already proposed the request (C6)."""

@@ -24,13 +24,13 @@ from node.protocol.model.lfs import LargeFile, ListedFile, Lock
 from node.protocol.model.names import check_repo_id, check_txn_id
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.quorum import VoterSet
-from node.protocol.model.register import Listed
+from node.protocol.model.register import ListedPack
 from node.protocol.move_reports import Progress
 from node.protocol.outpost_reports import OutpostReport
 from node.protocol.recovery.epochs import JournalEpoch, MemberRecord
 from node.protocol.recovery.hash_tree import PREFIXES_MAX, Subtree, check_prefix
 from node.protocol.recovery.incarnations import Incarnations
-from node.protocol.unset import UNSET, Unset
+from node.protocol.unset import UNSET, Struct, Unset, field
 
 INLINE_PACK_BYTES_MAX = 512 * 1024
 """The size limit for a small pack with its index. A small pack is sent in the prepare and stored in the journal (O1).
@@ -302,8 +302,7 @@ class CopyState:
     copying: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Delegate:
+class Delegate(Struct, frozen=True):
     """Asks a voter to coordinate a request that the sender has validated at ``committed`` (P15, C9)."""
 
     repository: RepoId
@@ -316,7 +315,7 @@ class Delegate:
     name: str = ""
     after: int | None = None
     judged_head: RefName | None = None
-    listed: int | None = None
+    list_version: int | None = field(name="listed", default=None)
     in_round: int | Unset = UNSET
     """See ``Submitted.in_round``. It is set only from level 3, because an older node would ignore it."""
 
@@ -372,12 +371,11 @@ class SummaryPage:
     summaries: tuple[Summary, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Ping:
+class Ping(Struct, frozen=True):
     """A heartbeat. It asks whether the receiver is alive and has new history. It also carries two journal epochs, which
     reveal disk rollbacks: the sender's own epoch, and the last epoch that the sender saw from the receiver (R4)."""
 
-    life: JournalEpoch | None = None
+    epoch: JournalEpoch | None = field(name="life", default=None)
     seen: JournalEpoch | None = None
     member_record: MemberRecord | None = None
     granted: int = 1
@@ -399,8 +397,7 @@ class Ping:
     """The peers that have stopped answering the sender. The receiver pings them itself. Set only in a large cluster."""
 
 
-@dataclass(frozen=True, slots=True)
-class Pong:
+class Pong(Struct, frozen=True):
     """The reply to ``Ping``. ``journal`` is the journal's UUID, and ``sequence`` grows by one with each change it commits."""
 
     journal: str
@@ -408,7 +405,7 @@ class Pong:
     sequence: int
     transport_up: bool
     """Whether the answering node is connected to its broker, or needs none."""
-    life: JournalEpoch | None = None
+    epoch: JournalEpoch | None = field(name="life", default=None)
     """The answering node's journal epoch."""
     seen: JournalEpoch | None = None
     """The asking node's newest epoch, as known to the answering node."""
@@ -453,35 +450,32 @@ class Pong:
     """The earliest and the latest time, if the answering node knows a majority of the clocks and they agree."""
 
 
-@dataclass(frozen=True, slots=True)
-class Enrol:
+class Enrol(Struct, frozen=True):
     """Asks the receiver to store the sender's new incarnation (R4, step 1). Incarnation 0 only queries the stored value."""
 
     incarnation: int
-    life: str
+    attempt: str = field(name="life")
     """A random ID for this attempt, so that two processes with one node's identity cannot obtain the same incarnation."""
 
     def __post_init__(self) -> None:
-        if self.incarnation < 0 or len(self.life) > 64:
+        if self.incarnation < 0 or len(self.attempt) > 64:
             raise ValueError("invalid enrolment: the incarnation is negative, or the attempt's ID is too long")
 
 
-@dataclass(frozen=True, slots=True)
-class Enrolment:
+class Enrolment(Struct, frozen=True):
     """The reply to ``Enrol``, persisted before it is sent. ``newest`` is the asking node's highest known incarnation."""
 
     granted: bool
     newest: int
-    life: JournalEpoch | None = None
+    epoch: JournalEpoch | None = field(name="life", default=None)
     """The answering node's journal epoch."""
 
 
-@dataclass(frozen=True, slots=True)
-class AcceptorRecords:
+class AcceptorRecords(Struct, frozen=True):
     """Asks for the acceptor records of the repositories after ``after`` (R4, step 2). The incarnation must be enrolled."""
 
     incarnation: int
-    life: str
+    attempt: str = field(name="life")
     after: str = ""
     repositories: tuple[RepoId, ...] | Unset = UNSET
     """If set, limits the request to these repositories (P14)."""
@@ -500,8 +494,7 @@ class HeldRecord:
     """If set, the replica does not serve its history, which may be damaged. Its promise and accepted value still count."""
 
 
-@dataclass(frozen=True, slots=True)
-class AcceptorPage:
+class AcceptorPage(Struct, frozen=True):
     """The reply to ``AcceptorRecords``, sorted by repository. ``granted`` is false if the incarnation is not enrolled."""
 
     granted: bool
@@ -511,7 +504,7 @@ class AcceptorPage:
     incarnation: int
     incarnations: Incarnations = ()
     """The other nodes' incarnations, as stored by the answering node."""
-    life: JournalEpoch | None = None
+    epoch: JournalEpoch | None = field(name="life", default=None)
     """The answering node's journal epoch."""
     seen: Seen = ()
     """The newest epoch of each other node, as known to the answering node. The asking node must remember these epochs, and
@@ -628,18 +621,17 @@ class Outline:
     chosen_format: ObjectFormat | Unset = UNSET
 
 
-@dataclass(frozen=True, slots=True)
-class SnapshotPage:
+class SnapshotPage(Struct, frozen=True):
     """The reply to ``SnapshotWanted``. Version 0 means the snapshot is unavailable. Only the first page has the outline."""
 
     version: int
     outline: Outline | None = None
     refs: tuple[tuple[RefName, Oid, Oid | None], ...] = ()
     """Each ref's name, object ID and peeled object ID."""
-    listed: tuple[Listed, ...] = ()
+    pack_list: tuple[ListedPack, ...] = field(name="listed", default=())
     more: bool = False
     packs: tuple[InlinePack, ...] = ()
-    """The small packs in ``listed`` that were added after ``since``."""
+    """The small packs in ``pack_list`` that were added after ``since``."""
     files: tuple[ListedFile, ...] = ()
     locks: tuple[Lock, ...] = ()
 

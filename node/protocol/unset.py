@@ -3,7 +3,7 @@
 ``UNSET`` is falsy, like ``None``. The protocol imports only these declarations from msgspec, and encodes nothing itself.
 """
 
-from msgspec import UNSET, Struct
+from msgspec import UNSET, Struct, field
 from msgspec import UnsetType as Unset
 
-__all__ = ["UNSET", "Struct", "Unset"]
+__all__ = ["UNSET", "Struct", "Unset", "field"]

@@ -149,7 +149,7 @@ class CatchingUp:
             failures = 0
             while self._here < self._target and self._replica.aside is None:
                 here = self._here
-                await self._once(anywhere=failures > 1 and self._cluster.nodes.listed)
+                await self._once(anywhere=failures > 1 and self._cluster.nodes.from_list)
                 await self._applier.write_out(self._here - APPLY_BEHIND_MAX, APPLY_WAIT_S, patient=True)
                 failures = 0 if self._here > here else failures + 1
                 if failures:
@@ -180,7 +180,7 @@ class CatchingUp:
                     )
                 )
         except HistoryRefused as error:
-            outvoted = error.divergent and self._cluster.nodes.listed and await self._majority_agrees()
+            outvoted = error.divergent and self._cluster.nodes.from_list and await self._majority_agrees()
             if outvoted:
                 self._target = self._here
             replica.alarm(str(error), set_aside=error.divergent and not outvoted)

@@ -10,6 +10,8 @@ A voter calls ``delegate_to_owner`` if the repository is busy (C9). The voter re
 import asyncio
 from dataclasses import replace
 
+from msgspec import structs
+
 from node.access.records import ACCESS_REPOSITORY
 from node.config import Config
 from node.peers.peers import Peers
@@ -53,7 +55,7 @@ async def delegate_to_owner(
     config: Config, store: ObjectStore, peers: Peers, register: Register, effect: DelegateToOwner
 ) -> Delegated:
     """Send the request to the owner of the round. The outcome in the reply may be ``None``."""
-    message = replace(_message(store, register, effect.submitted), in_round=effect.in_round)
+    message = structs.replace(_message(store, register, effect.submitted), in_round=effect.in_round)
     try:
         return await peers.request(effect.owner, message, timeout_s=2 * config.prepare_timeout_s + config.abort_timeout_s)
     except TransportError as error:
@@ -101,7 +103,7 @@ def _message(store: ObjectStore, register: Register, submitted: Submitted) -> De
         submitted.name,
         submitted.after,
         submitted.judged_head,
-        submitted.listed,
+        submitted.list_version,
     )
 
 

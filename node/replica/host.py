@@ -492,7 +492,7 @@ class ReplicaHost:
                 self._tasks.spawn(self._storage.store.discard(change))
             case Aborted(change, reason):
                 self._tasks.spawn(self._activity.transactions.settle(change, OutcomeKind.ABORTED, reason))
-            case Answer(submitted, outcome) if not outcome.sent and outcome.moved and self._cluster.nodes.listed:
+            case Answer(submitted, outcome) if not outcome.sent and outcome.moved and self._cluster.nodes.from_list:
                 self._tasks.spawn(self._delegate(submitted, outcome))
             case Answer(submitted, outcome):
                 self._answers.answer_when_visible(submitted, outcome)

@@ -141,7 +141,7 @@ class _Read:
 
     def _beyond(self, wall: Barrier) -> bool:
         """Whether the requested version is known not to exist. While a handover is in doubt, new voters may have it (P4)."""
-        return wall.applied < self._at_least and not (wall.doubtful and self._reader._nodes.listed)
+        return wall.applied < self._at_least and not (wall.doubtful and self._reader._nodes.from_list)
 
     def _unknown(self, wall: Barrier) -> VersionNotReached:
         return VersionNotReached(

@@ -10,6 +10,7 @@ from dataclasses import replace
 from functools import partial
 
 import structlog
+from msgspec import structs
 
 from node.access.records import ACCESS_REPOSITORY
 from node.catalog.repositories import ENTRY_PREFIX, belongs_on_disk
@@ -113,7 +114,7 @@ async def _without_list(page: SnapshotPage, incoming: IncomingList) -> SnapshotP
         await incoming.add([row for row in page.refs if row[0].startswith(ENTRY_PREFIX)])
     except ValueError as error:
         raise HistoryRefused(f"a snapshot has a bad ref: {error}") from error
-    return replace(page, refs=tuple(row for row in page.refs if not row[0].startswith(ENTRY_PREFIX)))
+    return structs.replace(page, refs=tuple(row for row in page.refs if not row[0].startswith(ENTRY_PREFIX)))
 
 
 async def _proved(

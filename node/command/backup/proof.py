@@ -5,9 +5,9 @@ register, although they are included when the digest of ``gitquorum/access`` is 
 """
 
 from collections.abc import Iterable, Iterator
-from dataclasses import replace
 
 import msgspec
+from msgspec import structs
 
 from node.access.records import ACCESS_REPOSITORY
 from node.catalog.repositories import ENTRY_PREFIX
@@ -40,7 +40,7 @@ def value_in(lines: Iterable[bytes], repository: RepoId, signers: Signers, *, wi
     for page in pages_in(lines):
         if repository == ACCESS_REPOSITORY.key and not with_list:
             list_sum += sum(entry_hash(tag, Ref(oid, peeled)) for tag, oid, peeled in page.refs if tag.startswith(ENTRY_PREFIX))
-            pages.append(replace(page, refs=tuple(row for row in page.refs if not row[0].startswith(ENTRY_PREFIX))))
+            pages.append(structs.replace(page, refs=tuple(row for row in page.refs if not row[0].startswith(ENTRY_PREFIX))))
         else:
             pages.append(page)
     if not pages:

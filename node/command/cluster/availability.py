@@ -41,7 +41,7 @@ class Availability:
         return [name for name, health in self._health.items() if health.get("standing") in standings]
 
     @cached_property
-    def listed(self) -> nodes.Listed | None:
+    def survey(self) -> nodes.Survey | None:
         """The list of nodes, if a working node returns it."""
         for name in self.working[:2]:
             with suppress(CommandError):
@@ -50,7 +50,7 @@ class Availability:
 
     @cached_property
     def members(self) -> dict[str, Mapping[str, Any]]:
-        return {each["node_id"]: each for each in (self.listed or {}).get("nodes", ())}
+        return {each["node_id"]: each for each in (self.survey or {}).get("nodes", ())}
 
     def having(self, *states: str) -> list[str]:
         return [name for name, each in self.members.items() if each["state"] in states]
@@ -103,7 +103,7 @@ class Availability:
     @property
     def has_majority(self) -> bool:
         """Whether a majority is available, so that the list of nodes can be changed."""
-        if not (self.listed and self.listed["version"]):
+        if not (self.survey and self.survey["version"]):
             return not self.silent
         return all(each.id != ACCESS_REPOSITORY.key for each in self.stranded)
 

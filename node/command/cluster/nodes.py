@@ -28,7 +28,7 @@ STUCK_S = 30.0
 """How long to tolerate a lack of progress. It must exceed a node's restart time."""
 ADD_TRIES = 5
 
-Listed = dict[str, Any]
+Survey = dict[str, Any]
 
 URL = "The address at which the other nodes reach it."
 ZONE = "Its failure domain, such as a rack. The copies of a repository are spread over zones."
@@ -114,7 +114,7 @@ def update_node(
     show(update(at, resolve(at, name), body | {"new_region": new_region}), output)
 
 
-def survey(url: str) -> Listed:
+def survey(url: str) -> Survey:
     return call(url, "GET", PATH, "cannot list the nodes")
 
 
@@ -136,7 +136,7 @@ def add(url: str, body: Mapping[str, Any]) -> None:
             return
 
 
-def update(url: str, name: str, body: Mapping[str, Any]) -> Listed:
+def update(url: str, name: str, body: Mapping[str, Any]) -> Survey:
     return call(url, "PATCH", f"{PATH}/{quote(name, safe='')}", f"cannot change {name}", body)
 
 
@@ -184,7 +184,7 @@ def set_home(
     show(listed, output)
 
 
-def warn_of_small_region(listed: Listed, drained: str, output: Output) -> None:
+def warn_of_small_region(listed: Survey, drained: str, output: Output) -> None:
     """Warns if a drain leaves a region with fewer nodes than replicas. In the home region, such a drain is refused."""
     region = next(each["region"] for each in listed["nodes"] if each["node_id"] == drained)
     members = [each for each in listed["nodes"] if each["region"] == region]
@@ -193,11 +193,11 @@ def warn_of_small_region(listed: Listed, drained: str, output: Output) -> None:
         output.warning(f"Repositories and outposts that {region} votes on will have only {counted(left, 'voter')}.")
 
 
-def set_placement(url: str, body: Mapping[str, Any]) -> Listed:
+def set_placement(url: str, body: Mapping[str, Any]) -> Survey:
     return call(url, "PATCH", PATH, "cannot change the placement", body)
 
 
-def wait_active(url: str, names: Collection[str], output: Output) -> Listed:
+def wait_active(url: str, names: Collection[str], output: Output) -> Survey:
     give_up_at = time.monotonic() + JOIN_TIMEOUT_S
     with output.waiting(f"waiting for {', '.join(names)} to join …"):
         while True:
@@ -211,7 +211,7 @@ def wait_active(url: str, names: Collection[str], output: Output) -> Listed:
             time.sleep(POLL_S)
 
 
-def watch(url: str, output: Output) -> Listed:
+def watch(url: str, output: Output) -> Survey:
     """Waits until all repositories have moved. Interrupting the wait does not stop the moves.
 
     Raises:
@@ -235,7 +235,7 @@ def watch(url: str, output: Output) -> Listed:
     return listed
 
 
-def _obstacle(url: str, listed: Listed) -> str:
+def _obstacle(url: str, listed: Survey) -> str:
     """Returns the reason why the moves are blocked, or an empty string if a large repository may still be in transit. A
     draining node does not count as an obstacle, even if it is down."""
     with suppress(CommandError, NodeSilent):  # releases before 0.4.0 do not list stranded repositories
@@ -249,7 +249,7 @@ def _obstacle(url: str, listed: Listed) -> str:
     return "; ".join(f"{each['node_id']}: {each['problem']}" for each in unwell)
 
 
-def show(listed: Listed, output: Output) -> None:
+def show(listed: Survey, output: Output) -> None:
     places = ("region", "zone") if len(_regions(listed)) > 1 else ("zone",)
     rows = [
         [
@@ -292,11 +292,11 @@ def _joined(*parts: str) -> str:
     return ", ".join(filter(None, parts))
 
 
-def _regions(listed: Listed) -> set[str]:
+def _regions(listed: Survey) -> set[str]:
     return {each["region"] for each in listed["nodes"]}
 
 
-def _copies(listed: Listed) -> int:
+def _copies(listed: Survey) -> int:
     active = len([each for each in listed["nodes"] if each["state"] == "active" and each["region"] == listed["home"]])
     return active if listed["replicas"] == "all" else min(active, int(listed["replicas"]))
 

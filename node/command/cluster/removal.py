@@ -3,7 +3,7 @@
 from contextlib import suppress
 from urllib.parse import quote
 
-from node.command.cluster.nodes import PATH, Listed, OtherNodeUrl, PartlyChecked, call, resolve, show, survey
+from node.command.cluster.nodes import PATH, OtherNodeUrl, PartlyChecked, Survey, call, resolve, show, survey
 from node.command.local.grow import forget
 from node.command.local.home import Home
 from node.command.options import Confirm, NodeName
@@ -24,7 +24,7 @@ def remove(url: OtherNodeUrl, name: NodeName, home: Home, output: Output, confir
         output.warning(_remaining_secrets(name, tls=url.startswith("https:")))
 
 
-def _removed(url: str, name: str, output: Output) -> Listed:
+def _removed(url: str, name: str, output: Output) -> Survey:
     """Repeats the request until the node has checked every repository."""
     while True:
         with suppress(PartlyChecked):

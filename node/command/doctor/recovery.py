@@ -83,7 +83,7 @@ def _rejoin(cluster: Availability, name: str, why: str) -> Check:
     absent = sorted({*cluster.silent, *cluster.rejoining, *cluster.restoring})
     fix = f"bring back the data of {', '.join(absent)}; if lost for good, continue with what is left, and {AGAIN}"
     command = f"gitquorum rejoin --node {name} --from {sources} --accept-loss --yes"
-    losses = _losses(cluster, cluster.stranded) if cluster.listed and cluster.listed["version"] else _unlisted_losses(cluster)
+    losses = _losses(cluster, cluster.stranded) if cluster.survey and cluster.survey["version"] else _unlisted_losses(cluster)
     return Check("rejoin", "problem", f"{name} cannot rejoin: {why}", fix, (command,), losses)
 
 
@@ -119,7 +119,7 @@ def _moves(cluster: Availability) -> list[Check]:
         elif each["problem"] and name in cluster.working and each["state"] in ("active", "draining"):
             fix = "remove that cause; the node tries again within a minute"
             found.append(Check("moves", "problem", f"{name} cannot move {each['problem']}", fix))
-        elif each["state"] == "draining" and cluster.listed and cluster.listed["settled"]:
+        elif each["state"] == "draining" and cluster.survey and cluster.survey["settled"]:
             fix = f"gitquorum node remove {name}, or to use it again: gitquorum node drain {name} --stop"
             found.append(Check("moves", "note", f"{name} is drained", fix))
     return found
@@ -151,9 +151,9 @@ def _indispensable(cluster: Availability, lost: Sequence[str]) -> list[str]:
 
 def _too_few(cluster: Availability, leaving: Sequence[str]) -> list[str]:
     """Returns the nodes in ``leaving`` whose removal would leave the home region with fewer nodes than replicas."""
-    assert cluster.listed is not None, "it has members"
-    home = [name for name in cluster.having("active") if cluster.members[name]["region"] == cluster.listed["home"]]
-    needed = ACTIVE_MIN if cluster.listed["replicas"] == "all" else cluster.listed["replicas"]
+    assert cluster.survey is not None, "it has members"
+    home = [name for name in cluster.having("active") if cluster.members[name]["region"] == cluster.survey["home"]]
+    needed = ACTIVE_MIN if cluster.survey["replicas"] == "all" else cluster.survey["replicas"]
     return [name for name in leaving if name in home][max(0, len(home) - needed) :]
 
 

@@ -84,7 +84,7 @@ class Source:
     holds: MutableMapping[str, Holding] = field(default_factory=lambda: DiskMap(Holding))
     forgot: str = ""
     """Explains why the node's journal has lost data. It is empty if the journal is complete."""
-    listed: MutableMapping[str, Copy] = field(default_factory=lambda: DiskMap(Copy))
+    copies: MutableMapping[str, Copy] = field(default_factory=lambda: DiskMap(Copy))
     """The cluster's list of repositories, by id. It is empty if the node does not answer or the cluster has no list."""
     unrestored: MutableMapping[str, bool] = field(default_factory=disk_set)
     """The repositories whose state this node may have lost (P6)."""
@@ -94,7 +94,7 @@ def dataloss(home: WholeCluster, output: Output) -> None:
     """Show what would be lost if the cluster continued with the reachable nodes. Changes nothing."""
     nodes = home.load().nodes
     sources = at_once(_source, nodes)
-    listed = max(sources, key=_list_version).listed
+    listed = max(sources, key=_list_version).copies
     names = disk_set(chain(listed, *(source.holds for source in sources)))
     for name, each in listed.items():  # ``repo recover --accept-loss`` has already accepted the loss of abandoned repositories
         if each.state == "abandoned" or (each.state in ("erasing", "erased") and not _at_risk(name, sources)):
@@ -132,13 +132,13 @@ def dataloss(home: WholeCluster, output: Output) -> None:
 
 
 def _list_version(source: Source) -> int:
-    return source.listed[ACCESS_REPOSITORY.key].position.version if source.listed else -1
+    return source.copies[ACCESS_REPOSITORY.key].position.version if source.copies else -1
 
 
 def _certain(name: str, sources: list[Source], known: list[Source]) -> bool:
     """Whether every possible majority of the repository's newest voters includes a node whose data is known."""
     held = [source.holds[name] for source in sources if name in source.holds]
-    sets = [*(source.listed[name].voters for source in sources if name in source.listed), *(each.voters for each in held)]
+    sets = [*(source.copies[name].voters for source in sources if name in source.copies), *(each.voters for each in held)]
     newest = max(filter(None, sets), key=lambda voters: voters.number, default=VoterSet.of(NodeId(s.id) for s in sources))
     possible = [newest, *(each.next_voters for each in held if each.next_voters and each.voters == newest)]
     witnesses = {source.id for source in known if name not in source.unrestored}
@@ -151,7 +151,7 @@ def _source(node: ClusterNode) -> Source:
             return Source(node.id, "answers", holds=_queried_holdings(node))
         source = Source(node.id, "answers")
         for each in listed:
-            source.listed[each.id] = each
+            source.copies[each.id] = each
             if each.unrestored:
                 source.unrestored[each.id] = True
             elif each.position.version:
@@ -178,7 +178,7 @@ def _add_refs(nodes: Sequence[ClusterNode], sources: list[Source], names: Iterab
     lists: dict[str, Mapping[str, str]] = {}
     for node, source in zip(nodes, sources, strict=True):
         wanted = disk_set(held.spelled or name for name in compared if (held := source.holds.get(name)) and held.refs is None)
-        read = _stored_refs if source.listed else _queried_refs if source.how == "answers" else _read_refs
+        read = _stored_refs if source.copies else _queried_refs if source.how == "answers" else _read_refs
         try:
             for name, refs in read(node, wanted) if wanted else ():
                 if name == ACCESS_REPOSITORY.key:

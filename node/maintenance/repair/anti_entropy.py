@@ -114,8 +114,8 @@ class AntiEntropy:
         """Updates the tree with the changes since the last refresh."""
         tree = self._journal.tree
         async with self._refreshing:
-            if tree.per_peer != self._nodes.listed:
-                tree.per_peer, self._root_of = self._nodes.listed, (0, 0)
+            if tree.per_peer != self._nodes.from_list:
+                tree.per_peer, self._root_of = self._nodes.from_list, (0, 0)
             if (at := self._journal_at) != self._root_of:
                 while (root := await tree.grow(REFRESH_PAGE)) is None:
                     self._replicas.check()
@@ -158,7 +158,7 @@ class AntiEntropy:
 
     async def _settle(self, peer: NodeId, difference: Difference) -> None:
         mine, theirs = difference.mine, difference.theirs
-        if theirs is None and self._nodes.listed:  # this node may have missed a handover
+        if theirs is None and self._nodes.from_list:  # this node may have missed a handover
             status = await self._peers.request(peer, Query(difference.repository), timeout_s=QUERY_TIMEOUT_S)
             replica = await self._replicas.get(difference.repository)
             if later := moved(replica.voters, status):

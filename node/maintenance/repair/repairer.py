@@ -14,10 +14,11 @@ and then fetches the changes that it missed. A replica that cannot be repaired y
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from weakref import WeakValueDictionary
 
 import structlog
+from msgspec import structs
 
 from node.common.bounded_dict import BoundedDict
 from node.maintenance.repair.files import FileRepair
@@ -270,8 +271,8 @@ class Repair:
         version, damaged = register.position.version, {finding.pack for finding in findings} - {None}
         for peer in sources(self._env.config, self._peers, register):
             with suppress(TransportError, NoSnapshot):
-                pages = [replace(page, refs=()) async for page in snapshot_pages(self._peers, register, peer)]
-                listed = {each.pack for page in pages for each in page.listed}
+                pages = [structs.replace(page, refs=()) async for page in snapshot_pages(self._peers, register, peer)]
+                listed = {each.pack for page in pages for each in page.pack_list}
                 if (pages[0].outline and pages[0].outline.deleted_at_version > version) or damaged - listed:
                     return True
         return False

@@ -59,7 +59,7 @@ async def voters_at(journal: Journal, cluster: ClusterView, repository: RepoId, 
 
 async def _voters_of_peers(cluster: ClusterView, repository: RepoId) -> VoterSet:
     """Asks the peers for the voter set. If their answer is outdated, a repair may lose certificates, but never history."""
-    for peer in history_sources(cluster, repository) if cluster.nodes.listed else ():
+    for peer in history_sources(cluster, repository) if cluster.nodes.from_list else ():
         with suppress(TransportError):
             if voters := (await cluster.peers.request(peer, Query(repository), timeout_s=QUERY_TIMEOUT_S)).in_force:
                 return voters

@@ -84,7 +84,7 @@ class Handovers:
         size += sum(each.file.size_bytes for each in register.files.values() if not each.file.upload)
         holders = (self._env.config.me, *register.voters.others(self._env.config.me))
         while rounds < ROUNDS_MAX:
-            if self._cluster.nodes.version != new.listed or register.voters.number >= new.number:
+            if self._cluster.nodes.version != new.nodes_version or register.voters.number >= new.number:
                 raise NotMoved("cannot finish the move: the node list or the voters have changed meanwhile")
             message = MakeCopy(
                 repository, register.position, holders, size, urgent, await lost_here(self._storage, self._activity, register)

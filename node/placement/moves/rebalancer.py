@@ -94,7 +94,7 @@ class _View:
         return active < max(len(voters.nodes), self._copies)
 
     def step(self, repository: RepoId, voters: VoterSet, wanted: tuple[NodeId, ...]) -> Step | None:
-        if voters.listed > self.version:
+        if voters.nodes_version > self.version:
             return None
         return next_step(voters.nodes, wanted, self.live, self.states, self.least(repository, len(wanted)))
 
@@ -161,7 +161,7 @@ class Rebalancer:
             while True:
                 changed.clear()
                 again_at = math.inf
-                if self._replicas.open and self._cluster.catalog.complete and self._cluster.nodes.listed:
+                if self._replicas.open and self._cluster.catalog.complete and self._cluster.nodes.from_list:
                     try:
                         again_at = await self._pass()
                     except NodeError:  # /health and the scrub already report journal errors

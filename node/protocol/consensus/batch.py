@@ -86,7 +86,7 @@ def form(register: Register, queue: Sequence[Pending]) -> Batch:
     kind = ChangeKind.UPDATE
     for n, pending in enumerate(queue):
         asked = pending.submitted
-        if asked.listed is not None and asked.listed < register.labeled:
+        if asked.list_version is not None and asked.list_version < register.labeled:
             batch.rejected.append((pending, Reason.RELABELED.sentence()))
             continue
         if asked.kind not in _SHARED or pending.alone:

@@ -22,8 +22,8 @@ class Handover:
         """Return why the current voters, ``in_force``, cannot decide this handover, or ``None`` if they can."""
         if self.old != in_force or self.new.number != in_force.number + 1:
             return "the voters have changed meanwhile"
-        if self.new.listed < in_force.listed:
-            return f"it was computed from version {self.new.listed} of the node list, the present voters from {in_force.listed}"
+        if self.new.nodes_version < in_force.nodes_version:
+            return f"it was computed from version {self.new.nodes_version} of the node list, the present voters from {in_force.nodes_version}"
         old, new = set(self.old.nodes), set(self.new.nodes)
         added_max = 2 if len(old) == 1 and old < new else 1
         if len(new - old) > added_max or len(old - new) > 1:

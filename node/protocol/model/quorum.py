@@ -11,7 +11,7 @@ from functools import lru_cache
 
 from node.protocol.model.ids import ROUNDS_PER_SET, Digest, NodeId, digest_of
 from node.protocol.model.names import check_node_id
-from node.protocol.unset import Struct
+from node.protocol.unset import Struct, field
 
 
 class QuorumRefused(ValueError):
@@ -38,7 +38,7 @@ class VoterSet(Struct, frozen=True, omit_defaults=True):
     nodes: tuple[NodeId, ...]
     number: int = 0
     """The number of handovers that led to this set."""
-    listed: int = 0
+    nodes_version: int = field(name="listed", default=0)
     """The version of the node list from which these voters were chosen (P16)."""
 
     def __post_init__(self) -> None:
@@ -46,16 +46,16 @@ class VoterSet(Struct, frozen=True, omit_defaults=True):
             raise ValueError("a voter set must be sorted and non-empty, and must have no duplicates")
         for node in self.nodes:
             check_node_id(node)
-        if self.number < 0 or self.listed < 0:
+        if self.number < 0 or self.nodes_version < 0:
             raise ValueError("a voter set's number and node list version must not be negative")
 
     @classmethod
     def of(cls, nodes: Iterable[NodeId]) -> "VoterSet":
         return cls(tuple(sorted(set(nodes))))
 
-    def successor(self, nodes: Iterable[NodeId], listed: int) -> "VoterSet":
+    def successor(self, nodes: Iterable[NodeId], nodes_version: int) -> "VoterSet":
         """Return the voter set that follows this one after a handover to ``nodes``."""
-        return VoterSet(tuple(sorted(set(nodes))), self.number + 1, listed)
+        return VoterSet(tuple(sorted(set(nodes))), self.number + 1, nodes_version)
 
     def may_follow(self, earlier: "VoterSet") -> bool:
         """Whether this voter set can come after ``earlier`` in one repository's history (P12)."""
@@ -97,7 +97,7 @@ def _digest(voters: VoterSet) -> Digest:
     """Return the set's digest. It is cached, because every message carries it."""
     if voters == VoterSet(voters.nodes):
         return digest_of("gitquorum-voters-v1", *voters.nodes)
-    return digest_of("gitquorum-voters-v2", f"{voters.number} {voters.listed}", *voters.nodes)
+    return digest_of("gitquorum-voters-v2", f"{voters.number} {voters.nodes_version}", *voters.nodes)
 
 
 @lru_cache(maxsize=256)

@@ -22,7 +22,7 @@ LABELED_ALREADY = "the repository has this label or a newer one"
 
 
 @dataclass(frozen=True, slots=True)
-class Listed:
+class ListedPack:
     """A pack of the repository, and the version of the last change that added it (K1)."""
 
     pack: PackRef
@@ -33,7 +33,7 @@ class Listed:
         return f"{pack.sha256} {pack.size_bytes} {pack.index_sha256} {pack.index_size_bytes} {self.version}"
 
 
-NO_PACKS = Table[str, Listed]()
+NO_PACKS = Table[str, ListedPack]()
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +50,7 @@ class Register:
     refs: RefTable = field(default_factory=lambda: EMPTY)
     deleted_at_version: int = 0
     """The version of the last deletion. The packs of all changes up to that version are gone, and are not needed."""
-    packs: Table[str, Listed] = field(default_factory=lambda: NO_PACKS)
+    packs: Table[str, ListedPack] = field(default_factory=lambda: NO_PACKS)
     """The packs, by name. They hold every object that is reachable from the refs."""
     marked: int = 0
     """The version of the last ``MARK`` change. Packs added before that version are waiting for garbage collection (K3)."""
@@ -152,7 +152,7 @@ class Register:
             return self._after_lfs([request.lfs for request in change.requests if request.lfs], at, version)
         head = self.head
         refs: dict[RefName, Ref | None] = {}
-        packs: dict[str, Listed | None] = {}
+        packs: dict[str, ListedPack | None] = {}
         for request in change.requests:
             head = request.head or head
             for update in request.updates:
@@ -160,7 +160,7 @@ class Register:
             for name in request.replaces:
                 packs[name] = None
             for pack in request.packs:
-                packs[pack.name] = Listed(pack, version)
+                packs[pack.name] = ListedPack(pack, version)
         table, listed = self.refs.changed(refs), self.packs.changed(packs)
         rest = self.marked, self.files, self.dropped, self.locks, self.labeled, self.chosen_format or change.chosen_format
         return Register(

@@ -7,11 +7,11 @@ The contract with its host (``node/membership/rejoin.py``, or a simulated node):
 
     events     Begin            once; after that, a Tick whenever a Wake is due
                Answered         a verified Enrolment or AcceptorPage of a member; late and duplicate ones do no harm
-               Kept             the number in Keep is durable, and ``life`` is a random name for this attempt
+               Kept             the number in Keep is durable, and ``attempt`` is a random name for this attempt
                Restored         the result of a Restore: ``problem`` is empty if the record is durable on this node
                Cleared          the result of a Clear
     effects    Ask              one question to one member; the answer is Answered, or never comes
-               Keep             make the number durable (``ports.Epochs.keep_attempt``), and choose ``life``
+               Keep             make the number durable (``ports.Epochs.keep_attempt``), and choose ``attempt``
                Restore          catch up to ``committed``, stage the accepted change's objects, write ``RejoinOp``. Restores may
                                 run in any order and be repeated. Nothing is ever lowered, and no vote is sent
                Clear            remove the mark and take the incarnation, in one write
@@ -454,5 +454,5 @@ def superseded_sources(pages: Mapping[NodeId, AcceptorPage]) -> frozenset[NodeId
 
 def rolled_back_sources(pages: Mapping[NodeId, AcceptorPage]) -> frozenset[NodeId]:
     """Return the sources with rolled-back disks, detected from the epochs reported by the other sources."""
-    answered = {node: page.life for node, page in pages.items() if page.life is not None}
+    answered = {node: page.epoch for node, page in pages.items() if page.epoch is not None}
     return outdated(answered, (each for page in pages.values() for each in page.seen))

@@ -98,7 +98,7 @@ def proved(
         refs = table({check_stored_ref(name): Ref(oid, peeled) for page in pages for name, oid, peeled in page.refs})
     except ValueError as error:
         raise HistoryRefused(f"a snapshot has a bad ref: {error}") from error
-    packs = Table({each.pack.name: each for page in pages for each in page.listed})
+    packs = Table({each.pack.name: each for page in pages for each in page.pack_list})
     register = Register(
         repository,
         outline.voters,

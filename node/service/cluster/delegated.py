@@ -71,7 +71,7 @@ class DelegatedWrites:
             deadline_at + config.prepare_timeout_s,
             message.after,
             message.judged_head,
-            message.listed,
+            message.list_version,
             message.tries,
         )
 

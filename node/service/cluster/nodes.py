@@ -163,7 +163,7 @@ class NodeService:
         invitations = nodes.current.invitations.items()
         invited = tuple(node for node, each in invitations if node not in nodes.members and each.expires_at_s >= self._now_s)
         lacking = sum(each.under_replicated for each in progress.values())
-        settled = not nodes.listed or (examined and not moving)
+        settled = not nodes.from_list or (examined and not moving)
         return ClusterReport(
             nodes.version, nodes.replicas, reports, invited, lacking, settled, nodes.home, nodes.current.read_replicas
         )
@@ -389,7 +389,7 @@ class NodeService:
         await self._keeper.change(actor, edit)
 
     async def _check_same_members(self) -> None:
-        if not self._nodes.listed:
+        if not self._nodes.from_list:
             for peer, pong in (await self._keeper.survey()).items():
                 if pong.members != self._nodes.members:
                     raise NodeChangeRefused(f"{peer} and {self._config.me} list different members: fix their node.toml first")

@@ -47,7 +47,7 @@ class PeerHeartbeats:
             identity.incarnation,
             self.journal.sequence,
             peers.transport.up,
-            mine.life,
+            mine.epoch,
             mine.seen,
             mine.member_record,
             root=self.anti_entropy.root(sender) if self.replicas.open else "",
@@ -56,7 +56,7 @@ class PeerHeartbeats:
             levels=mine.levels,
             members=mine.members,
             nodes_version=mine.nodes_version,
-            nodes=self.cluster.nodes.encoded if message.life is None else mine.nodes,  # a probe always gets the list
+            nodes=self.cluster.nodes.encoded if message.epoch is None else mine.nodes,  # a probe always gets the list
             progress=self.transfers.progress if mine.nodes_version else None,
             unheard=tuple(sorted(peers.others.difference(peers.heartbeats.heard))),
             outposts=self.cluster.outposts.outgoing_reports or UNSET,
@@ -74,4 +74,4 @@ class PeerHeartbeats:
     def _pong_to_stranger(self, sender: NodeId) -> Pong:
         """Build a heartbeat reply for a node of another cluster. The reply only identifies this cluster (I1)."""
         mine, identity = self.cluster.peers.heartbeats.ping(sender), self.journal.identity
-        return Pong(identity.journal, identity.incarnation, 0, False, mine.life, member_record=mine.member_record)
+        return Pong(identity.journal, identity.incarnation, 0, False, mine.epoch, member_record=mine.member_record)

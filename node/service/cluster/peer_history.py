@@ -3,9 +3,9 @@
 import asyncio
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import replace
 
 import structlog
+from msgspec import structs
 
 from node.access.records import ACCESS_REPOSITORY
 from node.common.bounded_dict import BoundedDict
@@ -104,7 +104,7 @@ class PeerHistory:
             try:
                 with suppress(NodeError):
                     changes = await self.summaries(sender, since, CHANGES_MAX)
-                    pong = replace(pong, changes=changes)
+                    pong = structs.replace(pong, changes=changes)
             finally:
                 self._reading.discard(sender)
 
@@ -117,7 +117,7 @@ class PeerHistory:
         self._replicas.check()
         journal = self._storage.journal
         sequence, page = await journal.changed(since, limit)
-        if self._cluster.nodes.listed:
+        if self._cluster.nodes.from_list:
             page = [each for each in page if self._follows(sender, each)]
         summaries = tuple(Summary(each.repository, each.position) for each in page if each.position.version)
         return SummaryPage(journal.identity.journal, sequence, summaries)
@@ -165,8 +165,8 @@ class PeerHistory:
                 if timer := self._expiries.get(sender):
                     timer.cancel()
                 self._expiries[sender] = asyncio.get_running_loop().call_later(ABANDONED_S, self._being_read.pop, key, None)
-        newer = (each.pack for each in page.listed if each.version > question.since)
-        return replace(page, packs=await self._inline_packs(snapshot.register, newer))
+        newer = (each.pack for each in page.pack_list if each.version > question.since)
+        return structs.replace(page, packs=await self._inline_packs(snapshot.register, newer))
 
     async def _present(self, question: SnapshotWanted) -> Snapshot | None:
         replica = await self._replicas.get(question.repository)

@@ -112,7 +112,7 @@ async def named(config: Config, storage: Storage, nodes: Nodes, prefix: str) -> 
     found = await journal.integrity.named_files(prefix)
     uploads = tuple({file.upload for file in (*found.listed, *found.accepted) if file.upload})
     generation = f"{before} {_generation(config, storage, prefix)}"
-    return UploadPage(uploads, nodes.version, generation) if nodes.listed else UploadPage(uploads)
+    return UploadPage(uploads, nodes.version, generation) if nodes.from_list else UploadPage(uploads)
 
 
 def _generation(config: Config, storage: Storage, prefix: str) -> str:

@@ -78,7 +78,7 @@ class Transitions:
         label = Label(self._catalog.version, Event(step.action, listing.name, step.previous).text)
         erases = step.action == "erased"
         request = replace(self._request(step), label=label, key=None if erases else step.key)
-        outcome = await self._submit(ChangeKind.LABEL, repository, request, listed=step.version)
+        outcome = await self._submit(ChangeKind.LABEL, repository, request, list_version=step.version)
         if erases:
             outcome = await self._erase(repository, listing, step)
         try:
@@ -101,10 +101,18 @@ class Transitions:
         return Request(self._env.entropy.txn_id(), step.by, self._env.config.me, self._env.clock.wall_ms(), key=step.key)
 
     async def _submit(
-        self, kind: ChangeKind, repository: RepoId, request: Request, *, listed: int | None = None, after: int | None = None
+        self,
+        kind: ChangeKind,
+        repository: RepoId,
+        request: Request,
+        *,
+        list_version: int | None = None,
+        after: int | None = None,
     ) -> Outcome | None:
         """Submits a label or a deletion. The coordinator uses the list version in ``listed`` to reject duplicate labels."""
-        outcome = await self._writes.submit(kind, RepositoryName.parse(repository), request, always, listed=listed, after=after)
+        outcome = await self._writes.submit(
+            kind, RepositoryName.parse(repository), request, always, list_version=list_version, after=after
+        )
         if outcome.kind in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
             raise ReadUnavailable(outcome.reason)
         return outcome if outcome.kind is OutcomeKind.COMMITTED else None

@@ -254,7 +254,7 @@ class Writes:
         after: int | None = None,
         judged_head: RefName | None = None,
         watch: Stopwatch | None = None,
-        listed: int | None = None,
+        list_version: int | None = None,
         again: bool = False,
     ) -> Outcome:
         """Submits a change once a write slot is free. Calls ``admit`` after the wait, since the client may have lost access.
@@ -267,7 +267,7 @@ class Writes:
         register = replica.register
         if kind is ChangeKind.CREATE:
             check_name_level(name.key, self._storage.journal.levels.current.active)
-        if config.me not in register.voters.nodes and not self._cluster.nodes.listed:
+        if config.me not in register.voters.nodes and not self._cluster.nodes.from_list:
             return Outcome(OutcomeKind.ABORTED, request.txn, reason="this node is not a voter of this repository", sent=False)
         if problem := self._disk.refuses(name.key, kind):
             return Outcome(OutcomeKind.ABORTED, request.txn, config.write_quorum, reason=problem, sent=False)
@@ -283,7 +283,7 @@ class Writes:
                             request = replace(request, txn=self._env.entropy.txn_id())
                         await catalog.refresh()
                     if admit is not always:
-                        listed = await catalog.confirm(name, register.labeled) if catalog.enabled else catalog.version
+                        list_version = await catalog.confirm(name, register.labeled) if catalog.enabled else catalog.version
                     await admit()
                     # The deadline starts here: a queued request has not been sent to any voter.
                     deadline_at = self._env.clock.now() + config.timing.of(request).prepare_s
@@ -291,7 +291,7 @@ class Writes:
                     patient_until = deadline_at + config.prepare_timeout_s
                     replica = await self._replicas.get(name.key)  # the earlier replica may have closed during the wait
                     details = atomic, created, inline_bytes, patient_until, after, judged_head
-                    submitted = Submitted(kind, request, deadline_at, *details, listed=listed)
+                    submitted = Submitted(kind, request, deadline_at, *details, list_version=list_version)
                     # Never delegate a retry. It may reuse the ID, so a late reply to the first attempt could be misattributed.
                     if not (stale or again) and may_delegate(self._storage, name.key, submitted):
                         submitted = replace(submitted, may_delegate=True)

@@ -19,7 +19,7 @@ from node.protocol.model.ids import ORIGIN, Digest, Position, RefName, RepoId, T
 from node.protocol.model.lfs import NO_FILES, NO_LOCKS, FileTable, Lock
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import EMPTY, RefTable
-from node.protocol.model.register import NO_PACKS, Listed, Register
+from node.protocol.model.register import NO_PACKS, ListedPack, Register
 from node.protocol.model.table import Table
 from node.storage.journal.codec import read_certificate, read_change, read_extras, read_transaction, read_voters
 from node.storage.journal.errors import storage_error
@@ -261,7 +261,7 @@ def transaction(db: sqlite3.Connection, txn: TxnId) -> TransactionRecord | None:
 def register_of(
     row: RegisterRow,
     refs: RefTable = EMPTY,
-    packs: Table[str, Listed] = NO_PACKS,
+    packs: Table[str, ListedPack] = NO_PACKS,
     files: FileTable = NO_FILES,
     locks: Table[str, Lock] = NO_LOCKS,
 ) -> Register:

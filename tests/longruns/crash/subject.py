@@ -9,6 +9,8 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from pathlib import Path
 
+from msgspec import structs
+
 from node.access.rules import Credential
 from node.common.backoff import Backoff
 from node.hooks.receivers import HttpReceivers
@@ -88,7 +90,7 @@ class Source:
         entries = tuple(HistoryEntry(change, chain.certificate(change), 1) for change in chain.changes[message.since :])
         if isinstance(message, SnapshotWanted):
             small = tuple(pack for pack in self._packs.values() if len(pack.pack) < TINY_PACK_BYTES_MAX)
-            return replace(Snapshot(chain.register, entries[-1]).page(0), packs=small)
+            return structs.replace(Snapshot(chain.register, entries[-1]).page(0), packs=small)
         far = chain.by_snapshot and message.to_catch_up
         return HistoryPage(message.repository, entries[: message.limit], chain.position, 0, snapshot_is_shorter=far)
 

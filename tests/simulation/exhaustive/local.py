@@ -573,10 +573,10 @@ class Step:
         table = {node: (number, epoch) for node, number, epoch in local.enrolled}
         known = table.get(sender, (FIRST, ""))
         if message.incarnation > known[0]:
-            known = table[sender] = (message.incarnation, message.life)
+            known = table[sender] = (message.incarnation, message.attempt)
             local.enrolled = tuple(sorted((node, *value) for node, value in table.items()))
             self._feed(Enrolled(sender, message.incarnation))
-        granted = message.incarnation > FIRST and known == (message.incarnation, message.life)
+        granted = message.incarnation > FIRST and known == (message.incarnation, message.attempt)
         if isinstance(message, Enrol):
             self._leave(actions.Packet(local.me, sender, Enrolment(granted, known[0])))
             return

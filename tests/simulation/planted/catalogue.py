@@ -1000,8 +1000,8 @@ REJOINING = (
                 Membership,
                 "enrol",
                 (
-                    "known = disk.enrolled[sender] = (message.incarnation, message.life)\n        self.enrolled(sender, message.incarnation)",
-                    "known = (message.incarnation, message.life)",
+                    "known = disk.enrolled[sender] = (message.incarnation, message.attempt)\n        self.enrolled(sender, message.incarnation)",
+                    "known = (message.incarnation, message.attempt)",
                 ),
             ),
             replaced(Membership, "counts", _only_remember),

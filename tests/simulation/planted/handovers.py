@@ -171,14 +171,14 @@ HANDOVERS = (
         "older_node_list_accepted",
         "P16",
         "a handover from an older node list is refused",
-        (rewritten(Handover, "objection", ("self.new.listed < in_force.listed", "False")),),
+        (rewritten(Handover, "objection", ("self.new.nodes_version < in_force.nodes_version", "False")),),
         profile="handovers",
     ),
     Mutation(
         "label_not_checked",
         "N5",
         "a request that was judged by an older list is refused",
-        (rewritten(clients, "form", ("asked.listed < register.labeled", "False")),),
+        (rewritten(clients, "form", ("asked.list_version < register.labeled", "False")),),
         profile="handovers",
     ),
     Mutation(

@@ -216,9 +216,9 @@ class Membership:
         node, disk = self._node, self._node.disk
         known = disk.enrolled.get(sender, (FIRST, ""))
         if message.incarnation > known[0]:
-            known = disk.enrolled[sender] = (message.incarnation, message.life)
+            known = disk.enrolled[sender] = (message.incarnation, message.attempt)
             self.enrolled(sender, message.incarnation)
-        granted = message.incarnation > FIRST and known == (message.incarnation, message.life)
+        granted = message.incarnation > FIRST and known == (message.incarnation, message.attempt)
         return Enrolment(granted, newest_of(node, sender), disk.epoch)
 
     def enrolled(self, node: NodeId, incarnation: int) -> None:
@@ -227,7 +227,7 @@ class Membership:
 
     def page(self, sender: NodeId, message: AcceptorRecords) -> AcceptorPage:
         disk = self._node.disk
-        enrolment = self.enrol(sender, Enrol(message.incarnation, message.life))
+        enrolment = self.enrol(sender, Enrol(message.incarnation, message.attempt))
         # If the request names repositories, a majority has already granted the sender's incarnation (P14).
         granted = enrolment.newest == message.incarnation if message.repositories else enrolment.granted
         known = disk.record.promised.round > 0 or disk.record.committed.version > 0
@@ -306,7 +306,7 @@ class Membership:
             for seen, epoch in answer.seen:
                 known = self._seen.get(seen)
                 self._seen[seen] = together(epoch, *(known,) if known else ())
-        return self.counts(peer.name, answer.life) or peer.membership.refused(self._node)
+        return self.counts(peer.name, answer.epoch) or peer.membership.refused(self._node)
 
     def _keep(self, incarnation: int) -> None:
         disk = self._node.disk

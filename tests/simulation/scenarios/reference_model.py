@@ -10,7 +10,7 @@ from node.protocol.model.ids import Digest, RefName
 from node.protocol.model.lfs import FileTable, ListedFile, Lock
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import Ref, RefTable
-from node.protocol.model.register import DEFAULT_HEAD, Listed, Register
+from node.protocol.model.register import DEFAULT_HEAD, ListedPack, Register
 from node.protocol.model.table import Table
 from tests.simulation.scenarios.values import POINTERS
 
@@ -28,7 +28,7 @@ class ReferenceModel:
         self._exists = False
         self._name, self._head = "", DEFAULT_HEAD
         self._refs: dict[RefName, Ref] = {}
-        self._packs: dict[str, Listed] = {}
+        self._packs: dict[str, ListedPack] = {}
         self._joined: dict[str, set[str]] = {}
         """Maps a pack from a repack or sweep to its objects. A pushed pack has just one object, with the same name."""
         self._marked = 0
@@ -93,7 +93,7 @@ class ReferenceModel:
 
     def _hand_over(self, new: VoterSet) -> str:
         old, self.voters = self.voters, new
-        if new.number != old.number + 1 or new.listed < old.listed:
+        if new.number != old.number + 1 or new.nodes_version < old.nodes_version:
             return "hands over by outdated knowledge"
         newcomers = set(new.nodes) - set(old.nodes)
         return "brings several new voters at once" if len(newcomers) > 1 and len(old.nodes) > 1 else ""
@@ -113,7 +113,7 @@ class ReferenceModel:
         for name in request.replaces:
             self._packs.pop(name, None)
         for pack in request.packs:
-            self._packs[pack.name] = Listed(pack, version)
+            self._packs[pack.name] = ListedPack(pack, version)
             if kind is ChangeKind.PACK:
                 self._joined[pack.name] = self.objects(request.replaces)
             elif kind is ChangeKind.SWEEP:

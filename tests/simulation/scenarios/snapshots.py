@@ -4,9 +4,10 @@ Pages are built and verified by the real code (``protocol/recovery/snapshot.py``
 """
 
 from collections.abc import Collection
-from dataclasses import replace
 from itertools import takewhile
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from node.protocol.messages import HistoryEntry, HistoryPage, SnapshotPage
 from node.protocol.model.ids import Position
@@ -54,9 +55,9 @@ def _false(peer: "Node", honest: Snapshot) -> SnapshotPage | None:
     """Returns a falsified snapshot page, or ``None`` if the peer is honest or has nothing to falsify."""
     lie, doubt = peer.sim.conditions.lie(), peer.disk.record.in_doubt
     if lie is Lie.REF and honest.register.refs:
-        return replace(page := honest.page(0), refs=page.refs[1:])
+        return structs.replace(page := honest.page(0), refs=page.refs[1:])
     if lie is Lie.PACK and honest.register.packs:
-        return replace(page := honest.page(0), listed=page.listed[1:])
+        return structs.replace(page := honest.page(0), pack_list=page.pack_list[1:])
     if lie in (Lie.UNDECIDED, Lie.BORROWED) and doubt is not None:
         entry = HistoryEntry(doubt, honest.entry.certificate if lie is Lie.BORROWED else None, 0)
         return Snapshot(honest.register.applied(doubt), entry).page(0)

@@ -176,7 +176,7 @@ class Box:
         config = cluster.config(self.node)
         nodes, identity = await recall(config, self.journal.epochs, self.data, self.key, self.clock.wall_ms())
         signer, direct = cluster.signers[self.node], FakePeers(cluster.network, self.node, epochs)
-        if nodes.listed:
+        if nodes.from_list:
             signer.set_keys(nodes.public_keys, nodes.retired_keys)
         nodes.subscribe(lambda: signer.set_keys(nodes.public_keys, nodes.retired_keys))
         adapters = Adapters(

@@ -7,6 +7,7 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
+from msgspec import structs
 
 from node.common.platform.system import SystemClock
 from node.common.tasks import Tasks
@@ -92,7 +93,7 @@ async def test_heartbeat_summaries_are_ignored_if_the_peer_has_a_new_incarnation
     peer = Peer()
     lag_detector = LagDetector(peer, None, None, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     for peer.sequence, incarnation, asked in ((5, 1, [0]), (7, 1, [0]), (9, 2, [0, 0])):
-        lag_detector.on_pong(A, replace(peer.pong(incarnation), changes=SummaryPage("journal", peer.sequence, ())))
+        lag_detector.on_pong(A, structs.replace(peer.pong(incarnation), changes=SummaryPage("journal", peer.sequence, ())))
         assert lag_detector.since(A) is UNSET
         await asyncio.sleep(5)
         assert (peer.asked, lag_detector.since(A)) == (asked, peer.sequence)
@@ -131,9 +132,9 @@ async def test_a_heartbeat_reply_omits_changes_if_the_replying_node_was_rolled_b
     async with Placed() as cluster:
         await cluster.settle(2)
         peers = cluster[cluster.second].runtime.cluster.peers
-        ping = replace(peers.heartbeats.ping(cluster.first), since=0)
+        ping = structs.replace(peers.heartbeats.ping(cluster.first), since=0)
         assert (await peers.request(cluster.first, ping, timeout_s=1)).changes
-        ahead = replace(ping, seen=replace(ping.seen, writes=ping.seen.writes + 1000))
+        ahead = structs.replace(ping, seen=replace(ping.seen, writes=ping.seen.writes + 1000))
         assert not (await peers.request(cluster.first, ahead, timeout_s=1)).changes
 
 

@@ -270,10 +270,10 @@ async def test_a_source_reports_the_epochs_of_all_nodes_except_the_requester() -
         serving, epochs = cluster[A].runtime.serving, cluster[A].journal.epochs
         granted = await serving.on_question(B, Enrol(2, "life"))
         assert isinstance(granted, Enrolment)
-        assert (granted.granted, granted.life) == (True, epochs.epoch)
+        assert (granted.granted, granted.epoch) == (True, epochs.epoch)
         page = await serving.on_question(B, AcceptorRecords(2, "life"))
         assert isinstance(page, AcceptorPage)
-        assert page.life == epochs.epoch
+        assert page.epoch == epochs.epoch
         assert [node for node, _ in page.seen] == [C]
         refused = await serving.on_question(B, AcceptorRecords(2, "another life"))
         assert isinstance(refused, AcceptorPage)

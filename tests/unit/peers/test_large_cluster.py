@@ -4,6 +4,8 @@ import asyncio
 from collections import Counter
 from dataclasses import replace
 
+from msgspec import structs
+
 from node.access.records import ACCESS_REPOSITORY
 from node.peers.heartbeats import IDLE_BEATS, IDLE_SLOWER, NEIGHBORS
 from node.peers.ping_limiter import PingLimiter
@@ -139,7 +141,7 @@ async def test_a_node_verifies_a_reported_failure_and_a_neighbor_detects_a_rollb
         await cluster.rebalanced()
         await cluster.settle(QUIET_S)
         heartbeats, reporter, reported = peers_of(cluster, A).heartbeats, *cluster.nodes[4:6]
-        report = replace(peers_of(cluster, reporter).heartbeats.ping(A), lost=(reported, A, "node-99"))
+        report = structs.replace(peers_of(cluster, reporter).heartbeats.ping(A), lost=(reported, A, "node-99"))
         before = heartbeats.asked_at(reported)
         await cluster[A].runtime.serving.on_question(reporter, report)
         await cluster.settle(0.1)

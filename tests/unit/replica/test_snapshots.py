@@ -1,10 +1,10 @@
 """Lagging nodes catch up from snapshots (K9), and then download the skipped history (K10)."""
 
 import asyncio
-from dataclasses import replace
 from typing import Any
 
 import pytest
+from msgspec import structs
 
 from node.maintenance.repair import backfill
 from node.maintenance.repair.sources import Unrepaired
@@ -297,7 +297,7 @@ async def test_a_snapshot_with_a_wrong_ref_is_refused(monkeypatch: pytest.Monkey
     async def lying(self: PeerHistory, sender: NodeId, question: SnapshotWanted) -> SnapshotPage:
         page = await plain(self, sender, question)
         lies.append(page)
-        return replace(page, refs=tuple((RefName(f"{name}-2"), *rest) for name, *rest in page.refs))
+        return structs.replace(page, refs=tuple((RefName(f"{name}-2"), *rest) for name, *rest in page.refs))
 
     async with InProcessCluster() as cluster:
         await away(cluster, 2 * FAR)

@@ -103,16 +103,16 @@ class DiskObsoletePacks:
         fsync(folder / "objects" / "pack")
         return count, freed
 
-    async def drop_torn(self, name: str, listed: Collection[str]) -> None:
-        await self._threads.finish(self._drop_torn, name, listed)
+    async def drop_torn(self, name: str, pack_names: Collection[str]) -> None:
+        await self._threads.finish(self._drop_torn, name, pack_names)
 
-    def _drop_torn(self, name: str, listed: Collection[str]) -> None:
+    def _drop_torn(self, name: str, pack_names: Collection[str]) -> None:
         folder = self._repositories.locations.find(name)
         if folder is None or not (packs := folder / "objects" / "pack").is_dir():
             return
         with self._repositories.writes.removing(name) as gone:
             indexed = named_in_index(folder)
-            torn = {pack for pack in _survey(packs).shown | indexed if pack not in listed and _torn(packs, pack)}
+            torn = {pack for pack in _survey(packs).shown | indexed if pack not in pack_names and _torn(packs, pack)}
             if torn & indexed:
                 gone.add(f"{folder}/{INDEX_OVER_PACKS}")
                 drop_index(folder)

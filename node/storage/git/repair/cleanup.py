@@ -53,5 +53,5 @@ class DiskCleanup:
     async def keep_aside(self, name: str) -> str:
         return await self._threads.finish(rescue.keep_aside, self._repositories, name)
 
-    async def keep_copy(self, name: str, listed: Collection[str], label: str) -> str:
-        return await self._threads.finish(rescue.keep_copy, self._repositories, name, listed, label)
+    async def keep_copy(self, name: str, pack_names: Collection[str], label: str) -> str:
+        return await self._threads.finish(rescue.keep_copy, self._repositories, name, pack_names, label)

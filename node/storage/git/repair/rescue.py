@@ -43,13 +43,13 @@ def keep_aside(repositories: Repositories, name: str) -> str:
         return str(target)
 
 
-def keep_copy(repositories: Repositories, name: str, listed: Collection[str], label: str) -> str:
+def keep_copy(repositories: Repositories, name: str, pack_names: Collection[str], label: str) -> str:
     """Saves a hard-linked copy of the repository in ``.rescued``, and returns the copy's path. Returns an empty string instead
-    if all packs are in ``listed``, or if a copy with this label exists."""
+    if all packs are in ``pack_names``, or if a copy with this label exists."""
     with repositories.writes.lock(name):
         found = repositories.locations.need(name)
         target = repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{label}"
-        if target.exists() or all(pack.stem in listed for pack in found.glob("objects/pack/pack-*.pack")):
+        if target.exists() or all(pack.stem in pack_names for pack in found.glob("objects/pack/pack-*.pack")):
             return ""
         target.parent.mkdir(exist_ok=True)
         made = repositories.locations.data_dir / QUARANTINE / f".copy-{secrets.token_hex(8)}"

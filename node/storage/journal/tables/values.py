@@ -12,7 +12,7 @@ from node.protocol.model.change import ADMINISTRATIVE, LFS, Change, ChangeKind, 
 from node.protocol.model.ids import ORIGIN, Digest, RepoId
 from node.protocol.model.lfs import NO_FILES, NO_LOCKS, FileTable, LargeFile, ListedFile, Lock
 from node.protocol.model.refs import Ref, RefTable
-from node.protocol.model.register import DEFAULT_HEAD, Listed, Register
+from node.protocol.model.register import DEFAULT_HEAD, ListedPack, Register
 from node.protocol.model.table import Table
 from node.storage.journal.codec import VoterExtras, read_extras, read_voters, voters_to_text
 from node.storage.journal.tables.rows import RegisterRow, row_sum
@@ -87,10 +87,10 @@ def check_refs(db: sqlite3.Connection, row: RegisterRow) -> None:
         pass
 
 
-def read_packs(db: sqlite3.Connection, row: RegisterRow) -> Table[str, Listed]:
+def read_packs(db: sqlite3.Connection, row: RegisterRow) -> Table[str, ListedPack]:
     """Raises ``JournalDamaged``."""
     rows = _PACKS.read(db, row.repository, row.packs_sum)
-    return Table({name: Listed(PackRef(name, *columns), version) for name, (*columns, version) in rows.items()})
+    return Table({name: ListedPack(PackRef(name, *columns), version) for name, (*columns, version) in rows.items()})
 
 
 def read_files(db: sqlite3.Connection, row: RegisterRow) -> FileTable:

@@ -40,11 +40,11 @@ class Host:
         query = "limit=50" if self.product == GITEA else "per_page=100&sort=created&direction=asc"
         return f"{self.api}/orgs/{owner}/repos?{query}", f"{self.api}/users/{owner}/repos?{query}"
 
-    def clone_url(self, repository: "Listed") -> str:
+    def clone_url(self, repository: "HostedRepository") -> str:
         return f"{self.web}/{quote(repository.path)}.git"
 
 
-class Listed(msgspec.Struct, frozen=True):
+class HostedRepository(msgspec.Struct, frozen=True):
     """One repository, as listed by the GitHub, Gitea or GitLab API."""
 
     full_name: str = ""
@@ -95,7 +95,7 @@ def hosts_for(source: str) -> list[Host]:
     return hosts
 
 
-def find(api: SourceApi, hosts: list[Host], output: Output) -> tuple[Host, list[Listed]]:
+def find(api: SourceApi, hosts: list[Host], output: Output) -> tuple[Host, list[HostedRepository]]:
     """Returns the first host on which the owner exists, and all of the owner's repositories that are visible to the token."""
     failures = []
     for host in hosts:
@@ -118,7 +118,7 @@ def find(api: SourceApi, hosts: list[Host], output: Output) -> tuple[Host, list[
     raise CommandError(f"{problem}; check the URL. A private owner requires a token in {TOKEN_VARIABLE}", Exit.NOT_FOUND)
 
 
-def _private_on_github(api: SourceApi, host: Host, output: Output) -> Iterator[Listed]:
+def _private_on_github(api: SourceApi, host: Host, output: Output) -> Iterator[HostedRepository]:
     """Lists a GitHub user's private repositories. GitHub shows them only in the list for the authenticated user."""
     query = "per_page=100&sort=created&direction=asc&visibility=private&affiliation=owner,collaborator"
     if (first := api.get(f"{host.api}/user/repos?{query}")).status == 403:  # an app's token belongs to no account
@@ -127,9 +127,9 @@ def _private_on_github(api: SourceApi, host: Host, output: Output) -> Iterator[L
         yield from _listed(api, first)
 
 
-def _listed(api: SourceApi, first: Response) -> Iterator[Listed]:
+def _listed(api: SourceApi, first: Response) -> Iterator[HostedRepository]:
     for page in api.pages(first):
         try:
-            yield from msgspec.json.decode(page.body, type=list[Listed])
+            yield from msgspec.json.decode(page.body, type=list[HostedRepository])
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise CommandError(f"{page.url} is not a list of repositories: {error}; nothing was imported") from error

@@ -43,7 +43,7 @@ class Mover:
         if self._with_settings:
             was_public = found.ok and self._is_public(move)
             public = self._visibility(move, exists=found.ok, was_public=was_public)
-            job = replace(job, about=_about(move), public=public, archived=move.listed.archived)
+            job = replace(job, about=_about(move), public=public, archived=move.hosted.archived)
         move.report = report = import_repository(self._url, job, _Named(self._output, move.name, self._stopping))
         changed = report.written or report.deleted or report.uploaded or not found.ok
         move.result = "unchanged" if not changed else "imported" if report.created else "updated"
@@ -62,7 +62,7 @@ class Mover:
 
     def _visibility(self, move: Move, *, exists: bool, was_public: bool) -> bool | None:
         """Returns whether the repository must be public, or ``None`` to leave its visibility as it is."""
-        if move.listed.may_be_public and self._api.allows_anonymous_clone(move.source):
+        if move.hosted.may_be_public and self._api.allows_anonymous_clone(move.source):
             return None if exists and self._wanted.update else True
         if was_public and not self._wanted.update:
             raise CommandError("the existing repository is public, but its source is private; use --update to make it private")
@@ -94,7 +94,7 @@ class Mover:
 
 
 def _about(move: Move) -> str | None:
-    about = " ".join((move.listed.description or "").split())
+    about = " ".join((move.hosted.description or "").split())
     if len(about) > ABOUT_LENGTH_MAX:
         move.notes.append(f"the description is cut to {ABOUT_LENGTH_MAX} characters")
         return f"{about[: ABOUT_LENGTH_MAX - 1]}…"

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from node.command.output import Exit
-from node.command.repo.importing.hosts.listing import Host, Listed
+from node.command.repo.importing.hosts.listing import Host, HostedRepository
 from node.command.repo.importing.report import Report
 from node.protocol.model.names import BadRepositoryName, RepositoryName
 
@@ -15,7 +15,7 @@ from node.protocol.model.names import BadRepositoryName, RepositoryName
 class Move:
     """The import of one repository. Only one thread uses it at a time."""
 
-    listed: Listed
+    hosted: HostedRepository
     source: str
     name: str
     result: Literal["waiting", "imported", "updated", "unchanged", "skipped", "refused", "failed", "differs"] = "waiting"
@@ -41,7 +41,7 @@ class Move:
         }
 
 
-def plan(host: Host, repositories: list[Listed], owner: str) -> list[Move]:
+def plan(host: Host, repositories: list[HostedRepository], owner: str) -> list[Move]:
     """Chooses each repository's name in the cluster. Names have two parts, so ``acme/tools/lint`` becomes ``acme/tools-lint``.
 
     If several repositories get the same name, all of them are refused. Otherwise, a later update could use the wrong source.
@@ -60,6 +60,6 @@ def plan(host: Host, repositories: list[Listed], owner: str) -> list[Move]:
             move.refuse(str(error))
     for namesakes in by_name.values():
         for move in namesakes if len(namesakes) > 1 else ():
-            others = ", ".join(each.listed.path for each in namesakes if each is not move)
+            others = ", ".join(each.hosted.path for each in namesakes if each is not move)
             move.refuse(f"{others} would get the same name")
     return moves
