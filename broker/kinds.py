@@ -79,7 +79,7 @@ DIRECT_REPLIES = (
     Kind(m.PushReport, "push-report", 16 * _KIB),
     Kind(m.Enrolment, "enrolment", 16 * _KIB),
     Kind(m.AcceptorPage, "acceptor-page", PAGE_BYTES_MAX),
-    Kind(m.HookMarkPage, "hook-mark-page", 4 * _MIB),
+    Kind(m.HookCursorPage, "hook-mark-page", 4 * _MIB),
     Kind(m.UploadPage, "upload-page", PAGE_BYTES_MAX),
 )
 DIRECT_REQUESTS = (
@@ -102,7 +102,7 @@ DIRECT_REQUESTS = (
     Kind(m.DownloadFile, "download-file", 16 * _KIB),
     Kind(m.Enrol, "enrol", 16 * _KIB, ("enrolment",)),
     Kind(m.AcceptorRecords, "acceptor-records", 512 * _KIB, ("acceptor-page",)),
-    Kind(m.HookMarks, "hook-marks", 16 * _KIB, ("hook-mark-page",)),
+    Kind(m.HookCursors, "hook-marks", 16 * _KIB, ("hook-mark-page",)),
     Kind(m.Uploads, "uploads", 16 * _KIB, ("upload-page",)),
 )
 

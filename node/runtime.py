@@ -364,7 +364,7 @@ class Placement:
         replicas, followed = replication.replicas, storage.journal.followed
         self.access = Access(env, storage, cluster, replicas, repairs.read_repair, adapters.access_stamp, adapters.index_folder)
         self.hooks = Sender(env, storage, cluster, replicas, self.access, self.access.changed, adapters.hooks)
-        self.copies = IncomingCopies(env, storage, activity, replicas, self.hooks.copy_marks, base.tasks)
+        self.copies = IncomingCopies(env, storage, activity, replicas, self.hooks.copy_cursors, base.tasks)
         self.read_replicas = ReadReplicas(env.config, cluster, activity.transfers, replicas, self.copies)
         self.rebalancer = Rebalancer(env, storage, cluster, activity, replicas, self.read_replicas)
         self.lag_detector = LagDetector(cluster.peers, replicas, self.read_replicas, followed, env.clock, base.tasks)

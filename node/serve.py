@@ -64,7 +64,7 @@ from node.storage.access_stamp import AccessStampFile
 from node.storage.environment import check_environment
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
-from node.storage.hook_marks import SqliteMarks
+from node.storage.hook_cursors import SqliteCursors
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.startup.migration_settings import STAYS_OPEN, migrate_settings
 from node.storage.journal.startup.reopen import Open, reopen_journal
@@ -186,7 +186,7 @@ async def _live(config: Config, keys: _Keys, journal: SqliteJournal, open_: Open
         fallback=network.fallback,
         direct=network.direct,
         epochs=epochs,
-        hooks=HookEdges(keys.hook_keys, HttpReceivers(), SqliteMarks(config.data_dir)),
+        hooks=HookEdges(keys.hook_keys, HttpReceivers(), SqliteCursors(config.data_dir)),
         budget=budget,
         access_stamp=AccessStampFile(config.data_dir),
         index_folder=SqliteIndexFolder(config.data_dir),

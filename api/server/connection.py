@@ -11,7 +11,7 @@ bound, mixes their responses, and can write a 400 into the middle of a response.
 request that arrives before the previous one is answered is dropped, and the connection closes after the response. RFC 9112
 (9.3.2) allows this behavior, and clients recover from it.
 
-Timeouts are enforced by one sweep over all connections (``Connections.sweep``, driven by ``server``), not by request timers.
+Timeouts are enforced by one pass over all connections (``Connections.expire``, driven by ``server``), not by request timers.
 """
 
 import asyncio
@@ -105,7 +105,7 @@ class Connections:
     def crowded(self) -> bool:
         return len(self.served) > self.limits.connections_max * self.limits.crowded_share
 
-    def sweep(self, now: float) -> None:
+    def expire(self, now: float) -> None:
         """Closes the connections that are overdue. It is called at least once a second."""
         crowded = self.crowded
         for connection in (*self.served, *self.leaving):
@@ -401,7 +401,7 @@ class Connection(HttpToolsProtocol):
     # ------------------------------------------------------------ timeouts
 
     def check(self, now: float, crowded: bool) -> None:
-        """Closes the connection if the client is too slow. ``Connections.sweep`` calls this periodically."""
+        """Closes the connection if the client is too slow. ``Connections.expire`` calls this periodically."""
         if self.transport.overdue(now):
             self.transport.abort()
         elif self.transport.is_closing() or self._phase in (ConnectionPhase.ANSWER, ConnectionPhase.DISCARDING):

@@ -168,7 +168,7 @@ class FrontServer(uvicorn.Server):
         self.server_state.default_headers = [(b"date", format_date_time(time.time()).encode()), *self.config.encoded_headers]
         pause_s = CROWDED_TICK_S if connections.crowded or connections.leaving or self.should_exit else TICK_S
         self._timer = loop.call_later(min(pause_s, connections.limits.header_timeout_s / 4), self._tick)
-        connections.sweep(loop.time())
+        connections.expire(loop.time())
 
     async def serve(self, sockets: list[socket.socket] | None = None) -> None:
         try:

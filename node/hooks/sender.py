@@ -1,8 +1,8 @@
 """Sends the events of all hooks, in rounds. On a node without hooks the sender sleeps until a hook is added.
 
-A round reads the changed repositories from the journal, and the delivery progress (marks) from the peers. Each repository's
-preferred voter (C7) sends the remaining events, once a majority of the voters has reported its marks. If two nodes both
-consider themselves preferred, an event is sent twice. Marks are keyed by id, whereas hook patterns apply to the current name.
+A round reads the changed repositories from the journal, and the delivery progress (cursors) from the peers. Each repository's
+preferred voter (C7) sends the remaining events, once a majority of the voters has reported its cursors. If two nodes both
+consider themselves preferred, an event is sent twice. Cursors are keyed by id, whereas hook patterns apply to the current name.
 
 A receiver can pause its hook: ``Retry-After`` pauses it for the given time, and 410 pauses it until a test succeeds. Events
 wait meanwhile. Nodes report pauses to each other, and keep them in memory only.
@@ -11,23 +11,23 @@ wait meanwhile. Nodes report pauses to each other, and keep them in memory only.
 import asyncio
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import replace
 from http import HTTPStatus
 from itertools import islice
 
 import structlog
+from msgspec import structs
 
 from node.access.hooks import Hook, patterns_of
 from node.access.records import SYSTEM
 from node.common.tasks import Tasks
 from node.hooks.backlog import Backlog, id_of
+from node.hooks.cursors import Cursors
 from node.hooks.delivery import AccessRecords, Delivery, Superseded
 from node.hooks.exchange import Exchange
-from node.hooks.marks import Marks
 from node.ports.errors import NodeError
 from node.ports.hooks import HookEdges, Reception
 from node.ports.journal import Held
-from node.protocol.messages import HookMark, HookMarkPage, HookMarks, HookPause
+from node.protocol.messages import HookCursor, HookCursorPage, HookCursors, HookPause
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
@@ -60,7 +60,7 @@ class Sender:
         edges: HookEdges,
     ) -> None:
         self.delivery = Delivery(env, storage, cluster, replicas, access, edges)
-        self.exchange = Exchange(cluster.peers, self._mark, self._merge_pause)
+        self.exchange = Exchange(cluster.peers, self._cursor, self._merge_pause)
         self.backlogs: dict[str, Backlog] = {}
         """The backlogs by hook id. The hook that sent most recently comes last."""
         self._records_changed = records_changed
@@ -68,7 +68,7 @@ class Sender:
         self._replicas = replicas
         self._access = access
         self._receivers = edges.receivers
-        self._marks = Marks(edges.file)
+        self._cursors = Cursors(edges.file)
         self._tasks = Tasks()
         self._sending = 0
         self._hooks: Mapping[str, Hook] = {}
@@ -93,7 +93,7 @@ class Sender:
                 await self._round()
             except NodeError as error:  # the journal's failures are reported where they happen
                 log.debug("hooks are tried again in the next round", error=str(error))
-            await self._marks.save()
+            await self._cursors.save()
             await asyncio.sleep(ROUND_S)
 
     async def close(self) -> None:
@@ -101,7 +101,7 @@ class Sender:
         self.backlogs = {}
         await self._tasks.end()
         await self._receivers.close()
-        await self._marks.save()
+        await self._cursors.save()
 
     def oldest_s(self) -> float:
         """Returns the seconds since this node learned of the oldest undelivered event."""
@@ -109,13 +109,13 @@ class Sender:
         firsts = (next(iter(backlog.waiting.values())) for backlog in self.backlogs.values() if backlog.waiting)
         return max((now - waiting.since_at for waiting in firsts), default=0.0)
 
-    def page(self, asked: HookMarks) -> HookMarkPage:
-        """Answers a peer's query for marks."""
+    def page(self, asked: HookCursors) -> HookCursorPage:
+        """Answers a peer's query for cursors."""
         waiting = (backlog for backlog in self.backlogs.values() if backlog.waiting)
         troubles = ((backlog.id, self.delivery.obstacle(backlog.hook) or backlog.trouble) for backlog in waiting)
         pauses = tuple(backlog.pause for backlog in self.backlogs.values() if backlog.pause.at_ms)
-        page = replace(self._marks.page(asked), troubles=tuple(each for each in troubles if each[1]), pauses=pauses)
-        return replace(page, waiting=self.waiting()) if asked.with_waiting else page
+        page = structs.replace(self._cursors.page(asked), troubles=tuple(each for each in troubles if each[1]), pauses=pauses)
+        return structs.replace(page, waiting=self.waiting()) if asked.with_waiting else page
 
     def waiting(self) -> tuple[tuple[str, RepoId, float], ...]:
         """Returns this node's oldest undelivered events, as (hook, repository, age in seconds)."""
@@ -126,13 +126,13 @@ class Sender:
             for repository, each in islice(backlog.waiting.items(), count)
         )
 
-    async def copy_marks(self, voters: Collection[NodeId]) -> bool:
-        """Fetches the marks for a repository that is moving to this node. Returns whether any of the ``voters`` answered."""
+    async def copy_cursors(self, voters: Collection[NodeId]) -> bool:
+        """Fetches the cursors for a repository that is moving to this node. Returns whether any of the ``voters`` answered."""
         live = self.exchange.able.intersection(voters) - self._cluster.peers.silent
         if not self._access.snapshot.hooks:
             return True
-        answered = await self.exchange.fetch_marks(live, self._marks.hooks_digest)
-        await self._marks.save()
+        answered = await self.exchange.fetch_cursors(live, self._cursors.hooks_digest)
+        await self._cursors.save()
         return bool(answered)
 
     async def test(self, name: str, hook: Hook) -> Reception:
@@ -165,7 +165,7 @@ class Sender:
                 self._by_pattern[pattern].append(backlog)
         for pause in pauses:
             self._merge_pause(pause)
-        await self._marks.keep(frozenset(self.backlogs))
+        await self._cursors.keep(frozenset(self.backlogs))
         self.exchange.begin_again()
         self._hooks, self._read = hooks, (0, 0)
 
@@ -195,15 +195,15 @@ class Sender:
         name = self._cluster.catalog.name_of(repository).lower()
         for pattern in () if name.startswith(f"{SYSTEM}/") else patterns_of(name):
             for backlog in self._by_pattern.get(pattern, ()):
-                if version > self._marks.of(backlog.id, repository).seen:
+                if version > self._cursors.of(backlog.id, repository).seen:
                     backlog.moved(repository, version, self._env.clock.now())
                     self._handed_over |= self._voters.get(repository, voters) != voters
                     self._voters[repository] = voters
 
-    def _mark(self, marks: Iterable[HookMark]) -> None:
-        for mark in self._marks.merge(marks):
-            if backlog := self.backlogs.get(mark.hook):
-                backlog.seen(mark.repository, mark.seen, self._env.clock.now())
+    def _cursor(self, cursors: Iterable[HookCursor]) -> None:
+        for cursor in self._cursors.merge(cursors):
+            if backlog := self.backlogs.get(cursor.hook):
+                backlog.seen(cursor.repository, cursor.seen, self._env.clock.now())
 
     # ------------------------------------------------------------ sending
 
@@ -216,14 +216,14 @@ class Sender:
             self._voters.clear()
             return
         alive = self.exchange.able - self._cluster.peers.heartbeats.unanswering
-        due = self._due(alive, await self.exchange.fetch_marks(self._concerned(alive), self._marks.hooks_digest))
+        due = self._due(alive, await self.exchange.fetch_cursors(self._concerned(alive), self._cursors.hooks_digest))
         if any(due.values()) and await self._access.try_refresh():  # refresh after reading the journal (``Delivery.deliver``)
             for backlog, turns in due.items():
                 backlog.turns.extend(turns)
             self._start()
 
     def _concerned(self, alive: frozenset[NodeId]) -> frozenset[NodeId]:
-        """Returns the peers to ask for marks. In a large cluster, those are the voters of the repositories with waiting events.
+        """Returns the peers to ask for cursors. In a large cluster, those are the voters of the repositories with waiting events.
         While a hook is paused, all peers are asked, because a test through any node may end the pause."""
         backlogs, handed_over, self._handed_over = self.backlogs.values(), self._handed_over, False
         if not self._cluster.peers.heartbeats.large or handed_over or any(map(self.paused, backlogs)):
@@ -274,13 +274,13 @@ class Sender:
         self._start()
 
     async def _send(self, backlog: Backlog, repository: RepoId, version: int) -> None:
-        taken = self._marks.of(backlog.id, repository).taken
+        taken = self._cursors.of(backlog.id, repository).taken
         result = await self.delivery.deliver(backlog.name, backlog.hook, repository, taken, version)
         if result is None:
-            self._mark([HookMark(backlog.id, repository, taken, version)])
+            self._cursor([HookCursor(backlog.id, repository, taken, version)])
         elif (reception := result.reception).ok:
             backlog.accepted()
-            self._mark([HookMark(backlog.id, repository, result.version, result.version)])
+            self._cursor([HookCursor(backlog.id, repository, result.version, result.version)])
         else:
             if not backlog.trouble:
                 log.warning("hook event not taken", hook=backlog.name, repository=repository, reason=reception.summary)

@@ -5,8 +5,8 @@ Other components read ``refusal``: the reason why the node refuses all requests,
     the journal's record        the node is new until its cluster is founded, and rejoining until it has relearned lost data
     the peers, at startup       before this node serves, each peer has one second to report what it has seen of this node
     the peers, at any time      every heartbeat reports what its sender has seen of this node. If that is newer than this node's
-                                journal, the node writes a rejoin mark, drops its state machines and rejoins without a restart
-    the journal's files         written data must be readable again. If the files are gone, the mark cannot be stored, so
+                                journal, the node writes a rejoin flag, drops its state machines and rejoins without a restart
+    the journal's files         written data must be readable again. If the files are gone, the flag cannot be stored, so
                                 this object shuts down, and the process starts over with another journal (``serve.py``)
 
 Two processes with one identity (a cloned disk) replace each other in turn: one learns that it is outdated and takes a newer
@@ -51,10 +51,10 @@ RELAY_S = 0.5
 """How long a peer waits for answers when it queries other nodes on behalf of a starting node."""
 AGAIN_S = 5.0
 """Pause before rejoining starts again after an internal error."""
-MARK_PAUSE_S = 1.0
-"""The pause before retrying the write of a rejoin mark after a disk error. The node answers no request meanwhile."""
-MARK_WAIT_S = 0.1
-"""After a voucher reveals a rollback, the reply is delayed this long so that the rejoin mark can be written."""
+FLAG_PAUSE_S = 1.0
+"""The pause before retrying the write of a rejoin flag after a disk error. The node answers no request meanwhile."""
+FLAG_WAIT_S = 0.1
+"""After a voucher reveals a rollback, the reply is delayed this long so that the rejoin flag can be written."""
 CLUSTER_POLL_S = 0.1
 
 
@@ -100,7 +100,7 @@ class Membership:
         """Peers whose ``members`` setting differs from this node's. A new node does not found a cluster with these peers."""
         self._peers_queried = False
         self._losing = ""
-        """The reason for the rejoin mark that is being written, or an empty string."""
+        """The reason for the rejoin flag that is being written, or an empty string."""
         self._before_learning = False
         """Whether the callback passed to ``lose`` has yet to finish. While this is true, even a manual rejoin is refused."""
         self._stopped = ""
@@ -305,10 +305,10 @@ class Membership:
             self.lose(f"{peer} has seen more of it: {reason}")
 
     async def _rolled_back(self, reason: str) -> bool:
-        """Starts a rejoin. Returns false if the rejoin mark is not saved yet, in which case the next voucher causes a retry."""
+        """Starts a rejoin. Returns false if the rejoin flag is not saved yet, in which case the next voucher causes a retry."""
         if self._epochs.member_record.state is MemberState.MEMBER:
             self.lose(reason)
-            await asyncio.sleep(MARK_WAIT_S)
+            await asyncio.sleep(FLAG_WAIT_S)
         return self._epochs.member_record.state is not MemberState.MEMBER
 
     def _stop(self, peer: NodeId, reason: str) -> None:
@@ -325,7 +325,7 @@ class Membership:
         await self._storage.fence.engage(self._stopped)
 
     def lose(self, reason: str, first: Callable[[], Awaitable[None]] | None = None) -> None:
-        """Fences the node and starts a rejoin, because its promises may be lost. ``first`` runs after the mark is written and
+        """Fences the node and starts a rejoin, because its promises may be lost. ``first`` runs after the flag is written and
         before any data is relearned. If the node is already rejoining, ``first`` does not run."""
         rejoins = self._epochs.member_record.state is MemberState.REJOINING
         if rejoins or self._losing or self._stopped or self._storage.journal.gone:
@@ -333,9 +333,9 @@ class Membership:
         self._losing, self._before_learning = reason, first is not None
         if Reason.of(reason) is not Reason.ADDED:
             log.error("this node must rejoin", reason=reason)
-        self._tasks.spawn(self._mark(reason, first))
+        self._tasks.spawn(self._save_flag(reason, first))
 
-    async def _mark(self, reason: str, first: Callable[[], Awaitable[None]] | None) -> None:
+    async def _save_flag(self, reason: str, first: Callable[[], Awaitable[None]] | None) -> None:
         while True:
             try:
                 await self._storage.fence.engage(f"this node is rejoining: {reason}")
@@ -344,7 +344,7 @@ class Membership:
                 if self._storage.journal.gone:
                     return
                 log.error("need to rejoin not recorded", error=str(error), exc_info=not isinstance(error, StorageError))
-                await asyncio.sleep(MARK_PAUSE_S)
+                await asyncio.sleep(FLAG_PAUSE_S)
             else:
                 break
         if first is not None:
@@ -406,7 +406,7 @@ class Membership:
         """Rejoins from members chosen by an operator, even if they are a minority. Data missing from those members is lost.
 
         Raises:
-            RejoinRefused, StorageError: the mark could not be written.
+            RejoinRefused, StorageError: the flag could not be written.
         """
         async with self._operator_lock:
             self.plan(sources, accept_loss=True)
@@ -421,11 +421,11 @@ class Membership:
             if self._task is not None:
                 self._task.cancel()
                 await asyncio.gather(self._task, return_exceptions=True)
-                await self._mark_again()
+                await self._save_flag_again()
             self._begin(sources)
 
-    async def _mark_again(self) -> None:
-        """Rewrites the rejoin mark, because the cancelled attempt may have queued a write that clears the mark."""
+    async def _save_flag_again(self) -> None:
+        """Rewrites the rejoin flag, because the cancelled attempt may have queued a write that clears the flag."""
         try:
             await self._epochs.mark_rejoining("an operator decided", self._env.clock.wall_ms())
         except BaseException:

@@ -1,4 +1,4 @@
-"""Checks, before the rejoin mark is removed, that all packs recorded in the journal are really on disk (R4.4).
+"""Checks, before the rejoin flag is removed, that all packs recorded in the journal are really on disk (R4.4).
 
 ``rm -rf data`` takes a while. The node notices that its journal is missing and rejoins, while ``rm`` goes on to remove the
 newly learned data. Without this check the node would count as a copy until the next scrub, hours later.

@@ -92,7 +92,7 @@ class Rejoining:
         return self._contradiction or self._machine.waits_for
 
     async def run(self) -> None:
-        """Returns when the rejoin mark has been removed."""
+        """Returns when the rejoin flag has been removed."""
         try:
             self._feed(Begin())
             while self._machine.step is not RejoinStep.DONE:

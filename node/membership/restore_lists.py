@@ -59,7 +59,7 @@ async def may_be_complete(journal: Journal, nodes: Nodes) -> bool:
 
 
 async def _record_unrestored(config: Config, storage: Storage, nodes: Nodes, restored: Restore) -> None:
-    """Records the unrestored repositories page by page. After a crash the rejoin mark is still set, so the rejoin restarts."""
+    """Records the unrestored repositories page by page. After a crash the rejoin flag is still set, so the rejoin restarts."""
     journal, accepted = storage.journal, restored.accepted
     register = (await journal.load(ACCESS_REPOSITORY.key, nodes.founders)).register
     in_doubt = _tags(accepted.change if accepted and accepted.base == register.position else None)

@@ -152,13 +152,13 @@ class Restorer:
     async def _mark_all(self, repositories: Collection[RepoId]) -> None:
         """Marks the repositories as restored, except any that are currently being restored on demand."""
         if free := [each for each in repositories if each not in self._active]:
-            self._active |= dict.fromkeys(free, marked := asyncio.Event())
+            self._active |= dict.fromkeys(free, saved := asyncio.Event())
             try:
                 await self._epochs.mark_restored(*free)
             finally:
                 for each in free:
                     del self._active[each]
-                marked.set()
+                saved.set()
 
     async def _drop_unlisted(self, repository: RepoId) -> None:
         """Drops an unlisted key, which is usually a name rather than an ID. Any local copy is left over from lost history."""

@@ -38,7 +38,7 @@ class Voucher(msgspec.Struct, frozen=True):
 
 
 class Vouchers:
-    """Signs, presents and checks vouchers. ``rolled_back`` must fence this node and return whether the rejoin mark is saved."""
+    """Signs, presents and checks vouchers. ``rolled_back`` must fence this node and return whether the rejoin flag is saved."""
 
     def __init__(
         self, env: Environment, cluster: ClusterView, rolled_back: Callable[[str], Awaitable[bool]], show: ShowVoucher | None

@@ -105,7 +105,7 @@ class SeenEpochs:
             await self.keep()
 
     async def keep_all(self) -> None:
-        """Writes all epochs to disk. Called before a rejoin mark is cleared. Raises ``StorageError``."""
+        """Writes all epochs to disk. Called before a rejoin flag is cleared. Raises ``StorageError``."""
         if self._seen:
             await self._epochs.keep_seen(dict(self._seen))
 

@@ -48,8 +48,8 @@ from node.protocol.messages import (
     Enrolment,
     History,
     HistoryPage,
-    HookMarkPage,
-    HookMarks,
+    HookCursorPage,
+    HookCursors,
     MakeCopy,
     Ping,
     Pong,
@@ -264,7 +264,7 @@ class Peers:
     @overload
     async def request(self, to: NodeId, message: PushQuery, *, timeout_s: float) -> PushReport: ...
     @overload
-    async def request(self, to: NodeId, message: HookMarks, *, timeout_s: float) -> HookMarkPage: ...
+    async def request(self, to: NodeId, message: HookCursors, *, timeout_s: float) -> HookCursorPage: ...
     @overload
     async def request(self, to: NodeId, message: Uploads, *, timeout_s: float) -> UploadPage: ...
     @overload

@@ -42,7 +42,7 @@ class Epochs(Protocol):
         ...
 
     async def mark_rejoining(self, reason: str, at_ms: int) -> None:
-        """Marks this journal as rejoining. If the mark is already set, it keeps its original reason but is written again,
+        """Marks this journal as rejoining. If the flag is already set, it keeps its original reason but is written again,
         because a cancelled ``clear_rejoining`` call may still remove it."""
         ...
 

@@ -4,7 +4,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from node.protocol.messages import HookMark
+from node.protocol.messages import HookCursor
 
 RETRY_AFTER_S_MAX = 3600.0
 
@@ -35,14 +35,14 @@ class Receivers(Protocol):
     async def close(self) -> None: ...
 
 
-class MarkFile(Protocol):
-    """Persists marks across restarts. A lost mark only causes an event to be resent. Methods raise ``StorageError``."""
+class CursorFile(Protocol):
+    """Persists cursors across restarts. A lost cursor only causes an event to be resent. Methods raise ``StorageError``."""
 
-    async def load(self, hooks: Collection[str]) -> Sequence[HookMark]:
-        """Returns the stored marks for the given webhooks, and deletes all other marks."""
+    async def load(self, hooks: Collection[str]) -> Sequence[HookCursor]:
+        """Returns the stored cursors for the given webhooks, and deletes all other cursors."""
         ...
 
-    async def save(self, marks: Sequence[HookMark]) -> None: ...
+    async def save(self, cursors: Sequence[HookCursor]) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,4 +52,4 @@ class HookEdges:
     keys: Callable[[], Sequence[bytes]]
     """Returns ``hook_key`` and, during a rotation, the new key. Returns a single empty key if ``hook_targets`` is unset."""
     receivers: Receivers
-    file: MarkFile
+    file: CursorFile

@@ -762,8 +762,8 @@ class UploadPage:
 
 
 @dataclass(frozen=True, slots=True)
-class HookMarks:
-    """Asks for the webhook delivery marks changed since the last reply. ``run`` and ``since`` are copied from that reply."""
+class HookCursors:
+    """Asks for the webhook delivery cursors changed since the last reply. ``run`` and ``since`` are copied from that reply."""
 
     run: str = ""
     since: int = 0
@@ -771,7 +771,7 @@ class HookMarks:
 
 
 @dataclass(frozen=True, slots=True)
-class HookMark:
+class HookCursor:
     """One webhook's delivery progress for one repository. ``taken`` and ``seen`` never decrease."""
 
     hook: str
@@ -796,16 +796,15 @@ class HookPause:
     reason: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class HookMarkPage:
-    """The reply to ``HookMarks``. ``run`` identifies the answering process, and ``reached`` is the next request's ``since``."""
+class HookCursorPage(Struct, frozen=True):
+    """The reply to ``HookCursors``. ``run`` identifies the answering process, and ``reached`` is the next request's ``since``."""
 
     run: str
     reached: int
-    marks: tuple[HookMark, ...]
+    cursors: tuple[HookCursor, ...] = field(name="marks")
     more: bool
     hooks: str
-    """A digest of the set of hooks for which the answering node has loaded delivery marks."""
+    """A digest of the set of hooks for which the answering node has loaded delivery cursors."""
     troubles: tuple[tuple[str, str], ...] = ()
     """Pairs of (hook, why its deliveries fail on the answering node), for display only."""
     pauses: tuple[HookPause, ...] = ()
@@ -836,7 +835,7 @@ DirectRequest = (
     | DownloadFile
     | Enrol
     | AcceptorRecords
-    | HookMarks
+    | HookCursors
     | Uploads
 )
 DirectReply = (
@@ -855,7 +854,7 @@ DirectReply = (
     | PushReport
     | Enrolment
     | AcceptorPage
-    | HookMarkPage
+    | HookCursorPage
     | UploadPage
 )
 Message = TransportRequest | TransportReply | DirectRequest | DirectReply

@@ -39,18 +39,18 @@ async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
     """Replay the journal. Runs under the data directory's lock, before anything is served. Raises ``StorageError``."""
     unsynced, in_doubt = await journal.unsynced(), await journal.in_doubt()
     lost = journal.epochs.member_record.state is MemberState.REJOINING and not journal.epochs.unrestored
-    swept = await _sweep_all(config, journal, store) if lost else Counter[str]()
+    removed = await _remove_all_leftovers(config, journal, store) if lost else Counter[str]()
     for repository in dict.fromkeys((*dict(unsynced), *in_doubt)):
         with suppress(JournalDamaged, WrongKind, PermissionDenied):  # these errors recur below, and are reported there
-            swept.update(await _sweep_one(store, await journal.load(repository, config.voters)))
-    swept.update(await store.cleanup.remove_leftovers(await _packs_in_use(journal)))
+            removed.update(await _remove_leftovers(store, await journal.load(repository, config.voters)))
+    removed.update(await store.cleanup.remove_leftovers(await _packs_in_use(journal)))
     for repository, synced in unsynced:
         async with _aside_if_damaged(journal, repository):
             await replay_one(config, journal, store, repository, synced)
     for repository in in_doubt:
         async with _aside_if_damaged(journal, repository):
             await _rewrite_early_packs(config, journal, store, repository)
-    log.info("replayed", unsynced=len(unsynced), swept=dict(swept))
+    log.info("replayed", unsynced=len(unsynced), swept=dict(removed))
 
 
 def orphaned(name: str, register: Register) -> bool:
@@ -91,23 +91,23 @@ async def set_aside(journal: Journal, repository: RepoId, error: Exception | str
         await journal.set_aside(repository, SetAside(Cause.DAMAGED, str(error)))
 
 
-async def _sweep_one(store: ObjectStore, loaded: Loaded) -> Counter[str]:
+async def _remove_leftovers(store: ObjectStore, loaded: Loaded) -> Counter[str]:
     """Remove one repository's leftovers. After an unsynced deletion, these include folders whose names differ only in case."""
-    register, swept = loaded.register, Counter[str]()
+    register, removed = loaded.register, Counter[str]()
     if register.deleted_at_version > loaded.synced:
         for name in await store.cleanup.namesakes(register.repository):
             if orphaned(name, register):
                 await store.cleanup.trash(name)
-                swept["repositories"] += 1
+                removed["repositories"] += 1
     if register.exists:
-        swept.update(await store.cleanup.tidy(register.name, at_start=True))
-    return swept
+        removed.update(await store.cleanup.tidy(register.name, at_start=True))
+    return removed
 
 
-async def _sweep_all(config: Config, journal: Journal, store: ObjectStore) -> Counter[str]:
+async def _remove_all_leftovers(config: Config, journal: Journal, store: ObjectStore) -> Counter[str]:
     """Clean up all folders after a journal loss. Unknown folders are moved aside rather than deleted, because one of them may
     be a repository's last copy, which is needed if an operator accepts the loss (R4)."""
-    swept = Counter[str]()
+    removed = Counter[str]()
     async with aclosing(store.cleanup.folders()) as names:
         async for name in names:
             try:
@@ -117,10 +117,10 @@ async def _sweep_all(config: Config, journal: Journal, store: ObjectStore) -> Co
                 continue
             if orphaned(name, register):
                 await keep_aside(store, name)
-                swept["repositories"] += 1
+                removed["repositories"] += 1
             else:
-                swept.update(await store.cleanup.tidy(name, at_start=True))
-    return swept
+                removed.update(await store.cleanup.tidy(name, at_start=True))
+    return removed
 
 
 async def _packs_in_use(journal: Journal) -> set[str] | None:

@@ -151,11 +151,13 @@ class SqliteIndexFile:
             db.execute("BEGIN IMMEDIATE")
             for first in range(0, len(terms), _VARIABLES_MAX):
                 part = terms[first : first + _VARIABLES_MAX]
-                known = {term for (term,) in db.execute(f"SELECT term FROM terms WHERE term IN ({_marks(part, '?')})", part)}
+                known = {
+                    term for (term,) in db.execute(f"SELECT term FROM terms WHERE term IN ({_placeholders(part, '?')})", part)
+                }
                 if added := [term for term in part if changes[term] and term not in known]:
-                    db.execute(f"INSERT INTO terms VALUES {_marks(added, '(?)')}", added)
+                    db.execute(f"INSERT INTO terms VALUES {_placeholders(added, '(?)')}", added)
                 if removed := [term for term in known if not changes[term]]:
-                    db.execute(f"DELETE FROM terms WHERE term IN ({_marks(removed, '?')})", removed)
+                    db.execute(f"DELETE FROM terms WHERE term IN ({_placeholders(removed, '?')})", removed)
                 difference += _terms_sum(added) - _terms_sum(removed)
             rows = ((oid, content, _blob_sum(oid, content)) for oid, content in blobs.items())
             db.executemany("REPLACE INTO blobs VALUES (?, ?, ?)", rows)
@@ -186,8 +188,8 @@ class SqliteIndexFile:
             raise ListUnreadable(f"{self._path}: {error}") from error
 
 
-def _marks(values: list[str], mark: str) -> str:
-    return ", ".join([mark] * len(values))
+def _placeholders(values: list[str], placeholder: str) -> str:
+    return ", ".join([placeholder] * len(values))
 
 
 def _terms_sum(terms: list[str]) -> int:

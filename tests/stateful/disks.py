@@ -21,7 +21,7 @@ from node.storage import threads
 from node.storage.access_stamp import AccessStampFile
 from node.storage.git import memory
 from node.storage.git.store import DiskObjects
-from node.storage.hook_marks import SqliteMarks
+from node.storage.hook_cursors import SqliteCursors
 from node.storage.journal import group_commit
 from node.storage.journal.journal import SqliteJournal
 from node.workers import git, pool, worker
@@ -80,7 +80,7 @@ class DiskMachine(Machine):
         self.clock = self._simulation.clocks.setdefault(self.node, LoopClock())
         self.journal = SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster)
         self.store = DiskObjects(config.data_dir, serve.GitLimits(free_bytes_min=0, warm_max=0))
-        self.marks, self.stamp = SqliteMarks(config.data_dir), AccessStampFile(config.data_dir)
+        self.marks, self.stamp = SqliteCursors(config.data_dir), AccessStampFile(config.data_dir)
         self.workers = rest_workers(self.store.git_environment)
 
     async def crash(self):

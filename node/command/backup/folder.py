@@ -45,7 +45,7 @@ from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
 
 _JOURNAL = Path(FOLDER_NAME, FILE_NAME)
 
-MARK = "gitquorum-backups-1"
+MARKER = "gitquorum-backups-1"
 
 _FILE = re.compile(r"files/[0-9a-f]{2}/[0-9a-f]{64}\.(pack|idx|snapshot|lfs|table)")
 
@@ -313,7 +313,7 @@ def writing(path: Path) -> Iterator[Folder]:
     try:
         path.mkdir(0o700, parents=True, exist_ok=True)
         found = set(os.listdir(path)) - {"lost+found"}
-        if found and MARK not in found:
+        if found and MARKER not in found:
             raise CommandError(f"{path} is not empty and is not a backup folder: specify a new or an empty folder", Exit.USAGE)
         with _locked(path, os.O_RDWR | os.O_CREAT, fcntl.LOCK_EX):
             for name in ("backups", "files", "partial"):
@@ -337,7 +337,7 @@ def _making_room(folder: Folder) -> str:
 def reading(path: Path, *, alone: bool = False) -> Iterator[Folder]:
     """Opens the folder without writing to it, so the disk may be full or read-only. ``alone`` excludes all other commands.
     Raises ``CommandError``."""
-    if not (path / MARK).is_file():
+    if not (path / MARKER).is_file():
         raise CommandError(f"{path} is not a backup folder: specify a folder created by gitquorum backup", Exit.NOT_FOUND)
     with _locked(path, os.O_RDWR, fcntl.LOCK_EX) if alone else _locked(path, os.O_RDONLY, fcntl.LOCK_SH):
         folder = Folder(path)
@@ -348,7 +348,7 @@ def reading(path: Path, *, alone: bool = False) -> Iterator[Folder]:
 
 @contextmanager
 def _locked(path: Path, flags: int, kind: int) -> Iterator[None]:
-    descriptor = os.open(path / MARK, flags, 0o600)
+    descriptor = os.open(path / MARKER, flags, 0o600)
     try:
         try:
             fcntl.flock(descriptor, kind | fcntl.LOCK_NB)

@@ -148,10 +148,10 @@ def _remove(folder: Folder, pruned: Pruned, give_up: Collection[int], unneeded: 
         (folder.path / file).unlink()
     (folder.path / "partial" / "file").unlink(missing_ok=True)
     Notes(folder).keep_only(pruned.kept)
-    if marks := set(folder.path.glob("backups/*.given-up")):
+    if markers := set(folder.path.glob("backups/*.given-up")):
         listed = {folder.given_up(copy.number) for _, backup in folder.newest_first() for copy in backup.only_copies or ()}
-        for mark in marks - listed:
-            mark.unlink()
+        for marker in markers - listed:
+            marker.unlink()
 
 
 def _size(file: Path) -> int:

@@ -276,7 +276,7 @@ class Rebuild:
             sender = Sender(self._source.url, wanted.name, objects.path, self._output, purpose="restore")
             sender.missing_files = True  # the large files are uploaded after the refs
             if rest.refs and size >= LARGE_BYTES:
-                sender.mark()
+                sender.mark_incomplete()
             # Restore statuses and releases first. Otherwise a client could write a new status before the saved one is restored.
             sender.write(metadata, None)
             refs = {ref: oid for ref, oid in rest.refs.items() if ref not in metadata and ref not in sender.refs}
@@ -305,8 +305,8 @@ class Rebuild:
 
         def post(**more: str) -> NodeAnswer:
             body = {"repo_id": wanted.name, "head": wanted.head, **format_field(wanted.chosen_format), **more}
-            mark = f"{RESTORE_KEY_PREFIX}{self._backup.repositories[key].position.digest}-{secrets.token_hex(8)}"
-            return request(self._source.url, "POST", "/repos", body=body, headers={"Idempotency-Key": mark})
+            creation_key = f"{RESTORE_KEY_PREFIX}{self._backup.repositories[key].position.digest}-{secrets.token_hex(8)}"
+            return request(self._source.url, "POST", "/repos", body=body, headers={"Idempotency-Key": creation_key})
 
         home = listing.home if (listing := self._lists.get(key)) else ""
         answer = post(home=home) if home else post()

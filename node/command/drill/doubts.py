@@ -30,7 +30,7 @@ class PushInDoubt:
     """One push in doubt. ``seconds`` counts from the moment when the push ended without a known outcome."""
 
     pushed: Pushed
-    mark: int = 0
+    first_version: int = 0
     """The highest version reported by any watcher at the time when the push's outcome became unknown."""
     outcome: str = ""
     settled_at: float | None = None
@@ -101,12 +101,12 @@ class Doubts(threading.Thread):
         oids = set().union(*(history.oids for history in heard))
         version = max((history.version for history in heard), default=0)
         for doubt in doubts:
-            doubt.mark = doubt.mark or version
+            doubt.first_version = doubt.first_version or version
             if doubt.pushed.new in oids:
                 doubt.outcome, doubt.settled_at = "committed", now
             elif doubt.pushed.txn and (said := self._reported_outcome(doubt.pushed.txn)):
                 doubt.outcome, doubt.settled_at = said, time.monotonic()
-            elif doubt.pushed.node == self._forgotten and not doubt.pushed.txn and version >= doubt.mark + BEYOND:
+            elif doubt.pushed.node == self._forgotten and not doubt.pushed.txn and version >= doubt.first_version + BEYOND:
                 doubt.outcome, doubt.settled_at = "never committed", now
 
     def end(self) -> None:

@@ -1,6 +1,6 @@
 """The receiving side of a move: copies a repository before this node votes on it, and reports whether a copy is complete.
 
-Copying starts with an ordinary catch-up (R2, K9). It then fetches skipped history (K10), large files (L1) and webhook marks.
+Copying starts with an ordinary catch-up (R2, K9). It then fetches skipped history (K10), large files (L1) and webhook cursors.
 The sender repeats its request until the copy is done, so neither node needs extra state to survive a restart.
 """
 
@@ -29,7 +29,7 @@ POLL = Backoff(0.02, 2.0)
 
 
 class IncomingCopies:
-    """Copies repositories to this node. ``copy_marks`` fetches webhook marks from nodes, and returns false if none answers."""
+    """Copies repositories to this node. ``copy_cursors`` fetches webhook cursors from nodes, and returns false if none answers."""
 
     def __init__(
         self,
@@ -37,12 +37,12 @@ class IncomingCopies:
         storage: Storage,
         activity: NodeActivity,
         replicas: Replicas,
-        copy_marks: Callable[[Collection[NodeId]], Awaitable[bool]],
+        copy_cursors: Callable[[Collection[NodeId]], Awaitable[bool]],
         tasks: Tasks,
     ) -> None:
         self._env, self._storage, self._activity = env, storage, activity
         self._replicas = replicas
-        self._copy_marks = copy_marks
+        self._copy_cursors = copy_cursors
         self._tasks = tasks
         self._turns = asyncio.Semaphore(AT_ONCE)
         self._copying: dict[RepoId, asyncio.Task[str]] = {}
@@ -131,7 +131,7 @@ class IncomingCopies:
                 return missing
             await asyncio.sleep(pause_s)
             pause_s = POLL.after(pause_s)
-        return "" if await self._copy_marks(message.holders) else "it lacks the webhook delivery marks"
+        return "" if await self._copy_cursors(message.holders) else "it lacks the webhook delivery cursors"
 
 
 def _state(replica: ReplicaHost, missing: str, *, copying: bool = False) -> CopyState:

@@ -1,6 +1,6 @@
 """How a node that has, or may have, lost its journal becomes a member again (R4). The transitions are in ``rejoin_states.py``.
 
-Before this machine is created, a rejoin mark is written to disk. While the mark exists, the node has no ``Voter`` and no
+Before this machine is created, a rejoin flag is written to disk. While the mark exists, the node has no ``Voter`` and no
 ``Coordinator``, so it cannot promise or vote. The recovered records therefore cover every promise and vote that the node made.
 
 The contract with its host (``node/membership/rejoin.py``, or a simulated node):
@@ -53,7 +53,7 @@ TRIES_MAX = 8
 
 @dataclass(frozen=True, slots=True)
 class Begin:
-    """Starts the rejoin. The rejoin mark must already be on disk."""
+    """Starts the rejoin. The rejoin flag must already be on disk."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,7 +23,7 @@ class RejoinStep(Enum):
     LEARNING = "learning"
     """Restoring each repository: its history, its staged objects and its acceptor record (R4.3)."""
     CLEARING = "clearing"
-    """Removing the rejoin mark from the disk, now that everything is restored (R4.4)."""
+    """Removing the rejoin flag from the disk, now that everything is restored (R4.4)."""
     DONE = "done"
     """The node is a member again."""
 

@@ -22,7 +22,7 @@ from node.protocol.messages import (
     DownloadFile,
     Enrol,
     History,
-    HookMarks,
+    HookCursors,
     MakeCopy,
     Ping,
     PushQuery,
@@ -97,7 +97,7 @@ class PeerService:
                 return await self.rejoins.enrol(sender, incarnation, epoch)
             case AcceptorRecords():
                 return await self.rejoins.records(sender, message)
-            case HookMarks():
+            case HookCursors():
                 return self.hooks.page(message)
             case Download() | DownloadFile():
                 raise TypeError("a download is answered by on_download")

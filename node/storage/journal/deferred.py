@@ -93,5 +93,5 @@ class Deferred:
         return f"<Deferred {len(self._waiting)} waiting, {len(self._writing)} being written>"
 
 
-def _raise_to(marks: dict[RepoId, int], repository: RepoId, version: int) -> None:
-    marks[repository] = max(version, marks.get(repository, 0))
+def _raise_to(versions: dict[RepoId, int], repository: RepoId, version: int) -> None:
+    versions[repository] = max(version, versions.get(repository, 0))

@@ -162,7 +162,7 @@ def keep_notes(db: sqlite3.Connection, notes: Notes) -> list[JournalDamaged]:
     damaged: list[JournalDamaged] = []
     for repository, version in notes.synced.items():
         try:
-            _mark(db, repository, version)
+            _mark_synced(db, repository, version)
         except JournalDamaged as error:
             damaged.append(error)
     for certificate in notes.certificates.values():
@@ -246,7 +246,7 @@ def _drop_unused(db: sqlite3.Connection, candidates: Iterable[str]) -> None:
     db.executemany(_DROP_PACK, [(sha256, sha256) for sha256 in candidates])
 
 
-def _mark(db: sqlite3.Connection, repository: RepoId, synced: int) -> None:
+def _mark_synced(db: sqlite3.Connection, repository: RepoId, synced: int) -> None:
     """Marks the version as synced, and drops the packs that are no longer needed."""
     row, _ = read_row(db, repository)
     if row is None or (synced := min(synced, row.version)) <= row.synced:

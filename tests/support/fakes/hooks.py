@@ -15,7 +15,7 @@ from node.access.rules import Credential
 from node.access.snapshot import Snapshot
 from node.ports.hooks import Reception
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.messages import HookMark
+from node.protocol.messages import HookCursor
 from node.protocol.model.ids import TxnId
 from node.service.admin.hooks import HookState, NewHook
 
@@ -79,17 +79,17 @@ class FakeReceivers:
 
 
 class MemoryMarks:
-    """Implements ``ports.MarkFile`` in memory."""
+    """Implements ``ports.CursorFile`` in memory."""
 
     def __init__(self) -> None:
-        self.marks: dict[tuple[str, str], HookMark] = {}
+        self.cursors: dict[tuple[str, str], HookCursor] = {}
 
-    async def load(self, hooks: Collection[str]) -> Sequence[HookMark]:
-        self.marks = {key: mark for key, mark in self.marks.items() if mark.hook in hooks}
-        return list(self.marks.values())
+    async def load(self, hooks: Collection[str]) -> Sequence[HookCursor]:
+        self.cursors = {key: cursor for key, cursor in self.cursors.items() if cursor.hook in hooks}
+        return list(self.cursors.values())
 
-    async def save(self, marks: Sequence[HookMark]) -> None:
-        self.marks |= {(mark.hook, mark.repository): mark for mark in marks}
+    async def save(self, cursors: Sequence[HookCursor]) -> None:
+        self.cursors |= {(cursor.hook, cursor.repository): cursor for cursor in cursors}
 
 
 class FakeHooks:

@@ -4,9 +4,9 @@ from collections import Counter
 
 import pytest
 
-from node.hooks import marks
+from node.hooks import cursors
 from node.hooks.sender import AT_ONCE
-from node.protocol.messages import HookMarks
+from node.protocol.messages import HookCursors
 from tests.support.fakes.hooks import HANGS
 from tests.support.in_process.runtime import A, simulated
 from tests.unit.hooks.hook_cluster import BOB, EVE, TARGET, HookCluster
@@ -68,13 +68,13 @@ async def test_another_node_delivers_the_events_if_the_sender_is_partitioned() -
         assert [posted.node != first for posted in world.receiver.taken] == [True]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(("lost", "repeated"), [(0, False), (1, False), (3, True)])
+@pytest.cursor.slow
+@pytest.cursor.parametrize(("lost", "repeated"), [(0, False), (1, False), (3, True)])
 @simulated
 async def test_events_are_repeated_only_if_several_nodes_forget_what_was_delivered(
     lost: int, repeated: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(marks, "PAGE", 7)
+    monkeypatch.setattr(cursors, "PAGE", 7)
     async with HookCluster() as world:
         await world.hook("bob/*")
         await world.make(*MANY)
@@ -84,7 +84,7 @@ async def test_events_are_repeated_only_if_several_nodes_forget_what_was_deliver
         for number, box in enumerate(world.boxes.values()):
             await box.crash()
             if number < lost:
-                box.marks.marks.clear()
+                box.cursors.cursors.clear()
         for box in world.boxes.values():
             await box.start()
         await world.settle(30)
@@ -92,8 +92,8 @@ async def test_events_are_repeated_only_if_several_nodes_forget_what_was_deliver
         assert set(world.spans()) == {(name, 0, 2) for name in MANY}
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(("away_s", "tries_max", "back_s"), [(60, 170, 5), (300, 340, 13)])
+@pytest.cursor.slow
+@pytest.cursor.parametrize(("away_s", "tries_max", "back_s"), [(60, 170, 5), (300, 340, 13)])
 @simulated
 async def test_an_unavailable_receiver_gets_all_missed_events_when_it_recovers(
     away_s: int, tries_max: int, back_s: int
@@ -119,8 +119,8 @@ async def test_an_unavailable_receiver_gets_all_missed_events_when_it_recovers(
         assert [box.runtime.hooks.oldest_s() for box in world.boxes.values()] == [0, 0, 0]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("bad", [1, 2])
+@pytest.cursor.slow
+@pytest.cursor.parametrize("bad", [1, 2])
 @simulated
 async def test_failed_deliveries_for_some_repositories_do_not_delay_other_repositories(bad: int) -> None:
     async with HookCluster() as world:
@@ -139,7 +139,7 @@ async def test_failed_deliveries_for_some_repositories_do_not_delay_other_reposi
         assert len(world.receiver.tried) <= tried + 5 + bad, "they go on pausing"
 
 
-@pytest.mark.slow
+@pytest.cursor.slow
 @simulated
 async def test_hanging_receivers_do_not_delay_pushes_or_other_hooks() -> None:
     async with HookCluster() as world:
@@ -182,7 +182,7 @@ async def test_a_sender_does_no_work_unless_there_are_hooks_and_new_changes(monk
             calls["rounds"] += 1
             await one_round()
 
-        def counted_page(asked: HookMarks) -> object:
+        def counted_page(asked: HookCursors) -> object:
             calls["asked"] += 1
             return page(asked)
 
@@ -204,7 +204,7 @@ async def test_a_sender_does_no_work_unless_there_are_hooks_and_new_changes(monk
         assert await calls_of_a_minute(push=False) == {"rounds"}
         await world.service.hooks.remove(BOB, "ci")
         assert await calls_of_a_minute(push=True) == set()
-        assert not world[A].marks.marks
+        assert not world[A].cursors.cursors
 
 
 async def pause_by(world, status):

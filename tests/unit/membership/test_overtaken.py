@@ -85,7 +85,7 @@ async def test_a_rescued_copy_includes_pushes_stored_only_in_the_journal() -> No
 
 
 @simulated
-async def test_an_operator_override_writes_the_rejoin_marker_again() -> None:
+async def test_an_operator_override_writes_the_rejoin_flager_again() -> None:
     """The override cancels the running attempt, which may still clear the marker. A crash would then skip the rejoin."""
     async with cluster_with_repository(settle_s=2) as cluster:
         box, told = cluster[B], list[str]()

@@ -42,7 +42,7 @@ async def test_packages_store_only_the_expected_callbacks_into_other_packages() 
             "Catalog._subscribers",
             "Heartbeats._since",
             "HookEdges.keys",  # calls an adapter
-            "IncomingCopies._copy_marks",  # stays within one layer, shared by webhooks and maintenance
+            "IncomingCopies._copy_cursors",  # stays within one layer, shared by webhooks and maintenance
             "Locator._answer",  # the same function answers local and remote queries
             "NodeService._probe",  # calls an adapter
             "Nodes._save",  # calls an adapter

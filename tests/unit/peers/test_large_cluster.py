@@ -10,7 +10,7 @@ from node.access.records import ACCESS_REPOSITORY
 from node.peers.heartbeats import IDLE_BEATS, IDLE_SLOWER, NEIGHBORS
 from node.peers.ping_limiter import PingLimiter
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.messages import HookMarks, Ping, Pong, Query
+from node.protocol.messages import HookCursors, Ping, Pong, Query
 from node.protocol.model.names import RepositoryName
 from node.service.cluster.nodes import NodeUpdate
 from node.service.write.command import Command
@@ -210,7 +210,7 @@ async def test_a_relayed_confirmation_of_access_rights_keeps_its_age():
 
 
 @simulated
-async def test_non_voters_get_no_webhook_marks_and_cannot_keep_access_rights_fresh_without_a_voter():
+async def test_non_voters_get_no_webhook_cursors_and_cannot_keep_access_rights_fresh_without_a_voter():
     async with HookCluster(nodes=node_ids(7), replicas=3) as cluster:
         await cluster.make("bob/web")
         await cluster.rebalanced()
@@ -222,7 +222,7 @@ async def test_non_voters_get_no_webhook_marks_and_cannot_keep_access_rights_fre
         await push_to(cluster[voters[0]].service, name, [Command(MAIN, oid(0), oid(1))], by=ADA)
         await cluster.settle(5)
         assert [to for _, _, to in cluster.spans()].count(2) == 1
-        assert {to for _, to, message in cluster.network.log if isinstance(message, HookMarks)} == set(voters)
+        assert {to for _, to, message in cluster.network.log if isinstance(message, HookCursors)} == set(voters)
 
         apart = set(cluster.nodes) - set(cluster[A].service.access.voters.nodes)
         cluster.network.log.clear()

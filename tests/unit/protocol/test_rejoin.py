@@ -283,7 +283,7 @@ def test_a_repository_is_restored_only_after_a_majority_of_its_voters_has_answer
     assert harness.step is RejoinStep.ENROLLING
 
 
-def test_the_rejoin_mark_is_cleared_only_after_everything_is_restored() -> None:
+def test_the_rejoin_flag_is_cleared_only_after_everything_is_restored() -> None:
     harness = Harness()
     harness.enrolled(A, C)
     records = [replace(HELD, repository=RepoId(f"a/{n}")) for n in range(RESTORES_MAX + 1)]

@@ -49,14 +49,14 @@ class Sender:
         self._level = self.limits.get("level", LOWEST)
         self._prefix = f"{usual if Feature.MORE_REFS.allowed_at(self._level) else lowest}{purpose}/"
         self._own_prefixes = tuple(f"{prefix}{purpose}/" for prefix in TEMPORARY_PREFIXES)
-        self._needs_mark = not live
+        self._needs_marker = not live
 
     def write(self, refs: Mapping[str, str], head: str | None, *, unfinished: bool = False) -> None:
         """Creates or moves refs. ``unfinished`` marks the repository as incomplete even if the refs fit into one push."""
         if not (changed := {ref: oid for ref, oid in refs.items() if self.refs.get(ref) != oid}):
             return
-        if self._needs_mark and (unfinished or may_be_split(changed)):  # slow nodes can force a split of even a single batch
-            self.mark()
+        if self._needs_marker and (unfinished or may_be_split(changed)):  # slow nodes can force a split of even a single batch
+            self.mark_incomplete()
             # The refs from a backup may include the marker ref that was just written.
             changed = {ref: oid for ref, oid in changed.items() if self.refs.get(ref) != oid}
         tips, scratch = set(changed.values()), self._local.path / "piece.pack"
@@ -67,12 +67,12 @@ class Sender:
         finally:
             scratch.unlink(missing_ok=True)
 
-    def mark(self) -> None:
+    def mark_incomplete(self) -> None:
         """Marks the repository as incomplete before any data is sent. The marker is a ref that points to the empty tree.
 
         A hook or the caller's role may forbid the marker ref but allow all other refs, so a refusal only causes a warning.
         """
-        needed, self._needs_mark = self._needs_mark, False
+        needed, self._needs_marker = self._needs_marker, False
         if not needed or any(ref.startswith(self._prefix) for ref in self.refs):
             return
         try:

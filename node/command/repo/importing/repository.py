@@ -171,7 +171,7 @@ class _Import:
             absent = absent_from(self._url, self._name, pointers)
             files, reason = self._collect(absent, [each.url for each in redirects])
         if not live and (files or self._local.packed_bytes() > QUICK_BYTES):
-            self._mark()
+            self._mark_incomplete()
         self._sender = sender = Sender(self._url, self._name, self._folder.copy, self._output, purpose="import", live=live)
         steps = plan(there, sender.refs, prune=job.prune, is_imported=selection.accepts, is_ancestor=self._is_ancestor)
         sender.missing_files = len(files) < len(absent)
@@ -208,20 +208,20 @@ class _Import:
 
     @contextmanager
     def _marked_if_slow(self) -> Iterator[None]:
-        (timer := threading.Timer(QUICK_S, self._mark)).start()
+        (timer := threading.Timer(QUICK_S, self._mark_incomplete)).start()
         try:
             yield
         finally:
             timer.cancel()
             timer.join()
 
-    def _mark(self) -> None:
+    def _mark_incomplete(self) -> None:
         """Marks the repository as incomplete. If the marker is refused, the repository stays empty until refs arrive."""
         empty = LocalRepository(self._folder.path / "mark.git")
         with suppress(CommandError, NodeSilent):
             empty.create(self._format)
             sender = Sender(self._url, self._name, empty.path, _Silent(), purpose="import")
-            sender.mark()
+            sender.mark_incomplete()
             self._changes += sender.changes
         shutil.rmtree(empty.path, ignore_errors=True)
 
@@ -338,7 +338,7 @@ class _Import:
                 self._output.warning(f"the download stays in {self._folder.path} for the next run")
 
     def _unmark(self) -> None:
-        """Clears the incomplete mark after a refused import. The mark stays if any of the source's refs have been written."""
+        """Clears the incomplete marker after a refused import. The marker stays if any of the source's refs have been written."""
         with suppress(CommandError, NodeSilent):
             sender = Sender(self._url, self._name, self._folder.copy, _Silent(), purpose="import")
             if self._sender is None or all(ref.startswith(TEMPORARY_PREFIXES) for ref in sender.refs):

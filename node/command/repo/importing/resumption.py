@@ -1,6 +1,6 @@
 """Recognizes the repository of an interrupted import, so that rerunning the same command can finish the import.
 
-An import that needs several pushes marks the repository as incomplete (``pieces.py``). Without that mark, an import can resume
+An import that needs several pushes marks the repository as incomplete (``pieces.py``). Without that marker, an import can resume
 in two cases. In the first, the repository has exactly the source's refs, so nothing is overwritten. In the second, it was
 created with the source's default branch (``repo create`` sets none), refs were only added, and each ref matches the source.
 

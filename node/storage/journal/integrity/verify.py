@@ -41,8 +41,10 @@ def marked(db: sqlite3.Connection, limit: int) -> list[RepoId]:
 
 def aside(db: sqlite3.Connection, cause: Cause | None) -> list[RepoId]:
     causes = [each.name for each in Cause if cause in (None, each)]
-    marks = ", ".join("?" * len(causes))
-    rows = db.execute(f"SELECT repository FROM registers WHERE aside != '' AND aside IN ({marks}) ORDER BY +repository", causes)
+    placeholders = ", ".join("?" * len(causes))
+    rows = db.execute(
+        f"SELECT repository FROM registers WHERE aside != '' AND aside IN ({placeholders}) ORDER BY +repository", causes
+    )
     return [RepoId(repository) for (repository,) in rows]
 
 

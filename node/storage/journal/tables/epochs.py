@@ -169,8 +169,8 @@ class SqliteEpochs:
         self.member_record = replace(self.member_record, founders=merge_founders(self.member_record.founders, founders))
 
     async def mark_rejoining(self, reason: str, at_ms: int) -> None:
-        mark = replace(self.member_record, state=MemberState.REJOINING, reason=reason, since_ms=at_ms)
-        await self._stand(self.member_record if self.member_record.state is MemberState.REJOINING else mark)
+        rejoining = replace(self.member_record, state=MemberState.REJOINING, reason=reason, since_ms=at_ms)
+        await self._stand(self.member_record if self.member_record.state is MemberState.REJOINING else rejoining)
 
     async def keep_attempt(self, incarnation: int) -> None:
         await self._stand(replace(self.member_record, tried=max(self.member_record.tried, incarnation)))

@@ -58,7 +58,7 @@ async def test_every_durable_write_of_a_record_is_counted_once(open_: Open) -> N
     assert (journal.epochs.epoch.writes, journal.epochs.epoch.writes_at_boot) == (3, 3)
 
 
-async def test_the_rejoin_mark_can_be_set_after_a_cancelled_attempt_to_clear_it(open_: Open) -> None:
+async def test_the_rejoin_flag_can_be_set_after_a_cancelled_attempt_to_clear_it(open_: Open) -> None:
     """A cancelled write may still clear the mark on disk. So the mark is always rewritten, even if it is set in memory."""
     journal = await open_()
     await journal.mark_rejoining("lost", 6)

@@ -136,7 +136,7 @@ async def test_a_schema_with_invalid_utf8_counts_as_damage(tmp_path: Path, journ
         await again.close()
 
 
-async def test_a_rebuild_requires_the_rejoin_mark(journal: SqliteJournal) -> None:
+async def test_a_rebuild_requires_the_rejoin_flag(journal: SqliteJournal) -> None:
     with pytest.raises(StorageError, match="only while its node is rejoining"):
         await journal.integrity.rebuild()
 

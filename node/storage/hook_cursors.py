@@ -1,7 +1,7 @@
 """Stores each webhook's delivery progress for each repository in ``data_dir/.hooks.sqlite``.
 
 The file is never synced, so it does not slow down the journal. A damaged file is removed, and a damaged row is ignored, because
-a mark that is too high would suppress events. The other nodes also store the marks.
+a cursor that is too high would suppress events. The other nodes also store the cursors.
 """
 
 import asyncio
@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from node.ports.errors import StorageError
-from node.protocol.messages import HookMark
+from node.protocol.messages import HookCursor
 
 FILE = ".hooks.sqlite"
 
@@ -23,21 +23,21 @@ _NO_DAMAGE = ("SQLITE_FULL", "SQLITE_BUSY", "SQLITE_CANTOPEN", "SQLITE_READONLY"
 _T = TypeVar("_T")
 
 
-class SqliteMarks:
-    """Implements ``ports.MarkFile``. The file is open only during a call, and is created by the first call."""
+class SqliteCursors:
+    """Implements ``ports.CursorFile``. The file is open only during a call, and is created by the first call."""
 
     def __init__(self, data_dir: Path) -> None:
         self._path = data_dir / FILE
 
-    async def load(self, hooks: Collection[str]) -> Sequence[HookMark]:
-        def read(db: sqlite3.Connection) -> list[HookMark]:
+    async def load(self, hooks: Collection[str]) -> Sequence[HookCursor]:
+        def read(db: sqlite3.Connection) -> list[HookCursor]:
             db.execute(f"DELETE FROM marks WHERE hook NOT IN ({', '.join('?' * len(hooks))})", tuple(hooks))
-            return [HookMark(*row[:4]) for row in db.execute("SELECT * FROM marks") if _summed(*row[:4]) == row]
+            return [HookCursor(*row[:4]) for row in db.execute("SELECT * FROM marks") if _summed(*row[:4]) == row]
 
         return await asyncio.to_thread(self._with, read)
 
-    async def save(self, marks: Sequence[HookMark]) -> None:
-        rows = (_summed(mark.hook, mark.repository, mark.taken, mark.seen) for mark in marks)
+    async def save(self, cursors: Sequence[HookCursor]) -> None:
+        rows = (_summed(cursor.hook, cursor.repository, cursor.taken, cursor.seen) for cursor in cursors)
         await asyncio.to_thread(
             self._with, lambda db: db.executemany("REPLACE INTO marks VALUES (?, ?, ?, ?, ?)", rows).close()
         )
