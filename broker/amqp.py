@@ -16,7 +16,7 @@ from broker.consumer import Consumer
 from broker.publisher import Publisher
 from broker.topology import QueueType, for_node
 from node.ports.errors import PeerUnreachable
-from node.ports.transport import Mailbox, TaggedMessage
+from node.ports.transport import MessageSink, TaggedMessage
 from node.protocol.model.ids import NodeId
 
 _log = logging.getLogger(__name__)
@@ -38,7 +38,7 @@ class AmqpTransport:
         """Counts lost or refused messages by reason: returned, dead lettered, outdated, wrong user."""
         self._codec = codec
         self._members = members
-        self._mailbox: Mailbox | None = None
+        self._sink: MessageSink | None = None
         self._turned = asyncio.Event()
         self._publisher = Publisher(url, codec.me, self._on_return, self._turned)
         self._consumer = Consumer(url, for_node(codec.me, inspect_length, queue_type), codec.me, self._deliver, self._turned)
@@ -62,13 +62,13 @@ class AmqpTransport:
                 return f"{link.address}: {link.name}: {link.problem}"
         return " and ".join(dict.fromkeys(link.address for link in links))
 
-    async def start(self, mailbox: Mailbox) -> None:
-        self._mailbox = mailbox
+    async def start(self, sink: MessageSink) -> None:
+        self._sink = sink
         self._consumer.link.start()
         self._publisher.link.start()
 
     async def stop(self) -> None:
-        self._mailbox = None
+        self._sink = None
         await asyncio.gather(self._publisher.link.stop(), self._consumer.stop())
 
     async def renew_copies(self, *, empty: bool) -> None:
@@ -91,8 +91,8 @@ class AmqpTransport:
 
     def _on_return(self, receiver: str) -> None:
         self.counters["returned"] += 1
-        if self._mailbox is not None:
-            self._mailbox.undeliverable(NodeId(receiver), f"{receiver} has no queue at the broker")
+        if self._sink is not None:
+            self._sink.undeliverable(NodeId(receiver), f"{receiver} has no queue at the broker")
 
     def _deliver(self, user: str | None, body: bytes) -> bool:
         """Delivers an envelope. Returns false if it should be dead-lettered."""
@@ -106,8 +106,8 @@ class AmqpTransport:
         if self._publisher.link.user == self._codec.me and user != opened.sender:
             # The broker verifies user_id. If this node logs in under its node id, every other node must do so too.
             return self._refuse("wrong user", f"{opened.sender}'s message came from {user}")
-        if self._mailbox is not None:
-            self._mailbox.deliver(opened.sender, opened.messages)
+        if self._sink is not None:
+            self._sink.deliver(opened.sender, opened.messages)
         return True
 
     def _refuse(self, reason: str, detail: str) -> bool:

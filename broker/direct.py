@@ -26,7 +26,7 @@ from node.crypto.peer_tls import PeerTls
 from node.crypto.tls import peer_context, unverified_context
 from node.peers.retry_budget import RetryBudget
 from node.ports.errors import NoAnswer, PeerUnreachable, TransportError
-from node.ports.transport import VOUCHER, VOUCHER_BYTES_MAX, Answers, Mailbox, TaggedMessage
+from node.ports.transport import VOUCHER, VOUCHER_BYTES_MAX, Answers, MessageSink, TaggedMessage
 from node.protocol.messages import AnyDownload, Commit, DirectReply, DirectRequest, Message, Query
 from node.protocol.model.ids import NodeId
 
@@ -265,7 +265,7 @@ class DirectTransport:
     def __init__(self, codec: Codec, peers: HttpPeers) -> None:
         self._codec = codec
         self._peers = peers
-        self._mailbox: Mailbox | None = None
+        self._sink: MessageSink | None = None
         self._turned = asyncio.Event()
         self._sending: set[asyncio.Task[None]] = set()
         self._held: dict[NodeId, deque[asyncio.Future[bytes]]] = defaultdict(deque)
@@ -276,7 +276,7 @@ class DirectTransport:
 
     @property
     def up(self) -> bool:
-        return self._mailbox is not None
+        return self._sink is not None
 
     async def turned(self) -> None:
         await self._turned.wait()
@@ -286,13 +286,13 @@ class DirectTransport:
     def detail(self) -> str:
         return f"HTTP to {', '.join(self._peers.peers) or 'no peer'}" if self.up else "stopped"
 
-    async def start(self, mailbox: Mailbox) -> None:
-        self._mailbox = mailbox
+    async def start(self, sink: MessageSink) -> None:
+        self._sink = sink
         self._turned.set()
 
     async def stop(self) -> None:
         """Leaves the connections open, because they belong to ``HttpPeers``, which outlives this transport."""
-        self._mailbox = None
+        self._sink = None
         self._turned.set()
         for held in self._held.values():
             while held:
@@ -329,17 +329,17 @@ class DirectTransport:
         except EnvelopeRefused as refusal:
             _log.warning("mail of %s refused: %s", sealed.receiver, refusal)
         except TransportError as error:
-            if self._mailbox is not None:
-                self._mailbox.undeliverable(sealed.receiver, str(error), loop.time() - sent_at)
+            if self._sink is not None:
+                self._sink.undeliverable(sealed.receiver, str(error), loop.time() - sent_at)
         else:
-            if opened is not None and self._mailbox is not None:
-                self._mailbox.deliver(opened.sender, opened.messages)
+            if opened is not None and self._sink is not None:
+                self._sink.deliver(opened.sender, opened.messages)
 
     async def receive(self, opened: Opened) -> bytes:
         """Delivers a peer's messages. Returns the next envelope for that peer, or ``b""`` if none is ready in ``HOLD_S``."""
-        if self._mailbox is None:
+        if self._sink is None:
             raise PeerUnreachable("this node is stopping")
-        self._mailbox.deliver(opened.sender, opened.messages)
+        self._sink.deliver(opened.sender, opened.messages)
         held = self._held[opened.sender]
         if not any(BY_MESSAGE[type(tagged.message)].answers for tagged in opened.messages):
             return b""

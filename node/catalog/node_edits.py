@@ -7,7 +7,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from node.access.records import RecordRefused
-from node.catalog.nodes import Invitation, NodeList, NodeRecord, NodeStanding
+from node.catalog.nodes import Invitation, NodeList, NodeRecord, NodeRecordState
 from node.protocol.model.ids import NodeId
 
 MEMBERS_MAX = 64
@@ -192,7 +192,7 @@ def _check(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
             raise NodeChangeRefused(f"this key belongs to {name}; make a new one with: gitquorum node-key FILE")
 
 
-def _in_state(nodes: NodeList, node: NodeId, state: NodeStanding) -> NodeList:
+def _in_state(nodes: NodeList, node: NodeId, state: NodeRecordState) -> NodeList:
     return _with(nodes, node, replace(nodes.nodes[node], state=state))
 
 

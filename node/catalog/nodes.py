@@ -15,7 +15,7 @@ LIST_BYTES_MAX = 60 * 1024
 
 UNNAMED_HOME = "home"
 
-NodeStanding = Literal["joining", "active", "draining", "gone", "removed"]
+NodeRecordState = Literal["joining", "active", "draining", "gone", "removed"]
 """Repositories are placed on active nodes only. A removed node stays listed, because old certificates need its keys."""
 
 
@@ -23,7 +23,7 @@ class NodeRecord(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_d
     url: str
     public_keys: tuple[str, ...] = ()
     retired_keys: tuple[str, ...] = ()
-    state: NodeStanding = "active"
+    state: NodeRecordState = "active"
     zone: str = ""
     weight: float = 1.0
     region: str = ""
@@ -86,7 +86,7 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     def admitted(self) -> frozenset[NodeId]:
         return frozenset(node for node, record in self.nodes.items() if record.state != "joining")
 
-    def having(self, *states: NodeStanding) -> tuple[NodeId, ...]:
+    def having(self, *states: NodeRecordState) -> tuple[NodeId, ...]:
         """The nodes in these states, sorted."""
         return tuple(sorted(node for node, record in self.nodes.items() if record.state in states))
 
@@ -94,7 +94,7 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         record = self.nodes.get(node)
         return (record and record.region) or self.home
 
-    def within(self, region: str, *states: NodeStanding) -> tuple[NodeId, ...]:
+    def within(self, region: str, *states: NodeRecordState) -> tuple[NodeId, ...]:
         """Like ``having``, but limited to one region."""
         return tuple(node for node in self.having(*states) if self.region_of(node) == region)
 

@@ -62,7 +62,7 @@ CLUSTER_POLL_S = 0.1
 class View:
     """The node's membership state, as /health shows it."""
 
-    standing: Literal["member", "new", "starting", "rejoining", "stopped"]
+    member_state: Literal["member", "new", "starting", "rejoining", "stopped"]
     reason: str = ""
     since_ms: int = 0
     waits_for: str = ""
@@ -128,7 +128,9 @@ class Membership:
         view = self.view()
         reason = f": {view.reason}" if view.reason else ""
         since = f" since {datetime.fromtimestamp(view.since_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC" if view.since_ms else ""
-        return f"this node is {view.standing}{since}{reason}" + (f"; it waits for {view.waits_for}" if view.waits_for else "")
+        return f"this node is {view.member_state}{since}{reason}" + (
+            f"; it waits for {view.waits_for}" if view.waits_for else ""
+        )
 
     def view(self) -> View:
         record = self._epochs.member_record

@@ -16,7 +16,7 @@ import structlog
 from msgspec.structs import replace
 
 from node.access.records import ACCESS_REPOSITORY, RecordRefused
-from node.catalog.nodes import NodeList, NodeRecord, NodeStanding, decode_nodes, encode_nodes
+from node.catalog.nodes import NodeList, NodeRecord, NodeRecordState, decode_nodes, encode_nodes
 from node.config import Config
 from node.placement.voter_choice import Candidate, place
 from node.protocol.messages import Ping, Pong
@@ -134,7 +134,7 @@ class Nodes:
         """Whether this node belongs to an existing cluster, and therefore must never found a new one."""
         return self._config.existing_cluster or self.current.grown
 
-    def state(self, node: NodeId) -> NodeStanding | None:
+    def state(self, node: NodeId) -> NodeRecordState | None:
         record = self.current.nodes.get(node)
         return None if record is None else record.state
 

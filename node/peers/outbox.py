@@ -81,7 +81,7 @@ class _Request:
 
 
 class Outbox:
-    """The outbox of one node. Implements ``ports.Mailbox``."""
+    """The outbox of one node. Implements ``ports.MessageSink``."""
 
     def __init__(
         self,

@@ -16,7 +16,7 @@ from typing import TypeVar
 import structlog
 
 from node.ports.errors import NoAnswer
-from node.ports.transport import Answers, Direct, DirectAnswer, DirectEndpoint, Mailbox, TaggedMessage, Transport
+from node.ports.transport import Answers, Direct, DirectAnswer, DirectEndpoint, MessageSink, TaggedMessage, Transport
 from node.protocol.messages import AnyDownload, DirectReply, DirectRequest, Query
 from node.protocol.model.ids import NodeId
 
@@ -91,8 +91,8 @@ class GatedTransport:
     def detail(self) -> str:
         return self._inner.detail
 
-    async def start(self, mailbox: Mailbox) -> None:
-        await self._inner.start(_GatedMailbox(mailbox, self._gate))
+    async def start(self, sink: MessageSink) -> None:
+        await self._inner.start(_GatedMessageSink(sink, self._gate))
 
     async def stop(self) -> None:
         await self._inner.stop()
@@ -105,10 +105,10 @@ class GatedTransport:
             self._inner.post(to, messages)
 
 
-class _GatedMailbox:
-    """Implements ``ports.Mailbox``: drops incoming messages while the gate is closed."""
+class _GatedMessageSink:
+    """Implements ``ports.MessageSink``: drops incoming messages while the gate is closed."""
 
-    def __init__(self, inner: Mailbox, gate: Isolation) -> None:
+    def __init__(self, inner: MessageSink, gate: Isolation) -> None:
         self._inner = inner
         self._gate = gate
 

@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from node.common.bounded_dict import BoundedDict
 from node.ports.errors import PeerUnreachable
 from node.ports.system import Clock
-from node.ports.transport import Mailbox, TaggedMessage, Transport
+from node.ports.transport import MessageSink, TaggedMessage, Transport
 from node.protocol.messages import Commit, Pong, TransportReply
 from node.protocol.model.ids import NodeId
 
@@ -65,17 +65,17 @@ class Router:
         self.transport = transport
         self._fallback = fallback
         self._routes = {peer: _Route() for peer in peers}
-        self._mailbox: Mailbox
+        self._sink: MessageSink
 
     def set_peers(self, peers: Iterable[NodeId]) -> None:
         self._routes = {peer: self._routes.get(peer) or _Route() for peer in peers}
 
-    async def start(self, mailbox: Mailbox) -> None:
-        self._mailbox = mailbox
+    async def start(self, sink: MessageSink) -> None:
+        self._sink = sink
         if self._fallback is None:
-            await self.transport.start(mailbox)
+            await self.transport.start(sink)
         else:
-            await self._fallback.start(_Inbox(self, _HTTP, mailbox.undeliverable))
+            await self._fallback.start(_Inbox(self, _HTTP, sink.undeliverable))
             await self.transport.start(_Inbox(self, _BROKER, self._returned))
 
     async def stop(self) -> None:
@@ -184,14 +184,14 @@ class Router:
         try:
             self._post_http(peer, [tagged for _, tagged in in_flight.values()])
         except PeerUnreachable as error:
-            self._mailbox.undeliverable(peer, str(error))
+            self._sink.undeliverable(peer, str(error))
 
     def _returned(self, to: NodeId, reason: str, after_s: float) -> None:
         """Handles messages bounced by the broker because the peer has no queue."""
         if (route := self._routes.get(to)) is not None and route.accepts_http:
             self._divert(to, route)
         else:
-            self._mailbox.undeliverable(to, reason, after_s)
+            self._sink.undeliverable(to, reason, after_s)
 
     # ------------------------------------------------------------ receiving
 
@@ -211,12 +211,12 @@ class Router:
                 if known:
                     continue
             fresh.append(tagged)
-        self._mailbox.deliver(sender, fresh)
+        self._sink.deliver(sender, fresh)
 
 
 @dataclass(frozen=True, slots=True)
 class _Inbox:
-    """The ``ports.Mailbox`` of one path."""
+    """The ``ports.MessageSink`` of one path."""
 
     router: Router
     path: int

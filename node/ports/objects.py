@@ -138,7 +138,7 @@ class Repairer(Protocol):
     """Rewrites refs, indexes and packs. It is available as ``ObjectStore.repairer``."""
 
     async def repair_refs(self, register: Register) -> None:
-        """Rewrites the refs and HEAD like ``materialise``, and also restores git's configuration file."""
+        """Rewrites the refs and HEAD like ``write_refs``, and also restores git's configuration file."""
         ...
 
     async def repair_index(self, name: str) -> None:
@@ -270,13 +270,13 @@ class ObjectStore(Protocol):
         """Rewrites each given pack whose copy in the repository is torn (F4). Missing packs are not created (F1)."""
         ...
 
-    async def materialise(self, register: Register) -> None:
+    async def write_refs(self, register: Register) -> None:
         """Resets the refs and HEAD on disk to match ``register``. Discards staged changes up to the register's version."""
         ...
 
     async def sync(self, name: str) -> str:
         """Fsyncs all changes applied to the repository, including a deletion. Returns git's message if git could not read all
-        packs for the multi-pack index. After an error, call ``apply`` and ``materialise`` again before retrying: they write
+        packs for the multi-pack index. After an error, call ``apply`` and ``write_refs`` again before retrying: they write
         new files, which can then be synced."""
         ...
 

@@ -17,7 +17,7 @@ class TaggedMessage:
     message: Message
 
 
-class Mailbox(Protocol):
+class MessageSink(Protocol):
     """Where a transport delivers messages. Both methods return at once and do not raise."""
 
     def deliver(self, sender: NodeId, messages: Sequence[TaggedMessage]) -> None:
@@ -49,7 +49,7 @@ class Transport(Protocol):
         """A one-line status with the broker's address and, if the transport is down, the reason."""
         ...
 
-    async def start(self, mailbox: Mailbox) -> None:
+    async def start(self, sink: MessageSink) -> None:
         """Starts serving and connecting. It returns without waiting for the broker, and keeps reconnecting forever."""
         ...
 

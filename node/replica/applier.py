@@ -33,8 +33,8 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 from node.protocol.model.table import SMALL_MAX
 from node.replica.alarms import Alarms
-from node.replica.materialise import ObjectsMissing, write_register
 from node.replica.parts import Storage
+from node.replica.rewrite import ObjectsMissing, write_register
 from node.replica.transfer.packs import Packs
 
 log = structlog.get_logger()

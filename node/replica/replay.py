@@ -30,7 +30,7 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.recovery.epochs import MemberState
-from node.replica.materialise import ObjectsMissing, write_register
+from node.replica.rewrite import ObjectsMissing, write_register
 
 log = structlog.get_logger()
 

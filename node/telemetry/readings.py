@@ -46,7 +46,7 @@ def of_state(
 ) -> Iterator[Reading]:
     ready = readiness.ready("read")
     yield from each("ready", {"read": ready, "write": readiness.ready("write")})
-    yield Reading("member", 1, ("rejoining" if ready and storage.fence.restoring else membership.view().standing,))
+    yield Reading("member", 1, ("rejoining" if ready and storage.fence.restoring else membership.view().member_state,))
     levels = storage.journal.levels.current
     yield from each("level", {"supported": levels.supported, "prepared": levels.prepared, "active": levels.active})
     yield Reading("behind_seconds", readiness.behind_s)

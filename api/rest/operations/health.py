@@ -83,9 +83,9 @@ class HealthRoutes:
             quorum=state.quorum,
             voters=list(state.voters),
             problem=state.problem,
-            standing=state.standing,
-            standing_reason=state.standing_reason,
-            standing_since=datetime.fromtimestamp(state.standing_since_ms / 1000, UTC) if state.standing_since_ms else None,
+            standing=state.member_state,
+            standing_reason=state.member_reason,
+            standing_since=datetime.fromtimestamp(state.member_since_ms / 1000, UTC) if state.member_since_ms else None,
             waits_for=state.waits_for,
             last_repair=state.last_repair,
             maintenance=state.maintenance,
@@ -144,6 +144,6 @@ class HealthRoutes:
 
 def status_of(state: NodeState) -> Literal["ok", "degraded", "starting"]:
     if not state.ready and not state.failed:
-        return "degraded" if state.standing in ("rejoining", "stopped") else "starting"
+        return "degraded" if state.member_state in ("rejoining", "stopped") else "starting"
     whole = state.write_ready and state.transport_up and all(peer.state == "alive" for peer in state.peers)
     return "ok" if whole and not state.problem else "degraded"

@@ -6,7 +6,7 @@ from typing import Literal
 from pydantic import BaseModel, Field
 
 from api.rest.schemas.common import TIME, example
-from node.catalog.nodes import NodeStanding
+from node.catalog.nodes import NodeRecordState
 
 _NODE = {
     "node_id": "node-1",
@@ -36,7 +36,7 @@ class ListedNode(BaseModel):
     node_id: str
     url: str
     public_keys: list[str]
-    state: NodeStanding = Field(description="Repositories are placed on active nodes only.")
+    state: NodeRecordState = Field(description="Repositories are placed on active nodes only.")
     region: str
     zone: str
     weight: float

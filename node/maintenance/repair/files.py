@@ -29,9 +29,9 @@ from node.protocol.messages import (
 from node.protocol.model.change import Needs, PackRef
 from node.protocol.model.ids import ORIGIN, Digest, NodeId, RepoId
 from node.protocol.model.register import Register
-from node.replica.materialise import ObjectsMissing, write_register
 from node.replica.parts import Storage
 from node.replica.replicas import Replicas
+from node.replica.rewrite import ObjectsMissing, write_register
 
 T = TypeVar("T")
 

@@ -41,10 +41,10 @@ class NodeState:
     """Why the node is not ready, in one line."""
     failed: bool = False
     """Whether the disk has failed. If so, this node neither votes nor catches up until it is restarted."""
-    standing: Literal["member", "new", "starting", "rejoining", "stopped"] = "member"
+    member_state: Literal["member", "new", "starting", "rejoining", "stopped"] = "member"
     """The node's membership state (R4)."""
-    standing_reason: str = ""
-    standing_since_ms: int = 0
+    member_reason: str = ""
+    member_since_ms: int = 0
     """When the node entered this membership state, by its own clock, or 0 if unknown."""
     waits_for: str = ""
     """What the node waits for, if it is not a member."""
@@ -144,7 +144,7 @@ class NodeStatus:
             self.readiness.ready("read"),
             write_ready,
             self.problems.summary(write_ready),
-            standing=view.standing,
+            standing=view.member_state,
             standing_reason=view.reason,
             standing_since_ms=view.since_ms,
             waits_for=view.waits_for,

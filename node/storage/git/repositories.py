@@ -5,7 +5,7 @@ Applying a change is idempotent and may be interrupted at any step (V6). Objects
 temporary name and renamed into place. A deleted repository is moved into ``.trash`` and removed later.
 
 Applying does not fsync, since the journal is durable; ``sync`` flushes everything that has changed since the previous sync.
-After a crash or a failed ``sync``, the journal is replayed with ``apply`` and ``materialise``. Both always write small packs,
+After a crash or a failed ``sync``, the journal is replayed with ``apply`` and ``write_refs``. Both always write small packs,
 refs, HEAD and configuration to new files. This is because a power cut may preserve a rename but lose the data, and data that is
 readable after a failed fsync may not be on the disk, even if the next fsync succeeds.
 
@@ -130,7 +130,7 @@ class Repositories:
                     for suffix in (".pack", ".idx"):
                         self.writes.touched_of(name).file(base + suffix)
 
-    def materialise(self, register: Register) -> None:
+    def write_refs(self, register: Register) -> None:
         """Makes refs and HEAD match ``register``, regardless of their current state."""
         if not register.name:
             return
@@ -156,10 +156,10 @@ class Repositories:
         (self._shortened.discard if refs.resident is refs else self._shortened.add)(register.name)
 
     def rewrite(self, register: Register) -> None:
-        """Like ``materialise``, but also replaces paths that disk damage has turned into the wrong file type. It does not
+        """Like ``write_refs``, but also replaces paths that disk damage has turned into the wrong file type. It does not
         rewrite packs, because syncing hundreds of packs would take longer than the rest of the repair."""
         if not register.exists:
-            self.materialise(register)
+            self.write_refs(register)
             return
         with self.writes.writing(register.name):
             folder, touched = self.locations.path(register.name), self.writes.touched_of(register.name)

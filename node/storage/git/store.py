@@ -195,8 +195,8 @@ class DiskObjects:
     async def rewrite_torn(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
         await self._threads.finish(self._repositories.rewrite_torn, name, packs)
 
-    async def materialise(self, register: Register) -> None:
-        await self._threads.finish(self._repositories.materialise, register)
+    async def write_refs(self, register: Register) -> None:
+        await self._threads.finish(self._repositories.write_refs, register)
         self._stage.release_up_to(register.repository, register.position.version)
 
     async def sync(self, name: str) -> str:

@@ -85,7 +85,7 @@ async def test_files_are_rewritten_if_a_sync_fails_on_a_full_disk() -> None:
         await cluster.push(A, 1, content=b"x")
         await cluster.settle(2)
         placed: list[str] = []
-        lay, materialise = store.write_objects, store.materialise
+        lay, write_refs = store.write_objects, store.write_refs
 
         async def noted_lay(register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
             placed.extend(f"pack {pack.pack.decode()}" for pack in packs)
@@ -93,9 +93,9 @@ async def test_files_are_rewritten_if_a_sync_fails_on_a_full_disk() -> None:
 
         async def noted_materialise(register: Register) -> None:
             placed.append("refs")
-            await materialise(register)
+            await write_refs(register)
 
-        store.write_objects, store.materialise = noted_lay, noted_materialise
+        store.write_objects, store.write_refs = noted_lay, noted_materialise
         store.failures.clear()
         await cluster.settle(30)
         assert placed == ["pack x", "refs"]
@@ -238,7 +238,7 @@ async def test_replay_rewrites_files_even_if_they_are_readable(objects: DiskObje
     async with await receive(objects, pack_of(*things), "again") as received:
         change = moved(before, {MAIN: things[-1].oid}, packs=received.packs, txn="one")
         await objects.apply((change,), after, received.inline)
-        await objects.materialise(after)
+        await objects.write_refs(after)
     for file in held:
         file.close()
     assert [path.name for path, inode in inodes.items() if path.stat().st_ino == inode] == []

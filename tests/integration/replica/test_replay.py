@@ -17,8 +17,8 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.recovery.rejoin import Restore
 from node.replica.dirty_set import DirtySet
-from node.replica.materialise import write_register
 from node.replica.replay import replay
+from node.replica.rewrite import write_register
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.journal.journal import SqliteJournal

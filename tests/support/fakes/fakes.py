@@ -35,7 +35,7 @@ from node.ports.errors import DiskRefused, NoAnswer, NodeError, PackRefused, Pee
 from node.ports.object_checker import Finding, Spend, Suspicion
 from node.ports.object_reader import Export, Log, RemoteArchive
 from node.ports.objects import EMPTY_PACK, WriteOut, already_on_disk
-from node.ports.transport import Answers, Mailbox, TaggedMessage
+from node.ports.transport import Answers, MessageSink, TaggedMessage
 from node.protocol.messages import (
     TINY_PACK_BYTES_MAX,
     AnyDownload,
@@ -187,13 +187,13 @@ class FakeTransport:
         self._network = network
         self._me = me
         self._origins = origins
-        self._mailbox: Mailbox | None = None
+        self._sink: MessageSink | None = None
         self._posting: set[asyncio.Task[None]] = set()
         self.changed = asyncio.Event()
 
     @property
     def up(self) -> bool:
-        return self._mailbox is not None and self._me not in self._network.brokerless
+        return self._sink is not None and self._me not in self._network.brokerless
 
     async def turned(self) -> None:
         await self.changed.wait()
@@ -203,13 +203,13 @@ class FakeTransport:
     def detail(self) -> str:
         return "in memory" if self.up else "no broker"
 
-    async def start(self, mailbox: Mailbox) -> None:
-        self._mailbox = mailbox
+    async def start(self, sink: MessageSink) -> None:
+        self._sink = sink
         self._network.places.setdefault(self._me, _RunningNode()).transport = self
         self.changed.set()
 
     async def stop(self) -> None:
-        self._mailbox = None
+        self._sink = None
         self._network.places.setdefault(self._me, _RunningNode()).transport = None
         self.changed.set()
         for task in self._posting:
@@ -233,15 +233,15 @@ class FakeTransport:
             if place.transport is None:
                 raise PeerUnreachable(f"{to} does not serve")
         except PeerUnreachable as error:
-            if self._mailbox is not None:
-                self._mailbox.undeliverable(to, str(error))
+            if self._sink is not None:
+                self._sink.undeliverable(to, str(error))
         else:
             if not place.refuses(self._me, origin, tagged.message):
                 place.transport.arrive(self._me, tagged, origin)
 
     def arrive(self, sender: NodeId, tagged: TaggedMessage, origin: Origin) -> None:
-        if self._mailbox is not None and self._origins.counts(sender, origin):
-            self._mailbox.deliver(sender, [tagged])
+        if self._sink is not None and self._origins.counts(sender, origin):
+            self._sink.deliver(sender, [tagged])
 
 
 class FakePeers:
@@ -575,8 +575,8 @@ class FakeObjects:
     async def rewrite_torn(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
         """Does nothing, because a fake pack is never torn."""
 
-    async def materialise(self, register: Register) -> None:
-        self.check("materialise")
+    async def write_refs(self, register: Register) -> None:
+        self.check("write_refs")
         if register.exists:
             self._show(self.repositories.setdefault(register.name, FakeRepository(register.head)), register)
         else:
@@ -682,7 +682,7 @@ class FakeObjects:
         return label if here is not None else ""
 
     async def repair_refs(self, register: Register) -> None:
-        await self.materialise(register)
+        await self.write_refs(register)
 
     async def repair_index(self, name: str) -> None:
         return None

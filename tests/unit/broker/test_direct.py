@@ -81,7 +81,7 @@ class Line:
 
 
 class Box:
-    """Implements ``ports.Mailbox`` and ignores every call."""
+    """Implements ``ports.MessageSink`` and ignores every call."""
 
     def deliver(self, sender: NodeId, messages: Sequence[TaggedMessage]) -> None:
         """Discards the messages."""

@@ -229,7 +229,7 @@ async def test_a_lost_acceptor_record_is_no_longer_reported_after_a_rejoin() -> 
         damage = JournalDamaged(KEY, DamagedPart.RECORD, "a test says so")
         cluster[B].journal.damaged[KEY, DamagedPart.RECORD, 0] = damage
         await cluster.settle(60)
-        assert cluster[B].service.status.state().standing == "member"
+        assert cluster[B].service.status.state().member_state == "member"
         assert cluster[B].service.status.state().problem == ""
 
 
@@ -251,7 +251,7 @@ async def test_a_damaged_journal_is_rebuilt_before_the_node_rejoins() -> None:
         for _ in range(3):
             await look(cluster, B, 60)
         assert seen == [tried], "once, and before another incarnation was asked for"
-        assert box.service.status.state().standing == "member"
+        assert box.service.status.state().member_state == "member"
         assert box.journal.epochs.epoch.incarnation == 2, "it rejoined once"
         assert scrub(cluster, B).found == 1
         assert (await cluster.push(B, 3, 2)).kind is OutcomeKind.COMMITTED
@@ -273,7 +273,7 @@ async def test_the_journal_is_checked_even_if_its_repository_list_is_unreadable(
         integrity.torn = "a page is damaged"
         await look(cluster, B, 60)
         assert integrity.torn == ""
-        assert cluster[B].service.status.state().standing == "member"
+        assert cluster[B].service.status.state().member_state == "member"
 
 
 @simulated
@@ -293,7 +293,7 @@ async def test_a_journal_damaged_during_a_rejoin_is_checked_again_afterwards() -
         cluster.network.down.clear()
         await cluster.settle(120)
         assert box.journal.integrity.torn == ""
-        assert box.service.status.state().standing == "member"
+        assert box.service.status.state().member_state == "member"
 
 
 @simulated

@@ -83,8 +83,8 @@ async def test_a_node_waits_until_its_volume_is_mounted_and_then_resumes():
         for box in cluster.boxes.values():
             await restart(box)
         await cluster.settle(20)
-        assert {(state(box).standing, state(box).cluster_id) for box in cluster.boxes.values()} == {("rejoining", before)}
-        assert before in state(cluster[A]).standing_reason
+        assert {(state(box).member_state, state(box).cluster_id) for box in cluster.boxes.values()} == {("rejoining", before)}
+        assert before in state(cluster[A]).member_reason
         for node, box in cluster.boxes.items():
             await restart(box, volumes[node])
             await cluster.settle(8)
@@ -131,7 +131,7 @@ async def test_a_node_of_another_cluster_is_ignored_for_upgrades_and_rejoins():
         await restart(cluster[A], volumes[A])
         await restart(cluster[B], key=key)
         await cluster.settle(20)
-        assert (state(cluster[A]).levels.prepared, state(cluster[B]).standing) == (1, "rejoining")
+        assert (state(cluster[A]).levels.prepared, state(cluster[B]).member_state) == (1, "rejoining")
         assert cluster[C].journal.epochs.incarnations == ()
         with pytest.raises(RejoinRefused, match="node-3 belongs to another cluster"):
             cluster[B].runtime.membership.plan(frozenset({C}), accept_loss=True)
@@ -144,7 +144,7 @@ async def test_a_founder_is_fenced_if_its_data_is_older_than_its_node_list():
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
         await restart(cluster[A], old)
         await cluster.settle(10)
-        assert state(cluster[A]).standing_reason == OLDER_THAN_GROWTH
+        assert state(cluster[A]).member_reason == OLDER_THAN_GROWTH
         cluster.network.cut = set()
         await rejoined(cluster[A])
         assert await cluster.main(A) == 2
@@ -157,9 +157,9 @@ async def test_a_founder_is_fenced_if_only_its_journal_is_rolled_back():
         await cluster[A].crash()
         cluster[A].data.nodes = None
         await cluster[A].start()
-        assert state(cluster[A]).standing == "member"
+        assert state(cluster[A]).member_state == "member"
         await restart(cluster[A], (journal, store, cluster[A].data), key=read_only())
-        assert state(cluster[A]).standing_reason == OLDER_THAN_GROWTH
+        assert state(cluster[A]).member_reason == OLDER_THAN_GROWTH
 
 
 @simulated
@@ -169,7 +169,7 @@ async def test_an_operator_can_recover_from_an_old_copy_of_the_founder_if_all_pe
         await stopped(cluster)
         await restart(cluster[A], old)
         await cluster[A].runtime.membership.rejoin_from(frozenset())
-        await until(lambda: state(cluster[A]).standing == "member" and not state(cluster[A]).unrestored, 60, 0.05)
+        await until(lambda: state(cluster[A]).member_state == "member" and not state(cluster[A]).unrestored, 60, 0.05)
         await cluster[A].crash()
         await cluster[A].start()
         await cluster.settle(3)
@@ -184,7 +184,7 @@ async def test_a_reset_node_joins_only_the_specified_cluster():
         cluster[C].key, cluster[C].data.founding = MemoryFolder(), FoundingRecord(wanted_id="0" * 16)
         await cluster[C].start()
         await cluster.settle(10)
-        assert (state(cluster[C]).standing, len(state(cluster[C]).other_clusters)) == ("rejoining", 2)
+        assert (state(cluster[C]).member_state, len(state(cluster[C]).other_clusters)) == ("rejoining", 2)
         cluster[C].data.founding = FoundingRecord(wanted_id=state(cluster[A]).cluster_id)
         await cluster[C].crash()
         await cluster[C].start()
@@ -199,8 +199,8 @@ async def test_peers_fence_a_founder_that_was_restored_from_a_machine_snapshot()
             await cluster[node].crash()
             await cluster[node].start()
         await restart(cluster[A], old, key)
-        await until(lambda: state(cluster[A]).standing != "starting", 10, 0.01)
-        assert state(cluster[A]).standing_reason == FORGOTTEN
+        await until(lambda: state(cluster[A]).member_state != "starting", 10, 0.01)
+        assert state(cluster[A]).member_reason == FORGOTTEN
         await rejoined(cluster[A])
         assert await cluster.main(A) == 2
 
@@ -251,7 +251,7 @@ async def test_both_clusters_report_the_conflict_if_a_founder_starts_a_second_cl
         first, second = state(cluster[B]).cluster_id, state(cluster[A]).cluster_id
         assert state(cluster[A]).other_clusters == ((B, first), (C, first))
         assert state(cluster[B]).other_clusters == ((A, second),)
-        assert (state(cluster[A]).standing, B in cluster[A].runtime.nodes) == ("member", False)
+        assert (state(cluster[A]).member_state, B in cluster[A].runtime.nodes) == ("member", False)
 
 
 @simulated
@@ -262,7 +262,7 @@ async def test_a_node_accepts_only_vouchers_that_it_signed_itself():
         assert await check(voucher)
         assert [await check(each) for each in (b"", voucher[:-1], voucher.replace(b"node-3", b"node-9"))] == [None] * 3
         assert await cluster[B].runtime.serving.on_voucher(voucher) is None
-        assert state(cluster[A]).standing == "member"
+        assert state(cluster[A]).member_state == "member"
 
 
 @simulated
@@ -277,7 +277,7 @@ async def test_a_cancelled_admission_does_not_fence_any_node():
         await cluster.settle(10)
         assert await cluster[A].runtime.serving.on_voucher(cluster[node].runtime.cluster.peers.identity.vouchers[A])
         assert {cluster[each].runtime.nodes.members for each in (A, C)} == {(A, B, C)}
-        assert (state(cluster[A]).standing, state(cluster[A]).incarnation) == ("member", 1)
+        assert (state(cluster[A]).member_state, state(cluster[A]).incarnation) == ("member", 1)
 
 
 @simulated

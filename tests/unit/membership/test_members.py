@@ -77,7 +77,7 @@ async def test_new_nodes_do_not_create_a_cluster_until_their_member_lists_agree(
     three, cluster.members = cluster.members, cluster.members[:2]
     await cluster[A].start()
     await cluster.settle(5)
-    assert {cluster[node].runtime.membership.view().standing for node in (A, B, C)} == {"new"}
+    assert {cluster[node].runtime.membership.view().member_state for node in (A, B, C)} == {"new"}
     assert "node-1 has the members node-1, node-2;" in cluster[A].runtime.membership.refusal
     await cluster[A].crash()
     cluster.members = three

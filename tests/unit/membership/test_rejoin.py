@@ -39,7 +39,7 @@ COMMITTED, ABORTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED
 
 
 def standing(cluster: InProcessCluster, node: NodeId) -> str:
-    return cluster[node].runtime.membership.view().standing
+    return cluster[node].runtime.membership.view().member_state
 
 
 async def pushed(cluster: InProcessCluster, count: int, node: NodeId = A, first: int = 1) -> None:
@@ -391,7 +391,7 @@ async def test_a_journal_with_damaged_records_is_restored_while_the_node_runs() 
         await pushed(cluster, 3)
         await cluster.settle(2)
         cluster[B].runtime.membership.lose("its journal is damaged")
-        assert cluster[B].service.status.state().standing == "rejoining"
+        assert cluster[B].service.status.state().member_state == "rejoining"
         await until(lambda: standing(cluster, B) == "member", 20.0)
         await cluster.settle(3)
         assert len(await cluster.positions()) == 1
@@ -613,7 +613,7 @@ async def test_a_node_stops_answering_and_reports_why_if_its_journal_is_removed(
             await runtime.journal_abandoned.wait()
         runtime.membership.wants = "a disk"
         state = cluster[B].service.status.state()
-        assert (state.standing, state.ready, state.write_ready) == ("rejoining", False, False)
+        assert (state.member_state, state.ready, state.write_ready) == ("rejoining", False, False)
         assert state.problem == "this node is rejoining: it was removed; it waits for a disk"
         await cluster.settle(1)
         (seen,) = [peer for peer in cluster[A].service.status.state().peers if peer.node == B]

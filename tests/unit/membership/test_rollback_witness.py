@@ -36,7 +36,7 @@ async def test_a_starting_node_detects_its_rollback_although_the_witness_is_unre
         await forget_a_vote(cluster, [A])
         await cluster[A].start()
         await cluster[B].start()
-        assert cluster[B].runtime.membership.view().standing == "rejoining"
+        assert cluster[B].runtime.membership.view().member_state == "rejoining"
 
 
 @simulated
@@ -44,9 +44,9 @@ async def test_heartbeats_relay_the_epochs_that_an_unreachable_peer_has_seen():
     async with InProcessCluster() as cluster:
         await forget_a_vote(cluster, [A])
         await cluster[B].start()
-        assert cluster[B].runtime.membership.view().standing == "member"
+        assert cluster[B].runtime.membership.view().member_state == "member"
         await cluster[A].start()
-        await until(lambda: cluster[B].runtime.membership.view().standing == "rejoining", every_s=0.1)
+        await until(lambda: cluster[B].runtime.membership.view().member_state == "rejoining", every_s=0.1)
 
 
 @simulated

@@ -15,7 +15,7 @@ from node.peers.outbox import DOUBT_S, OWED_MAX, OWED_S, POLL_S, STOP_S, Outbox
 from node.peers.retry_budget import RetryBudget
 from node.peers.router import Router
 from node.ports.errors import PeerUnreachable
-from node.ports.transport import Mailbox, TaggedMessage
+from node.ports.transport import MessageSink, TaggedMessage
 from node.protocol.messages import Claim, Message, Ping, Refused, TransportReply, TransportRequest
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.recovery.epochs import JournalEpoch
@@ -38,7 +38,7 @@ class Post:
         self.stopped = False
         self.posted: list[tuple[NodeId, list[TaggedMessage]]] = []
 
-    async def start(self, mailbox: Mailbox) -> None:
+    async def start(self, sink: MessageSink) -> None:
         """Does nothing: the test delivers messages itself."""
 
     async def stop(self) -> None:

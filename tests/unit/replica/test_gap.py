@@ -299,17 +299,17 @@ async def test_a_repair_rewrites_its_files_if_a_full_disk_caused_a_failed_fsync(
         await cluster.settle(3)
         box = cluster[B]
         calls: list[str] = []
-        materialise, sync = box.store.materialise, box.store.sync
+        write_refs, sync = box.store.write_refs, box.store.sync
 
         async def written(register: Register) -> None:
             calls.append("write")
-            await materialise(register)
+            await write_refs(register)
 
         async def synced(name: str) -> None:
             calls.append("sync")
             await sync(name)
 
-        box.store.materialise, box.store.sync = written, synced  # type: ignore[method-assign]
+        box.store.write_refs, box.store.sync = written, synced  # type: ignore[method-assign]
         box.store.repositories[str(NAME)].refs.clear()
         box.store.failures["sync"] = DiskFull("disk full")
         box.runtime.integrity.begin(None)

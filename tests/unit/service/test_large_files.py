@@ -84,7 +84,7 @@ async def test_a_file_counts_as_missing_while_it_is_being_fetched() -> None:
         await cluster[C].start()
         assert cluster[C].service.status.state().lfs_missing is None
         await cluster.settle(30)
-        assert (cluster[C].service.status.state().standing, cluster[C].service.status.state().lfs_missing) == ("member", 1)
+        assert (cluster[C].service.status.state().member_state, cluster[C].service.status.state().lfs_missing) == ("member", 1)
         await cluster.settle(60)
         assert (holders(cluster), cluster[C].service.status.state().lfs_missing) == ({A, B, C}, 0)
 

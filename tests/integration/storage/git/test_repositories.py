@@ -152,7 +152,7 @@ async def test_loose_refs_are_packed_after_many_small_pushes(objects: DiskObject
 async def test_a_ref_name_longer_than_the_file_name_limit_does_not_block_writes(objects: DiskObjects) -> None:
     value, commits = await with_commits(objects)
     value = await apply(objects, value, moved(value, {"refs/heads/" + "x" * 255: commits[0]}))
-    await objects.materialise(value)
+    await objects.write_refs(value)
     value = await apply(objects, value, moved(value, {"refs/heads/" + "x" * 255: None}))
     agree(objects, value)
 
@@ -163,7 +163,7 @@ async def test_peeled_tags_are_written_for_git(objects: DiskObjects) -> None:
     tip = next(thing for thing in history(3) if thing.oid == target)
     label = tag(tip)
     value = await pushed(objects, value, pack_of(label), {"refs/tags/v1": label.oid}, "tag")
-    await objects.materialise(value)
+    await objects.write_refs(value)
     assert f"^{target}" in (objects.path(FOLDER) / "packed-refs").read_text()
     agree(objects, value)
 
@@ -186,19 +186,19 @@ async def test_peeled_tags_are_written_for_git(objects: DiskObjects) -> None:
 async def test_materialise_repairs_any_damage_to_refs_and_config(objects: DiskObjects, spoil: Callable[[Path], Any]) -> None:
     value, _ = await with_commits(objects)
     spoil(objects.path(FOLDER))
-    await objects.materialise(value)
+    await objects.write_refs(value)
     agree(objects, value)
-    await objects.materialise(value)
+    await objects.write_refs(value)
     agree(objects, value)
 
 
 async def test_materialise_creates_missing_repositories_and_removes_deleted_ones(objects: DiskObjects, tmp_path: Path) -> None:
     value = register().applied(creation(register()))
-    await objects.materialise(value)
+    await objects.write_refs(value)
     agree(objects, value)
-    await objects.materialise(value.applied(deletion(value)))
+    await objects.write_refs(value.applied(deletion(value)))
     assert not objects.path(FOLDER).exists()
-    await objects.materialise(register())
+    await objects.write_refs(register())
 
 
 async def test_reapplying_a_change_recovers_from_a_crash_at_any_step(
@@ -384,7 +384,7 @@ async def test_refs_with_odd_names_are_kept(objects: DiskObjects) -> None:
     names = ["refs/heads/ünïcode/❤", "refs/heads/a-b.c_d+e=f,g%h", "refs/notes/commits", "refs/heads/HEAD"]
     value = await apply(objects, value, moved(value, dict.fromkeys(names, commits[0])))
     assert refs_by_git_bytes(objects.path(FOLDER)) == {**dict.fromkeys(names, commits[0]), MAIN: value.refs[MAIN].oid}
-    await objects.materialise(value)
+    await objects.write_refs(value)
     assert len(refs_by_git_bytes(objects.path(FOLDER))) == 5
 
 

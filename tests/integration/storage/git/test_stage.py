@@ -14,7 +14,7 @@ from node.protocol.messages import TINY_PACK_BYTES_MAX, InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, NodeId
 from node.protocol.model.names import RepositoryName
-from node.replica.materialise import write_register
+from node.replica.rewrite import write_register
 from node.storage.git.packs import stage as stage_module
 from node.storage.git.packs.packfile import describe_small
 from node.storage.git.packs.stage import SmallPacks

@@ -34,7 +34,7 @@ async def test_writes_by_the_node_itself_are_not_reported(objects: DiskObjects) 
         value = after
         assert await objects.checker.suspicion(value.name) == NONE, number
     await objects.sync(value.name)
-    for write in (objects.materialise, objects.repairer.repair_refs):
+    for write in (objects.write_refs, objects.repairer.repair_refs):
         await write(value)
         assert await objects.checker.suspicion(value.name) == NONE
     git("-C", objects.path(value.name), "multi-pack-index", "write")
@@ -54,7 +54,7 @@ async def test_a_repository_is_not_reported_as_modified_during_a_write(objects: 
 
     looking = asyncio.create_task(look())
     for _ in range(50):
-        await objects.materialise(value)
+        await objects.write_refs(value)
     looking.cancel()
     assert len(seen) > 10
     assert set(map(bool, seen)) == {False}
@@ -115,7 +115,7 @@ async def test_a_stray_file_that_affects_git_is_reported_and_removed(objects: Di
 @pytest.mark.parametrize("name", [".", "objects/pack", "refs"])
 async def test_an_unreadable_or_missing_folder_is_detected_and_repaired(objects: DiskObjects, name: str) -> None:
     value = await filled(objects)
-    await objects.materialise(value)  # packs all refs, so that no loose ref remains
+    await objects.write_refs(value)  # packs all refs, so that no loose ref remains
     await trusted(objects, value.name)
     folder = objects.path(value.name) / name
     for harm in (lambda: folder.chmod(0), lambda: folder.rename(objects.path(value.name).with_name("elsewhere"))):

@@ -39,4 +39,4 @@ async def write_register(journal: Journal, store: ObjectStore, register: Registe
         if absent := [pack for pack in await store.missing(needs) if pack.sha256 not in kept]:
             raise ObjectsMissing(register.packs[absent[0].name].version, absent)
         await store.write_objects(register, needs, small)
-    await store.materialise(register)
+    await store.write_refs(register)
