@@ -44,7 +44,7 @@ class Exchange:
         self._next.clear()
 
     async def fetch_cursors(self, peers: Collection[NodeId], hooks: str) -> set[NodeId]:
-        """Fetches cursors, and returns the peers that answered with the same hooks. A peer still loading its cursors is omitted."""
+        """Fetches cursors, and returns the peers that answered with the same hooks. A peer that is still loading is omitted."""
         self.troubles = {peer: troubles for peer, troubles in self.troubles.items() if peer in peers}
         pages = await asyncio.gather(*map(self._fetch, peers))
         return {peer for peer, page in zip(peers, pages, strict=True) if page and page.hooks == hooks}

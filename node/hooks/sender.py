@@ -223,8 +223,8 @@ class Sender:
             self._start()
 
     def _concerned(self, alive: frozenset[NodeId]) -> frozenset[NodeId]:
-        """Returns the peers to ask for cursors. In a large cluster, those are the voters of the repositories with waiting events.
-        While a hook is paused, all peers are asked, because a test through any node may end the pause."""
+        """Returns the peers to ask for cursors. In a large cluster, those are the voters of the repositories with waiting
+        events. While a hook is paused, all peers are asked, because a test through any node may end the pause."""
         backlogs, handed_over, self._handed_over = self.backlogs.values(), self._handed_over, False
         if not self._cluster.peers.heartbeats.large or handed_over or any(map(self.paused, backlogs)):
             return alive

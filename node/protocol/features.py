@@ -11,7 +11,7 @@ class Feature(Enum):
 
     MORE_REFS = 2, "refs other than branches, tags and notes"
     MORE_NAMES = 2, "repository names that begin with `.` or `_`"
-    REPOSITORY_LIST = 2, "renaming, the trash, placement, regions and outposts"
+    REPOSITORY_LIST = 2, "renaming, the trash, placement, regions, outposts and bundles"
     NODE_CHANGES = 2, "adding and removing nodes"
     QUOTAS = 2, "quotas"
     JOB_TOKENS = 2, "lifetimes in minutes, and credentials that are limited to refs"

@@ -797,7 +797,7 @@ class HookPause:
 
 
 class HookCursorPage(Struct, frozen=True):
-    """The reply to ``HookCursors``. ``run`` identifies the answering process, and ``reached`` is the next request's ``since``."""
+    """The reply to ``HookCursors``. ``run`` names the answering process, and ``reached`` is the next request's ``since``."""
 
     run: str
     reached: int

@@ -1,10 +1,10 @@
 """Passes a validated request to another node, which coordinates it. ``service/cluster/delegated.py`` is the receiving side.
 
-A node calls ``delegate_to_voter`` if it does not vote on the repository (P15). This lets a push succeed even if a handover replaces the
-node that received it. It also lets every node write to ``gitquorum/access``. A request that may have reached one voter is never
-sent to another. If that voter does not answer, the outcome is unknown.
+A node calls ``delegate_to_voter`` if it does not vote on the repository (P15). This lets a push succeed even if a handover
+replaces the node that received it. It also lets every node write to ``gitquorum/access``. A request that may have reached one
+voter is never sent to another. If that voter does not answer, the outcome is unknown.
 
-A voter calls ``delegate_to_owner`` if the repository is busy (C9). The voter recalls the request if the round's owner does not answer.
+A voter calls ``delegate_to_owner`` if the repository is busy (C9). It recalls the request if the owner does not answer.
 """
 
 import asyncio

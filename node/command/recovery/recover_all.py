@@ -111,8 +111,9 @@ def _check_home_is_lost(rights: Stored, members: Mapping[str, Member], alive: Co
         )
     if into is None:
         raise CommandError(
-            f"{ACCESS_REPOSITORY} has lost its majority, so nothing can be recovered in place. Start the lost nodes with empty disks "
-            f"and rebuild them from {still} with 'gitquorum rejoin --accept-loss'. If their keys are lost too, add "
+            f"{ACCESS_REPOSITORY} has lost its majority, so nothing can be recovered in place. Start the lost nodes with "
+            f"empty disks and rebuild them from {still} with 'gitquorum rejoin --accept-loss'. "
+            "If their keys are lost too, add "
             "--into FOLDER to save the surviving copies as a backup for a new cluster"
         )
 

@@ -29,7 +29,7 @@ POLL = Backoff(0.02, 2.0)
 
 
 class IncomingCopies:
-    """Copies repositories to this node. ``copy_cursors`` fetches webhook cursors from nodes, and returns false if none answers."""
+    """Copies repositories to this node. ``copy_cursors`` fetches webhook cursors, and returns false if no node answers."""
 
     def __init__(
         self,

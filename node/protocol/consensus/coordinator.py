@@ -206,7 +206,7 @@ class Coordinator:
         return False
 
     def _work(self, now: float) -> None:
-        """Proposes pending work if this node owns the round. Otherwise delegates the work to the owner, or claims a new round."""
+        """Proposes pending work if this node owns the round. Otherwise delegates it to the owner, or claims a new round."""
         if self.state is State.OWNING and self._ending == self.last_round:
             self._pause(now)  # another voter's delegation for this round may still be in transit
         if self.state is State.OWNING and self._ending is not None:
@@ -233,8 +233,8 @@ class Coordinator:
             self._resume_at = now + self._timing.resend_s
 
     def _delegate_queued(self, now: float) -> None:
-        """Delegates the queued requests to the owner of the round (C9). Pauses instead if this node has accepted no proposal from
-        that round yet. A promise alone does not show that the owner's claim succeeded, or on which version."""
+        """Delegates the queued requests to the owner of the round (C9). Pauses instead if this node has accepted no proposal
+        from that round yet. A promise alone does not show that the owner's claim succeeded, or on which version."""
         owner = self.record.promised
         if owner.node not in self._reach.peers or owner.set_number != self.register.voters.number:
             return

@@ -1,7 +1,7 @@
-"""Delegations: at a busy repository, a voter passes its requests to the owner of the round instead of taking turns (C9–C11).
+"""At a busy repository, a voter delegates its requests to the owner of the round instead of taking turns (C9–C11).
 
-``Delegations`` runs on the sender, and ``Intake`` on the owner. Only one node at a time may propose a request. The sender takes a
-request back only if the owner reports that it will never commit the request, or after ending the owner's round (a *recall*).
+``Delegations`` runs on the sender, and ``Intake`` on the owner. Only one node at a time may propose a request. The sender takes
+a request back only if the owner reports that it will never commit the request, or after ending the owner's round (a *recall*).
 """
 
 from dataclasses import dataclass, field, replace
@@ -67,7 +67,7 @@ class Delegations:
         return any(each.recalled for each in self._delegated)
 
     def send(self, owner: Ballot, now: float) -> list[DelegateToOwner]:
-        """Delegates the queued requests to the owner of this ballot's round. No request is delegated to the same round twice (C9)."""
+        """Delegates the queued requests to the owner of this ballot's round. No request goes to the same round twice (C9)."""
         if self.recalling or len(self._delegated) >= QUEUE_MAX:
             return []
         taken = self._clients.take(

@@ -37,7 +37,7 @@ class RejoinTrigger(Enum):
     GRANTED = "a majority stored it"
     LISTED = "every list is complete"
     LEARNED = "every repository is learned"
-    CLEARED = "mark is removed"
+    CLEARED = "flag is cleared"
     AGAIN = "interrupted"
 
 

@@ -469,7 +469,7 @@ SCENARIOS: dict[str, str] = {
         run 0.3
         release
     """,
-    # node-2 recalls t2 and commits it. The delayed delegation reaches node-1 in a later round, after node-1 deleted t2's branch.
+    # node-2 recalls t2 and commits it. The late delegation reaches node-1 in a later round, after node-1 deleted t2's branch.
     "late delegation": """
         cluster 3
         handing

@@ -338,7 +338,7 @@ class _Import:
                 self._output.warning(f"the download stays in {self._folder.path} for the next run")
 
     def _unmark(self) -> None:
-        """Clears the incomplete marker after a refused import. The marker stays if any of the source's refs have been written."""
+        """Clears the incomplete marker after a refused import. It stays if any of the source's refs have been written."""
         with suppress(CommandError, NodeSilent):
             sender = Sender(self._url, self._name, self._folder.copy, _Silent(), purpose="import")
             if self._sender is None or all(ref.startswith(TEMPORARY_PREFIXES) for ref in sender.refs):

@@ -1,8 +1,8 @@
 """Recognizes the repository of an interrupted import, so that rerunning the same command can finish the import.
 
-An import that needs several pushes marks the repository as incomplete (``pieces.py``). Without that marker, an import can resume
-in two cases. In the first, the repository has exactly the source's refs, so nothing is overwritten. In the second, it was
-created with the source's default branch (``repo create`` sets none), refs were only added, and each ref matches the source.
+An import that needs several pushes marks the repository as incomplete (``pieces.py``). Without that marker, an import can
+resume in two cases. In the first, the repository has exactly the source's refs, so nothing is overwritten. In the second, it
+was created with the source's default branch (``repo create`` sets none), refs were only added, and each ref matches the source.
 
 An update or a resumed import must not mix two projects. So the repository must either record this source as its origin
 (``import_source.py``), or share history with the source.
