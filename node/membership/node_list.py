@@ -141,11 +141,11 @@ class NodeListKeeper:
             if node in heard and not self.obstacle(node, await self.survey()):
                 await self.change(SYSTEM, partial(node_edits.activate, node=node))
         for node, since in sorted(self._silent_since.items()):
-            mark = partial(node_edits.mark_gone, node=node)
-            if now - since >= self._env.config.replace_after_s > 0 and mark(self._nodes.current) != self._nodes.current:
+            edit = partial(node_edits.mark_gone, node=node)
+            if now - since >= self._env.config.replace_after_s > 0 and edit(self._nodes.current) != self._nodes.current:
                 pongs = await self.survey()
                 if all(node in pong.unheard for pong in pongs.values()):
-                    await self.change(SYSTEM, mark)
+                    await self.change(SYSTEM, edit)
                     log.warning("node marked as gone", peer=node)
 
     async def _publish_keys(self) -> None:

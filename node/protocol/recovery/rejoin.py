@@ -1,6 +1,6 @@
 """How a node that has, or may have, lost its journal becomes a member again (R4). The transitions are in ``rejoin_states.py``.
 
-Before this machine is created, a rejoin flag is written to disk. While the mark exists, the node has no ``Voter`` and no
+Before this machine is created, a rejoin flag is written to disk. While the flag is set, the node has no ``Voter`` and no
 ``Coordinator``, so it cannot promise or vote. The recovered records therefore cover every promise and vote that the node made.
 
 The contract with its host (``node/membership/rejoin.py``, or a simulated node):
@@ -14,10 +14,10 @@ The contract with its host (``node/membership/rejoin.py``, or a simulated node):
                Keep             make the number durable (``ports.Epochs.keep_attempt``), and choose ``attempt``
                Restore          catch up to ``committed``, stage the accepted change's objects, write ``RejoinOp``. Restores may
                                 run in any order and be repeated. Nothing is ever lowered, and no vote is sent
-               Clear            remove the mark and take the incarnation, in one write
+               Clear            clear the flag and take the incarnation, in one write
                Wake, Note       as for the other machines
 
-After a crash at any point, the mark still exists, and the host creates a new machine from the stored value of ``tried``. If the
+After a crash at any point, the flag is still set, and the host creates a new machine from the stored value of ``tried``. If the
 disk is wiped, even that number is lost, but the members remember it.
 
 A member is asked for records only if it stored this attempt's incarnation *before* it answered. A member's answer is ignored if

@@ -8,7 +8,7 @@ from enum import Enum
 
 
 class RejoinStep(Enum):
-    """The current step of an attempt to rejoin. Until ``DONE``, a mark on disk records that the node is rejoining."""
+    """The current step of an attempt to rejoin. Until ``DONE``, a flag on disk records that the node is rejoining."""
 
     WAITING = "waiting"
     """Pausing between two attempts."""
