@@ -15,6 +15,7 @@ from node.access.hooks import PREFIX, Hook, HookName, hook_name
 from node.access.ref_patterns import check_pattern, is_plain
 from node.access.ssh_keys import Key
 from node.access.tokens import Token
+from node.access.visibility import Visibility
 from node.protocol.features import Feature
 from node.protocol.model.ids import OwnerId, RefName, RepoId
 from node.protocol.model.names import (
@@ -132,6 +133,8 @@ class Group(_Strict, frozen=True, tag_field="kind", tag="group"):
     members: Mapping[str, Role] = {}
     quota_bytes: Quota | None = None
     team: Team | None = None
+    writers_create: bool = False
+    """Whether members with the role ``write`` may create repositories under the group's name."""
 
     def __post_init__(self) -> None:
         _check_owners(self.members)
@@ -147,6 +150,8 @@ class RepositoryRecord(_Strict, frozen=True):
     about: str = ""
     topics: Annotated[tuple[Topic, ...], msgspec.Meta(max_length=20)] = ()
     public: bool = False
+    internal: bool = False
+    """Whether every account may read the repository. The credentials of other repositories may not."""
     archived: bool = False
     """Whether the repository refuses pushes."""
     grants: Mapping[str, Role] = {}
@@ -168,6 +173,8 @@ class RepositoryRecord(_Strict, frozen=True):
     def __post_init__(self) -> None:
         if len(self.about) > 160:
             raise ValueError("the description can have at most 160 characters")
+        if self.public and self.internal:
+            raise ValueError("a repository cannot be both public and internal: set only one")
         _check_owners(self.grants)
         if len(self.protect) > RULES_MAX:
             raise ValueError(
@@ -178,6 +185,10 @@ class RepositoryRecord(_Strict, frozen=True):
         _check_labels(self.tokens, self.keys, self.jobs)
         if any(token.may == "all" for token in self.tokens.values()):
             raise ValueError("a repository's token must have scope read or write: use an account's token to change settings")
+
+    @property
+    def visibility(self) -> Visibility:
+        return "public" if self.public else "internal" if self.internal else "private"
 
 
 Record = User | Group | Removed | RepositoryRecord | Hook
@@ -244,7 +255,9 @@ def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]
     yield Feature.JOB_TOKENS, "a limit to refs", any(token.refs for token in tokens) or any(key.refs for key in keys)
     yield Feature.GITHUB_SETTINGS, "a key title that is not a valid, unused key name", any(key.title for key in keys)
     yield Feature.GITHUB_SETTINGS, "a team", isinstance(record, Group) and record.team
+    yield Feature.WRITERS_CREATE, "letting writers create repositories", isinstance(record, Group) and record.writers_create
     if isinstance(record, RepositoryRecord):
+        yield Feature.INTERNAL_REPOSITORIES, "an internal repository", record.internal
         yield Feature.GITHUB_SETTINGS, "a topic", record.topics
         yield Feature.LFS_SETTINGS, "putting large files into archives", record.archive_lfs
         yield Feature.LFS_SETTINGS, "accepting the loss of large files", record.lost_files
