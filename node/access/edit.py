@@ -47,7 +47,6 @@ TOKENS_MAX = KEYS_MAX = 100
 CHANGED_MAX = 500
 CHANGED_BYTES_MAX = 256 * 1024
 """Limits the total size of the records changed by one request, because all nodes read those records at the same moment."""
-RECORDS_MAX = 100_000
 HOOKS_MAX, MAKER_HOOKS_MAX = 500, 20
 """The maximum number of hooks per cluster, and per creator."""
 
@@ -164,7 +163,7 @@ def check_issuers(access: Snapshot, changed: Changed, known: Sequence[str]) -> N
 
 def right_for(access: Snapshot, by: Credential, patch: Mapping[str, object]) -> Right:
     """Returns the right required on each patched record. ``READ`` lets an account's token revoke itself and its predecessor."""
-    held = access.tokens.get(by.sha256)
+    held = access.token(by.sha256)
     if held and access.user(held.holder):
         for names in ([held.name], [held.name, f"{held.name}~"]):
             if patch == {held.holder: {"tokens": dict.fromkeys(names)}}:
@@ -231,9 +230,6 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
 
 def _check(access: Snapshot, changed: Changed) -> None:
     """Checks the constraints that involve several records. Removals are not checked, so that a right can always be revoked."""
-    after_all = {**access.records, **changed}
-    if len(after_all) > max(RECORDS_MAX, len(access.records)):
-        raise RecordRefused(f"a cluster can have at most {RECORDS_MAX} records")
     _check_hooks(access, changed)
     _check_keys(access, changed)
     secrets = Counter(token.sha256 for record in changed.values() for token in tokens_of(record).values())
@@ -241,14 +237,14 @@ def _check(access: Snapshot, changed: Changed) -> None:
         before = access.records.get(name)
         _check_size(name, after)
         for label, token in tokens_of(after).items():
-            held = access.tokens.get(token.sha256)
+            held = access.token(token.sha256)
             if token != tokens_of(before).get(label) and (secrets[token.sha256] > 1 or (held and held.holder not in changed)):
                 raise RecordRefused(f"the token {name}/{label} has the same secret as another token: create a new one")
         if isinstance(after, User):
             _check_links(access, changed, name, subjects_of(after) - subjects_of(before))
         kinds, words = ((User,), "account") if isinstance(after, Group) else ((User, Group), "account or group")
         for other in sorted(mentioned(after) - mentioned(before)):
-            if not isinstance(after_all.get(other), kinds):
+            if not isinstance(changed[other] if other in changed else access.record(other), kinds):
                 raise RecordRefused(f"{name} cannot refer to {other}, because there is no such {words}: check the spelling")
 
 
@@ -276,7 +272,7 @@ def _check_keys(access: Snapshot, changed: Changed) -> None:
                 public_key(key.key)
             except ValueError as error:
                 raise RecordRefused(str(error)) from error
-            others = [*holders[key.fingerprint], *(access.keys.get(key.fingerprint, frozenset()) - changed.keys())]
+            others = [*holders[key.fingerprint], *(set(access.key_holders(key.fingerprint)) - changed.keys())]
             others.remove(name)
             if name in others:
                 raise RecordRefused(f"this SSH key already belongs to {name}, under another name")
@@ -287,7 +283,7 @@ def _check_keys(access: Snapshot, changed: Changed) -> None:
 def _check_links(access: Snapshot, changed: Changed, name: str, subjects: set[tuple[str, str]]) -> None:
     """Checks that each login is linked to only one account."""
     for issuer, subject in subjects:
-        for other in (access.subjects.get((issuer, subject), frozenset()) | changed.keys()) - {name}:
+        for other in (set(access.subject_holders(issuer, subject)) | changed.keys()) - {name}:
             record = changed[other] if other in changed else access.records.get(other)
             if isinstance(record, User) and record.links.get(issuer) == subject:
                 raise LoginTaken(f"{other} has this login already; to unlink it, run gitquorum user unlink {other} {issuer}")

@@ -75,11 +75,11 @@ def rights(access: Snapshot, holder: str, on: Name) -> Iterator[tuple[Right, str
         yield Right.ADMIN, "cluster admin"
     if holder in (owner, on):
         yield Right.ADMIN, "owner"
-    if on in access.hooks and access.hooks[on].by == holder:
+    if (hook := access.hook(on)) and hook.by == holder:
         yield Right.ADMIN, "maker"
     if role := access.members(owner).get(holder):
         yield RIGHTS[role], f"member of {owner}"
-    for name in (holder, *access.groups.get(holder, ())):
+    for name in (holder, *access.groups_of(holder)):
         if role := settings.grants.get(name):
             yield RIGHTS[role], "granted" if name == holder else f"member of {name}"
     if settings.public:
@@ -189,7 +189,7 @@ def identify(access: Snapshot, credential: Credential, now: datetime, on: Name =
         return _actor(access, credential.actor, credential.expired)
     if not credential.sha256:
         return _hook_of(access, credential.maker) if credential.maker else ANONYMOUS
-    held = access.tokens.get(credential.sha256)
+    held = access.token(credential.sha256)
     if held is None:
         return Who("unknown", Right.NONE, problem="this token is unknown or was revoked: use another one")
     holder, name, token = held
@@ -203,7 +203,7 @@ def identify(access: Snapshot, credential: Credential, now: datetime, on: Name =
 def _holder_of_key(access: Snapshot, fingerprint: str, now: datetime) -> Who:
     found = [
         (holder, name, key)
-        for holder in access.keys.get(fingerprint, ())
+        for holder in access.key_holders(fingerprint)
         for name, key in keys_of(access.records[holder]).items()
         if key.fingerprint == fingerprint
     ]
@@ -253,7 +253,7 @@ def _hook_of(access: Snapshot, maker: str) -> Who:
 def _signed_in(access: Snapshot, login: Login, on: Name, shown: str) -> Who:
     """Identifies a login as its linked account or, if no account is linked, as a matching CI job."""
     issuer, subject = login.issuer, login.subject
-    records = sorted(access.subjects.get((issuer, subject), ()))
+    records = access.subject_holders(issuer, subject)
     for name in records:
         if access.user(name):
             problem = _disabled(access, name)

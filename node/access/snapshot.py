@@ -1,37 +1,46 @@
-"""An in-memory copy of all access records, on which a node bases every access decision.
+"""The access records at one version, on which a node bases every access decision.
+
+A snapshot consists of the blobs by tag, and an index of their terms (``terms.py``). Both are read on demand, so the same code
+serves records in memory and on disk (N7). On disk, any lookup may raise ``ListUnreadable``.
+
+A term is only a hint: it counts if the tag that it leads to has that term in this snapshot. A damaged index therefore grants
+nothing. It lifts no restriction either, as long as restrictions are read from their records and never searched for.
 
 A snapshot never changes, so a reader can keep using an old snapshot while the node switches to a new one.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple, TypeVar
+from typing import Any, NamedTuple, Protocol, Self, TypeVar
 
-from node.access.hooks import Hook
-from node.access.records import (
-    KEYS_TAG,
-    Group,
-    Record,
-    RecordRefused,
-    RepositoryRecord,
-    User,
-    decode,
-    fingerprints_of,
-    name_of,
-    subjects_of,
-    tag_of,
-    tokens_of,
-)
+from node.access.hooks import PREFIX, Hook
+from node.access.records import KEYS_TAG, Group, Record, RepositoryRecord, User, tag_of, tokens_of
+from node.access.terms import Stored, Term, Value, prefix_of, subject_text, target_of
 from node.access.tokens import Token
+from node.catalog.index import Changes, FrozenIndex
 from node.catalog.repositories import LIST_PREFIXES, Lists
+from node.common.recent import Recent
 from node.protocol.model.ids import RefName
-from node.protocol.model.names import NameRefused
+from node.protocol.model.table import Table
 
-Entry = TypeVar("Entry")
+Key = TypeVar("Key")
+Item = TypeVar("Item")
+
+CACHED_BYTES_MAX = 4 << 20
+"""Limits each cache of decoded tags, by the size of their blobs. A full cache takes about five times as much memory."""
+ENTRY_BYTES = 200
+"""The size that each cached entry counts in addition to its blob."""
+ABSENT_MAX = 10_000
+FIRST_PAGE, PAGE = 8, 512
+"""A search first reads few terms, because most have one match."""
 
 _NOTHING_SET = RepositoryRecord()
 _UNREADABLE = RepositoryRecord(archived=True)
 """The settings used if a record is unreadable. The rules are unknown, so the repository is private and refuses pushes."""
+_CREDENTIALS = (Term.TOKEN, Term.KEY, Term.SUBJECT)
+
+_decoded = Recent[tuple[RefName, bytes], Stored](CACHED_BYTES_MAX)
+"""Shared by all snapshots, so that a new version need not decode the unchanged records again."""
 
 
 class HeldToken(NamedTuple):
@@ -43,77 +52,136 @@ class HeldToken(NamedTuple):
     token: Token
 
 
-@dataclass(frozen=True, slots=True)
+class Found(NamedTuple):
+    """A match of a search."""
+
+    name: str
+    """The name in the term, which is normally that of a record."""
+    tag: RefName
+    value: Value | None
+    """The tag's content. It is ``None`` only in a search for ``Term.UNREADABLE``."""
+
+
+class Blobs(Protocol):
+    """An immutable mapping from tags to blobs: either a ``Table`` in memory, or ``StoredBlobs``."""
+
+    def get(self, key: RefName, default: Any = None) -> Any: ...
+
+    def changed(self, changes: Mapping[RefName, bytes | None]) -> Self: ...
+
+
+class _Caches:
+    """The lookups in one snapshot. Misses have a cache of their own, so that asking for unknown names evicts no record."""
+
+    __slots__ = ("absent", "found", "stored")
+
+    def __init__(self) -> None:
+        self.stored = Recent[RefName, Stored](CACHED_BYTES_MAX)
+        self.found = Recent[tuple[Term, str], tuple[Found, ...]](CACHED_BYTES_MAX)
+        self.absent = Recent[RefName | tuple[Term, str], bool](ABSENT_MAX)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
 class Snapshot:
     """The records at one version of ``gitquorum/access``."""
 
-    records: Mapping[str, Record] = field(default_factory=dict)
-    """The records by name: ``ada``, ``acme``, ``acme/web``."""
-    tokens: Mapping[str, HeldToken] = field(default_factory=dict, repr=False)
-    """The tokens, indexed only by the SHA-256 of the secret, so that a public key or a name is never accepted as a password."""
-    subjects: Mapping[tuple[str, str], frozenset[str]] = field(default_factory=dict, repr=False)
-    """The records for each (issuer, subject) pair. Subjects stay out of ``tokens``, so they cannot serve as passwords."""
-    groups: Mapping[str, Sequence[str]] = field(default_factory=dict, repr=False)
-    """The groups that each account is a member of."""
-    unreadable: Mapping[RefName, str] = field(default_factory=dict)
-    """Maps the tag of each unreadable record (damaged, or from a newer version) to the reason. Such records grant no rights."""
-    hooks: Mapping[str, Hook] = field(default_factory=dict, repr=False)
-    """The subset of ``records`` that are webhooks."""
-    keys: Mapping[str, frozenset[str]] = field(default_factory=dict, repr=False)
-    """The records that contain each SSH key, by fingerprint. A valid key is in exactly one record (S3)."""
+    blobs: Blobs = field(default_factory=Table[RefName, bytes], repr=False)
+    index: FrozenIndex = field(default_factory=FrozenIndex, repr=False)
     lists: Lists = field(default_factory=Lists, repr=False)
     """The catalog at the same version as the records, so that names and rights are consistent (N4)."""
+    _caches: _Caches = field(default_factory=_Caches, repr=False)
 
     def updated(self, blobs: Mapping[RefName, bytes | None]) -> "Snapshot":
-        """Returns a copy with the changed tags applied. A ``None`` value deletes a tag. At startup, all tags count as changed.
+        """Returns a copy with the changed tags applied in memory. A ``None`` value deletes a tag.
 
         Raises:
             ValueError: an entry of the lists cannot be read.
         """
         listed = {tag: blob for tag, blob in blobs.items() if tag.startswith(LIST_PREFIXES)}
-        rights = {tag: blob for tag, blob in blobs.items() if tag not in listed}
-        return replace(
-            self._with_rights(rights) if rights else self, lists=self.lists.updated(listed) if listed else self.lists
-        )
+        lists = self.lists.updated(listed) if listed else self.lists
+        if not (rights := {tag: blob for tag, blob in blobs.items() if tag not in listed and tag != KEYS_TAG}):
+            return replace(self, lists=lists)
+        terms = term_changes({tag: self.blobs.get(tag) for tag in rights}, rights)
+        return Snapshot(self.blobs.changed(rights), self.index.changed(terms), lists)
 
-    def _with_rights(self, blobs: Mapping[RefName, bytes | None]) -> "Snapshot":
-        records, tokens, unreadable = dict(self.records), dict(self.tokens), dict(self.unreadable)
-        old: dict[str, Record | None] = {}
-        new: dict[str, Record] = {}
-        for tag, blob in blobs.items():
-            if tag == KEYS_TAG:
-                continue
-            unreadable.pop(tag, None)
-            try:
-                name = name_of(tag)
-                old[name] = records.pop(name, None)
-                if blob is not None:
-                    new[name] = decode(name, blob)
-            except (NameRefused, RecordRefused) as error:
-                if blob is not None:
-                    unreadable[tag] = str(error)
-        for record in old.values():
-            for token in tokens_of(record).values():
-                tokens.pop(token.sha256, None)
-        for holder, record in new.items():
-            tokens.update({token.sha256: HeldToken(holder, name, token) for name, token in tokens_of(record).items()})
-        records.update(new)
-        subjects, keys = _indexed(self.subjects, subjects_of, old, new), _indexed(self.keys, fingerprints_of, old, new)
-        regrouped = any(isinstance(record, Group) for record in (*old.values(), *new.values()))
-        hooks = {name: hook for name in (*self.hooks, *new) if isinstance(hook := records.get(name), Hook)}
-        return Snapshot(records, tokens, subjects, _memberships(records) if regrouped else self.groups, unreadable, hooks, keys)
+    # ------------------------------------------------------------ tags and terms
+
+    def stored(self, tag: RefName) -> Stored | None:
+        """Returns a tag with its content, or ``None`` if there is no such tag."""
+        caches = self._caches
+        if (stored := caches.stored.get(tag)) is not None or caches.absent.get(tag):
+            return stored
+        if (blob := self.blobs.get(tag)) is None:
+            caches.absent.put(tag, True, 1 + len(tag) // ENTRY_BYTES)
+            return None
+        size = ENTRY_BYTES + len(blob)
+        return caches.stored.put(tag, _decoded.get((tag, blob)) or _decoded.put((tag, blob), Stored(tag, blob), size), size)
+
+    def value(self, tag: RefName) -> Value | None:
+        """Returns a tag's content, or ``None`` if the tag is absent or unreadable."""
+        stored = self.stored(tag)
+        return None if stored is None else stored.value
+
+    def find(self, kind: Term, text: str = "", after: str = "", start: str = "") -> Iterator[Found]:
+        """Yields the matches in the order of their names, reading the index page by page. Only names that sort after ``after``
+        and begin with ``start`` match. A name occurs once for each tag that has the term."""
+        for term in self._terms(kind, text, after, start):
+            name, tag = target_of(term)
+            if (stored := self.stored(tag)) is not None and term in stored.terms:
+                yield Found(name, tag, stored.value)
+
+    def find_all(self, kind: Term, text: str = "") -> Sequence[Found]:
+        """Like ``find``, but cached. It is meant for the terms that have few matches, and that many requests look up."""
+        caches, key = self._caches, (kind, text)
+        if (found := caches.found.get(key)) is not None or caches.absent.get(key):
+            return found or ()
+        if found := tuple(self.find(kind, text)):
+            caches.found.put(key, found, sum(ENTRY_BYTES + len(each.blob) for f in found if (each := self.stored(f.tag))))
+        elif kind not in _CREDENTIALS:  # anybody can invent any number of credentials
+            caches.absent.put(key, True, 1 + len(text) // ENTRY_BYTES)
+        return found
+
+    def names(self, kind: Term, text: str = "", after: str = "", start: str = "") -> Iterator[str]:
+        """Like ``find``, but yields each name once, and reads no record. These unchecked names must grant nothing."""
+        previous = None
+        for term in self._terms(kind, text, after, start):
+            if (name := term.split(" ", 2)[1]) != previous:
+                yield (previous := name)
+
+    def _terms(self, kind: Term, text: str, after: str, start: str) -> Iterator[str]:
+        prefix, limit = prefix_of(kind, text), FIRST_PAGE
+        first, end = prefix + start, f"{prefix}{start}\x7f"
+        reached = f"{prefix}{after.partition(' ')[0]}!" if after else prefix
+        if start:
+            reached = max(reached, f"{first[:-1]}{chr(max(ord(first[-1]), 1) - 1)}\x7f")  # sorts directly before ``first``
+        while True:
+            yield from (page := self.index.terms(reached, end, limit))
+            if len(page) < limit:
+                return
+            reached, limit = page[-1], min(8 * limit, PAGE)
+
+    # ------------------------------------------------------------ records
+
+    def record(self, name: str) -> Record | None:
+        """Returns the record with this name, or ``None`` if it is absent or unreadable."""
+        stored = self.stored(tag_of(name))
+        return stored.value if stored is not None and stored.name == name and isinstance(stored.value, Record) else None
 
     def user(self, name: str) -> User | None:
-        record = self.records.get(name)
+        record = self.record(name)
         return record if isinstance(record, User) else None
+
+    def hook(self, name: str) -> Hook | None:
+        record = self.record(name) if name.startswith(PREFIX) else None
+        return record if isinstance(record, Hook) else None
 
     def admins(self) -> Iterator[str]:
         """Returns the names of the cluster admins."""
-        return (name for name, record in self.records.items() if isinstance(record, User) and record.admin)
+        return (found.name for found in self.find(Term.ADMIN))
 
     def members(self, name: str) -> Mapping[str, str]:
         """Returns a group's members with their roles. The result is empty if ``name`` is not a group."""
-        record = self.records.get(name)
+        record = self.record(name)
         return record.members if isinstance(record, Group) else {}
 
     def repository(self, repository: str) -> RepositoryRecord:
@@ -122,33 +190,90 @@ class Snapshot:
 
     def named(self, name: str) -> RepositoryRecord:
         """Returns the settings stored under this name, whether or not such a repository exists."""
-        record = self.records.get(name)
-        if isinstance(record, RepositoryRecord):
-            return record
-        return _UNREADABLE if self.unreadable and tag_of(name) in self.unreadable else _NOTHING_SET
+        if (stored := self.stored(tag_of(name))) is None:
+            return _NOTHING_SET
+        if stored.value is None:
+            return _UNREADABLE
+        return stored.value if isinstance(stored.value, RepositoryRecord) and stored.name == name else _NOTHING_SET
+
+    def token(self, sha256: str) -> HeldToken | None:
+        """Returns the token whose secret has this hash."""
+        for found in self.find_all(Term.TOKEN, sha256):
+            for name, token in tokens_of(found.value).items():
+                if token.sha256 == sha256:
+                    return HeldToken(found.name, name, token)
+        return None
+
+    def key_holders(self, fingerprint: str) -> Sequence[str]:
+        """Returns the records that contain an SSH key. A valid key is in exactly one record (S3)."""
+        return [found.name for found in self.find_all(Term.KEY, fingerprint)]
+
+    def subject_holders(self, issuer: str, subject: str) -> Sequence[str]:
+        """Returns the sorted names of the accounts with this login, and of the repositories with such a CI job."""
+        return [found.name for found in self.find_all(Term.SUBJECT, subject_text(issuer, subject))]
+
+    def groups_of(self, account: str) -> Sequence[str]:
+        """Returns the sorted names of the groups that an account is a member of."""
+        return [found.name for found in self.find_all(Term.MEMBER, account)]
+
+    @property
+    def records(self) -> Mapping[str, Record]:
+        """The records by name: ``ada``, ``acme``, ``acme/web``. Iterating reads them all, so a request uses ``find``."""
+        return _View(self.record, lambda: (found.name for found in self.find(Term.RECORD)))
+
+    @property
+    def hooks(self) -> Mapping[str, Hook]:
+        """The subset of ``records`` that are webhooks."""
+        return _View(self.hook, lambda: (found.name for found in self.find_all(Term.KIND, "hook")))
+
+    @property
+    def unreadable(self) -> Mapping[RefName, str]:
+        """Maps each unreadable tag (damaged, or from a newer version) to the reason. Such tags grant no rights."""
+        return _View(self._problem, lambda: (found.tag for found in self.find(Term.UNREADABLE)))
+
+    def _problem(self, tag: RefName) -> str | None:
+        stored = self.stored(tag)
+        return stored.problem if stored is not None and stored.value is None else None
 
 
-def _indexed(
-    index: Mapping[Entry, frozenset[str]],
-    entries_of: Callable[[Record | None], set[Entry]],
-    old: Mapping[str, Record | None],
-    new: Mapping[str, Record],
-) -> Mapping[Entry, frozenset[str]]:
-    changed = dict(index)
-    for name, record in old.items():
-        for entry in entries_of(record):
-            if left := changed.pop(entry) - {name}:
-                changed[entry] = left
-    for name, record in new.items():
-        for entry in entries_of(record):
-            changed[entry] = changed.get(entry, frozenset()) | {name}
-    return changed
+class _View(Mapping[Key, Item]):
+    """A mapping whose items are read on demand."""
+
+    __slots__ = ("_keys", "_lookup")
+
+    def __init__(self, lookup: Callable[[Key], Item | None], keys: Callable[[], Iterator[Key]]) -> None:
+        self._lookup, self._keys = lookup, keys
+
+    def get(self, key: Key, default: Any = None) -> Any:
+        return default if (item := self._lookup(key)) is None else item
+
+    def __getitem__(self, key: Key) -> Item:
+        if (item := self._lookup(key)) is None:
+            raise KeyError(key)
+        return item
+
+    def __contains__(self, key: Any) -> bool:
+        return self._lookup(key) is not None
+
+    def __iter__(self) -> Iterator[Key]:
+        return self._keys()
+
+    def __bool__(self) -> bool:
+        return next(self._keys(), None) is not None
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self._keys())
 
 
-def _memberships(records: Mapping[str, Record]) -> dict[str, list[str]]:
-    groups = [(name, record.members) for name, record in records.items() if isinstance(record, Group)]
-    found: dict[str, list[str]] = {}
-    for name, members in sorted(groups):
-        for member in members:
-            found.setdefault(member, []).append(name)
-    return found
+def term_changes(before: Mapping[RefName, bytes | None], after: Mapping[RefName, bytes | None]) -> Changes:
+    """Returns the terms to add and remove when the blobs of these tags change from ``before`` to ``after``."""
+    old, new = (
+        {
+            term
+            for tag, blob in blobs.items()
+            if blob is not None
+            for term in (_decoded.get((tag, blob)) or Stored(tag, blob)).terms
+        }
+        for blobs in (before, after)
+    )
+    return dict.fromkeys(old - new, False) | dict.fromkeys(new - old, True)

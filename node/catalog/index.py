@@ -14,6 +14,7 @@ from typing import Protocol
 
 from node.catalog.repositories import Entry
 from node.protocol.model.ids import RepoId
+from node.protocol.model.table import SMALL_MAX
 
 INSERTS_MAX = 100
 """If more terms than this change at once, the terms in memory are sorted again instead of being inserted one by one."""
@@ -87,7 +88,8 @@ class Index:
     def _sort(self) -> None:
         self._added = sorted(term for term, present in self.unsaved.items() if present)
 
-    def _between(self, after: str, before: str, limit: int) -> list[tuple[str, RepoId]]:
+    def terms(self, after: str, before: str, limit: int) -> list[str]:
+        """Returns the first ``limit`` terms between the two bounds, in order."""
         first = bisect_right(self._added, after)
         added, saved = [term for term in self._added[first : first + limit] if term < before], list[str]()
         while self._saved is not None and len(saved) < limit:
@@ -96,8 +98,29 @@ class Index:
             if len(page) < limit:
                 break
             after = page[-1]
-        parts = (term[1:].partition(" ") for term in sorted(added + saved)[:limit])
+        return sorted(added + saved)[:limit]
+
+    def _between(self, after: str, before: str, limit: int) -> list[tuple[str, RepoId]]:
+        parts = (term[1:].partition(" ") for term in self.terms(after, before, limit))
         return [(text, RepoId(key or text)) for text, _, key in parts]
+
+
+class FrozenIndex:
+    """A set of terms that never changes. A modified copy shares most of them with the original."""
+
+    def __init__(self, saved: SavedTerms | None = None, changes: Changes | None = None) -> None:
+        self._saved, self._index = saved, Index(saved)
+        self._index.update(changes or {})
+        self.terms = self._index.terms if changes or saved is None else saved.terms
+
+    def changed(self, changes: Changes) -> "FrozenIndex":
+        """Returns a copy with these changes. Terms in memory are merged into one layer once there are many changes."""
+        saved, changes = self._saved, self._index.unsaved | changes
+        if len(changes) <= SMALL_MAX or not isinstance(saved, Index | None):
+            return FrozenIndex(saved, changes)
+        merged = Index()
+        merged.update({term: True for term, present in ((saved.unsaved if saved else {}) | changes).items() if present})
+        return FrozenIndex(merged)
 
 
 def changes_between(before: Mapping[RepoId, Entry | None], after: Mapping[RepoId, Entry | None]) -> Changes:

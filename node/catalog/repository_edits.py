@@ -8,8 +8,6 @@ A name, its settings and the hooks that refer to it move in one write (N4). Each
 its label is written and ``finished`` is applied (N5).
 """
 
-import dataclasses
-
 import msgspec
 from msgspec.structs import replace
 
@@ -68,7 +66,7 @@ def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Tr
         return tags
     _check_free(access.lists, name)
     settings = _carried(_settings(access, before), before, name, keep_access=keep_access)
-    after = dataclasses.replace(access, records={**access.records, name.key: settings or RepositoryRecord()})
+    after = access.updated({tag_of(name.key): encode(settings or RepositoryRecord())})
     for hook_name, hook in access.hooks.items():
         # Update a hook only if its creator has a right on the renamed repository. Otherwise the hook would leak the new name.
         if before.key in hook.repos and (hook.by == OPERATOR or any(rights(after, hook.by, name.key))):
@@ -113,8 +111,8 @@ def undeleted(access: Snapshot, repository: RepoId, name: RepositoryName, step: 
     after = replace(before, name=str(name), state="live", settings=None, until_ms=0, last=step, pending=True)
     tags = listed(access.lists, repository, after) | {tag_of(name.key): None}
     if settings := _carried(before.settings, before, name, keep_access=False):
-        keys = {label: key for label, key in settings.keys.items() if key.fingerprint not in access.keys}
-        tokens = {label: token for label, token in settings.tokens.items() if token.sha256 not in access.tokens}
+        keys = {label: key for label, key in settings.keys.items() if not access.key_holders(key.fingerprint)}
+        tokens = {label: token for label, token in settings.tokens.items() if not access.token(token.sha256)}
         tags[tag_of(name.key)] = encode(replace(settings, keys=keys, tokens=tokens))
         if keys:
             tags[KEYS_TAG] = f"{repository} {step.version}".encode()  # serializes key additions (S3)

@@ -121,7 +121,7 @@ class SignIns:
 
 
 def _account_of(access: Snapshot, login: Login) -> str:
-    return min((name for name in access.subjects.get((login.issuer, login.subject), ()) if access.user(name)), default="")
+    return min((name for name in access.subject_holders(login.issuer, login.subject) if access.user(name)), default="")
 
 
 def _roles(issuer: Issuer, claim: object) -> Mapping[str, str | None]:

@@ -5,12 +5,12 @@ Names come from the list of repositories. Versions and times come from the nodes
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field, replace
 
-from node.access.reach import EVERYTHING, Grants, Reach, grants_in
-from node.access.records import ACCESS_REPOSITORY, Record
+from node.access.reach import EVERYTHING, Reach
+from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import CLUSTER, Right, Who, right_to_record
 from node.access.snapshot import Snapshot
 from node.catalog.index import Kind
@@ -31,8 +31,6 @@ NAMES = 256
 """The number of names that are scanned before other tasks may run."""
 PREFIX_COST = 16
 """The minimum cost of looking up one owner's repositories, measured in scanned names."""
-RECORDS_INLINE_MAX = 1000
-"""With more access records than this, indexing runs in a thread."""
 
 
 @dataclass(slots=True)
@@ -52,24 +50,12 @@ class Directory:
         self._catalog = cluster.catalog
         self._replicas = replicas
         self._reader = Reader(env, cluster)
-        self._indexed: Mapping[str, Record] = {}
-        self._grants: Grants = {}
-        self._indexing = asyncio.Lock()
 
     async def reach(self, access: Snapshot, who: Who) -> Reach:
         """Returns a superset of the names of the repositories readable by the client."""
         if who.may < Right.FETCH:
             return Reach(frozenset())
-        return EVERYTHING if right_to_record(access, who, CLUSTER) else await self.related(access, who.holder)
-
-    async def related(self, access: Snapshot, holder: str) -> Reach:
-        """Returns the repositories that ``holder`` may have access to. The grants are reindexed if the rights have changed."""
-        async with self._indexing:
-            if (records := access.records) is not self._indexed:
-                is_long = len(records) > RECORDS_INLINE_MAX
-                self._grants = await asyncio.to_thread(grants_in, records) if is_long else grants_in(records)
-                self._indexed = records
-            return Reach.of(access, self._grants, holder)
+        return EVERYTHING if right_to_record(access, who, CLUSTER) else Reach.of(access, who.holder)
 
     async def repositories(
         self, after: str, limit: int, wanted: Callable[[RepoId], bool] = bool, reach: Reach = EVERYTHING, prefix: str = ""

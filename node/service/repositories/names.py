@@ -192,7 +192,7 @@ class NameService:
             ids = [key for _, key in catalog.index.page(Kind.TRASH, after, limit)]
             return [(key, listing) for key in ids if (listing := catalog.get(key))]
         found: dict[RepoId, Listing] = {}
-        for each in [owner] if owner else (who.holder, *access.groups.get(who.holder, ())):
+        for each in [owner] if owner else (who.holder, *access.groups_of(who.holder)):
             if right_to_record(self._access.snapshot, who, RepoId(f"{each}/")) >= Right.ADMIN:
                 ids = sorted({*found, *catalog.index.having(Kind.TRASH_OWNER, each, after, limit)})[:limit]
                 found = {key: listing for key in ids if (listing := found.get(key) or catalog.get(key))}

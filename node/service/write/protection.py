@@ -67,7 +67,7 @@ class Protector:
         if self._open:
             return None
         access = self._access.snapshot
-        return access.repository(name.key).protect, right_of(access, who, name.key), access.groups.get(who.holder), who.refs
+        return access.repository(name.key).protect, right_of(access, who, name.key), access.groups_of(who.holder), who.refs
 
     async def judge(
         self,

@@ -39,7 +39,7 @@ class AccessNode(Server):
         parts = urlsplit(asked.path)
         wish = json.loads(asked.body) if asked.body else {}
         secret = asked.headers.get("Authorization", "").removeprefix("Bearer ")
-        if secret and not secret.startswith("gqo_") and sha256_of(secret) not in self.snapshot.tokens:
+        if secret and not secret.startswith("gqo_") and not self.snapshot.token(sha256_of(secret)):
             return 401, {"detail": "This token is unknown or was revoked."}, {}
         try:
             match asked.method, parts.path:
@@ -61,7 +61,7 @@ class AccessNode(Server):
         return 404, {"detail": "No such path."}, {}
 
     def _who(self, secret: str) -> dict[str, Any]:
-        held = self.snapshot.tokens.get(sha256_of(secret))
+        held = self.snapshot.token(sha256_of(secret))
         name = f"{held.holder}/{held.name}" if held else "operator/node-1" if secret else "anonymous"
         return {"access": "tokens", "name": name, "account": held.holder if held else "", "cluster_admin": bool(secret)}
 

@@ -148,15 +148,6 @@ def test_two_records_that_share_a_secret_can_still_be_disabled() -> None:
     assert edited(world, {"ada": {"tokens": {"all": None}}})
 
 
-def test_the_number_of_records_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(edit, "RECORDS_MAX", len(RECORDS))
-    assert edited(WORLD, {"acme/web": {"public": True}})
-    with pytest.raises(RecordRefused, match="at most 5 records"):
-        edited(WORLD, {"acme/api": {"public": True}})
-    monkeypatch.setattr(edit, "RECORDS_MAX", 1)
-    assert edited(WORLD, {"bob": {"disabled": True}})
-
-
 def test_removal_is_the_only_edit_allowed_on_an_unreadable_record() -> None:
     world = WORLD.updated({tag_of("acme/web"): b"{", tag_of("bob"): b"{"})
     for name in ("acme/web", "bob"):

@@ -2,8 +2,8 @@
 
 from itertools import product
 
-from node.access.reach import Reach, grants_in
-from node.access.records import Group, RepositoryRecord, User
+from node.access.reach import Reach
+from node.access.records import Group, RepositoryRecord, User, encode, tag_of
 from node.access.rules import Right, Who, right_to_record
 from node.access.snapshot import Snapshot
 
@@ -22,11 +22,11 @@ RECORDS = {
 
 
 def test_reach_covers_exactly_the_readable_names_in_order():
-    access = Snapshot(RECORDS, groups={"ada": ["team"]})
+    access = Snapshot().updated({tag_of(name): encode(record) for name, record in RECORDS.items()})
     prefixes = ["", *(f"{owner}/" for owner in OWNERS)]
     for holder, prefix, after in product(("", "ada", "bob", "bob/c"), prefixes, ["", *NAMES]):
         later = [name for name in NAMES if name > after and name.startswith(prefix)]
-        parts = Reach.of(access, grants_in(RECORDS), holder).parts(prefix, after)
+        parts = Reach.of(access, holder).parts(prefix, after)
         covered = [
             name for text, whole in parts for name in ([each for each in later if each.startswith(text)] if whole else [text])
         ]

@@ -25,25 +25,29 @@ def blobs(world: World) -> dict[RefName, bytes | None]:
     return {tag_of(name): json.dumps(record).encode() for name, record in world.items()}
 
 
+def content(snapshot: Snapshot) -> object:
+    return dict(snapshot.records), snapshot.index.terms("", "~", 10_000)
+
+
 @given(worlds, worlds)
 def test_an_updated_snapshot_equals_one_built_from_scratch(before: World, after: World) -> None:
     gone = {tag_of(name): None for name in before.keys() - after.keys()}
-    assert access(before).updated(blobs(after) | gone) == access(after)
+    assert content(access(before).updated(blobs(after) | gone)) == content(access(after))
 
 
 def test_a_token_secret_can_be_moved_to_another_record() -> None:
     first, second = access({"bob": user("ada"), "ada": user("bob")}), access({"ada": user("ada"), "bob": user("bob")})
-    assert first.updated(blobs({"ada": user("ada"), "bob": user("bob")})) == second
+    assert content(first.updated(blobs({"ada": user("ada"), "bob": user("bob")}))) == content(second)
 
 
 def test_a_snapshot_never_changes() -> None:
     before = access(WORLD)
     before.updated({tag_of("bob"): None, tag_of("acme/web"): b"broken"})
-    assert before == access(WORLD)
+    assert content(before) == content(access(WORLD))
 
 
 def test_the_ssh_keys_tag_is_not_treated_as_a_record() -> None:
-    assert Snapshot().updated({KEYS_TAG: b"any"}) == Snapshot()
+    assert content(Snapshot().updated({KEYS_TAG: b"any"})) == content(Snapshot())
 
 
 @pytest.mark.parametrize("tag", ["refs/tags/owner/eve", "refs/tags/repo/acme/api", "refs/tags/hook/ci"])
@@ -53,7 +57,7 @@ def test_an_unreadable_record_makes_access_unknown_rather_than_denied(tag: str) 
     for secret in ("wrong", "bob-read"):
         assert decide(world, shows(secret), NOW, Right.ADMIN, OwnerId("acme")).answer is Ruling.UNKNOWN
     assert decide(world, shows("bob-write"), NOW, Right.WRITE, RepoId("acme/web")).answer is Ruling.ALLOWED
-    assert access(WORLD) == world.updated({RefName(tag): None} | blobs({"eve": user("eve")}))
+    assert content(access(WORLD)) == content(world.updated({RefName(tag): None} | blobs({"eve": user("eve")})))
 
 
 def test_access_that_depends_on_an_unreadable_record_is_not_granted() -> None:

@@ -228,8 +228,8 @@ async def test_a_release_and_its_tag_are_one_change_and_a_refusal_changes_nothin
         await api("POST", "/api/v3/orgs/acme/repos", {"name": "hooked", "auto_init": True}, 422)
         await here.edit({"acme": {"quota_bytes": 1}})
         await api("POST", "/api/v3/orgs/acme/repos", {"name": "full", "auto_init": True}, 413)
-        with patch("node.access.edit.RECORDS_MAX", 0):
-            await api("POST", "/api/v3/orgs/acme/repos", {"name": "described", "description": "One record too many"}, 422)
+        with patch("node.access.edit.RECORD_BYTES_MAX", 0):
+            await api("POST", "/api/v3/orgs/acme/repos", {"name": "described", "description": "One byte too many"}, 422)
         for name in "hooked", "full", "described":
             await api("GET", f"/api/v3/repos/acme/{name}", status=404)
 

@@ -78,7 +78,7 @@ class World:
 
     def roles(self, name: str) -> dict[str, str]:
         snapshot = self.here.service.access.snapshot
-        return {group: snapshot.members(group)[name] for group in snapshot.groups.get(name, ())}
+        return {group: snapshot.members(group)[name] for group in snapshot.groups_of(name)}
 
     async def refusal(self, status: int = 422, **claims: Any) -> str:
         """Expects a sign-in to fail, and returns the text of the page."""

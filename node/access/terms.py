@@ -1,0 +1,143 @@
+"""Decodes the tags that store access rights, and derives the index terms by which they are found.
+
+A tag's terms depend on that tag and its blob alone. They share one sorted index with the terms of the list of repositories
+(``catalog/index.py``), whose kinds are lower-case letters. A term reads ``KIND:text name``, followed by the tag if that is not
+the record ``name`` itself. ``Snapshot.find`` searches by kind and text, and returns the matches in the order of their names.
+
+Any change to the terms of a released version needs a new ``FORMAT`` in ``storage/list_index.py``.
+"""
+
+import re
+from collections.abc import Iterator
+from enum import StrEnum, unique
+from hashlib import sha256
+
+from node.access.hooks import Hook
+from node.access.records import (
+    Group,
+    Record,
+    RecordRefused,
+    RepositoryRecord,
+    User,
+    decode,
+    fingerprints_of,
+    mentioned,
+    name_of,
+    subjects_of,
+    tag_of,
+    tokens_of,
+)
+from node.protocol.model.ids import RefName
+from node.protocol.model.names import NameRefused
+
+Value = Record
+"""The decoded content of a tag."""
+
+_TAGS = "refs/tags/"
+_PLAIN = re.compile(r"[$-~]{0,200}")
+
+
+@unique
+class Term(StrEnum):
+    """The kinds of terms. Each begins with a capital letter. The text is empty unless it is described here."""
+
+    RECORD = "R"
+    """Every readable record."""
+    KIND = "K"
+    """Records other than repository settings. The text is ``user``, ``group``, ``removed`` or ``hook``."""
+    ADMIN = "A"
+    """The cluster admins."""
+    PUBLIC = "P"
+    """Public repositories."""
+    TOKEN = "T"
+    """The holder of a token. The text is the SHA-256 of the secret, so a public key or a name never serves as a password."""
+    KEY = "S"
+    """The holder of an SSH key. The text is the fingerprint."""
+    SUBJECT = "L"
+    """The records with a login or a CI job. The text is ``subject_text``."""
+    MEMBER = "M"
+    """The groups of a member. The text is the account."""
+    GRANTEE = "G"
+    """The records that name an account or a group in a grant or a protection rule. The text is that account or group."""
+    HOOK_PATTERN = "HP"
+    """Webhooks. The text is one of the hook's patterns: ``acme/web``, ``acme/*`` or ``*``."""
+    HOOK_MAKER = "HM"
+    """Webhooks. The text is the creator."""
+    UNREADABLE = "U"
+    """The tags that cannot be decoded. Their name is the tag."""
+
+
+def value_of(tag: RefName, blob: bytes) -> tuple[str, Value]:
+    """Returns the name of the record that a tag belongs to, and its content. Raises ``NameRefused`` or ``RecordRefused``."""
+    name = name_of(tag)
+    return name, decode(name, blob)
+
+
+def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
+    """Yields the (kind, text, name) of each term. The text is arbitrary. The name must not contain a space."""
+    yield Term.RECORD, "", name
+    if not isinstance(value, RepositoryRecord):
+        yield Term.KIND, str(value.__struct_config__.tag), name
+    yield from ((Term.TOKEN, token.sha256, name) for token in tokens_of(value).values())
+    yield from ((Term.KEY, fingerprint, name) for fingerprint in fingerprints_of(value))
+    yield from ((Term.SUBJECT, subject_text(*pair), name) for pair in subjects_of(value))
+    match value:
+        case User(admin=True):
+            yield Term.ADMIN, "", name
+        case Group():
+            yield from ((Term.MEMBER, member, name) for member in value.members)
+        case RepositoryRecord():
+            yield from ((Term.GRANTEE, grantee, name) for grantee in mentioned(value) | value.grants.keys())
+            if value.public:
+                yield Term.PUBLIC, "", name
+        case Hook():
+            yield from ((Term.HOOK_PATTERN, pattern, name) for pattern in value.repos)
+            yield Term.HOOK_MAKER, value.by, name
+
+
+def subject_text(issuer: str, subject: str) -> str:
+    return f"{issuer} {subject}"
+
+
+class Stored:
+    """One tag with its decoded blob. If the blob is unreadable, ``value`` is ``None`` and ``problem`` says why."""
+
+    __slots__ = ("_terms", "blob", "name", "problem", "tag", "value")
+
+    def __init__(self, tag: RefName, blob: bytes) -> None:
+        self.tag, self.blob, self.problem = tag, blob, ""
+        self.name: str = tag
+        self.value: Value | None = None
+        self._terms: frozenset[str] | None = None
+        try:
+            self.name, self.value = value_of(tag, blob)
+        except (NameRefused, RecordRefused) as error:
+            self.problem = str(error)
+
+    @property
+    def terms(self) -> frozenset[str]:
+        """The tag's terms, as the index stores them."""
+        if self._terms is None:
+            tag = self.tag
+            found = [(Term.UNREADABLE, "", str(tag))] if self.value is None else terms_of(self.name, self.value)
+            own, short = self.name if tag_of(self.name) == tag else None, tag.removeprefix(_TAGS)
+            short = short if short != tag else f"/{tag}"
+            self._terms = frozenset(
+                prefix_of(kind, text) + (name if name == own else f"{name} {short}") for kind, text, name in found
+            )
+        return self._terms
+
+
+def prefix_of(kind: Term, text: str) -> str:
+    """Returns the start of all terms with this kind and text. A text that is long or has unusual characters is hashed."""
+    if not _PLAIN.fullmatch(text):
+        text = "#" + sha256(text.encode(errors="surrogatepass")).hexdigest()
+    return f"{kind}:{text} "
+
+
+def target_of(term: str) -> tuple[str, RefName]:
+    """Returns the name and the tag that a term leads to."""
+    name, _, short = term.partition(" ")[2].partition(" ")
+    if not short:
+        return name, tag_of(name)
+    return name, RefName(short[1:] if short.startswith("/") else _TAGS + short)
