@@ -3,12 +3,12 @@
 import asyncio
 from collections.abc import Mapping, Sequence
 from itertools import islice
-from math import inf
 from typing import Annotated, Any, Literal
 
 import msgspec
 from fastapi import Query, Request, Response
 
+from api.access_log import visible_changes
 from api.authorization import by, is_admin, visitor
 from api.problems import problem
 from api.rest.answers import answer, link_next
@@ -30,9 +30,8 @@ from api.rest.schemas.access import (
 from api.rest.schemas.common import at
 from api.rest.schemas.outcomes import Unsettled
 from api.rest.tagged import TaggedRoute
-from node.access.log import RecordChange, concerns, makers_of
+from node.access.log import RecordChange, concerns
 from node.access.records import ACCESS_REPOSITORY, Record, as_json, check_name, encode, for_logs
-from node.access.records import Name as RecordName
 from node.access.ref_patterns import LIMIT_PATTERNS_MAX
 from node.access.rules import CLUSTER, Right, Who, right_of, right_to_record, roles_of
 from node.access.snapshot import Snapshot
@@ -40,7 +39,7 @@ from node.access.tokens import MINUTES_MAX
 from node.config import Config
 from node.facade import Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.model.names import RepositoryName, check_owner
+from node.protocol.model.names import check_owner
 from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
 
@@ -164,35 +163,13 @@ class AccessRoutes:
         """List who changed which record, and when. Only records that the caller may edit are shown. A page may be empty."""
         about = None if account is None else check_owner(account)
         page = await self._service.access_log.page(since, limit, fresh.consistency, fresh.at_least)
-        access = self._service.access
-        all_ = is_admin(access, request)
-        changes = [each for each in page.changes if about is None or concerns(each, about)]
-        if not all_:
-            changes = [
-                each for each in changes if right_to_record(access.snapshot, request.state.who, each.name) >= Right.ADMIN
-            ]
-            changes = [each for each in changes if makers_of(each) <= {request.state.who.holder}]  # users may reuse hook names
-            created = {name: await self._created_ms(name) for name in {each.name for each in changes}}
-            changes = [each for each in changes if each.at_ms >= created[each.name]]
+        wanted = [each for each in page.changes if about is None or concerns(each, about)]
+        changes = await visible_changes(self._service, request.state.who, wanted)
+        all_ = is_admin(self._service.access, request)
         shown = AccessLog(changes=[_change(each, hashes=all_) for each in changes], next=page.next)
         query = {"account": about} if about else {}
         headers = None if page.next is None else link_next(request, since=page.next, limit=limit, **query)
         return answer(shown, headers=headers)
-
-    async def _created_ms(self, name: RecordName) -> float:
-        """Returns when the current repository got this name. Before that time, the name may have belonged to another owner."""
-        if "/" not in name:
-            return 0
-        lists = self._service.access.snapshot.lists
-        if listing := lists.get(lists.id_of(name)):
-            if not lists.holder(name):
-                return inf
-            if listing.last:
-                return listing.last.at_ms
-        elif lists.complete:
-            return inf
-        first = await self._service.inspector.history(lists.resolve(RepositoryName.parse(name)), 0, 1)
-        return first[0].change.requests[0].at_ms if first else inf
 
     async def of_repository(self, request: Request, name: Name) -> Response:
         """List who has access to a repository, and where each permission comes from."""

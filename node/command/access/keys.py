@@ -12,10 +12,11 @@ import typer
 from node.access.protect import full_pattern
 from node.access.ssh_keys import fingerprint_of_line, public_key
 from node.command.access.records import Record, change, record
-from node.command.access.tokens import Holder, Refs, scope_of, whose
+from node.command.access.tokens import Holder, Refs, whose
 from node.command.client import get, refuse
 from node.command.options import Confirm, From, NodeUrl
 from node.command.output import CommandError, Exit, Output, table
+from node.common.text.access_records import scope_of
 from node.common.text.files import decode, read_limited
 from node.protocol.model.names import NameRefused, check_token_name
 

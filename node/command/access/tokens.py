@@ -20,6 +20,7 @@ from node.command.local.home import Home
 from node.command.options import At, Confirm, From, NodeUrl, Question, always_ask, url_of
 from node.command.output import CommandError, Exit, Output, table
 from node.command.writes import settled, write
+from node.common.text.access_records import expiry_of, scope_of
 
 FIRST = "first"
 """The name of the token that is created together with an account."""
@@ -149,16 +150,6 @@ def issue(
 
 def end_of(token: Record) -> str:
     return f"expires {expiry_of(token)}" if expiry_of(token) else "does not expire"
-
-
-def expiry_of(token: Record) -> str:
-    """Returns the expiry time or day, or an empty string if the token never expires."""
-    return token.get("expires_at") or token.get("ends") or ""
-
-
-def scope_of(token: Record) -> str:
-    """Formats the scope of a token or a key, such as ``write refs/heads/bot/*``."""
-    return " ".join((token.get("may", "write"), *token.get("refs", ())))
 
 
 def show_list(url: NodeUrl, holder: TokenHolder, output: Output) -> None:

@@ -22,7 +22,6 @@ from node.access.log import RecordChange, blobs_of, changes_of, concerns, holder
 from node.access.records import ACCESS_REPOSITORY, for_logs
 from node.catalog.nodes import NodeList
 from node.catalog.repositories import Event
-from node.command.access.log import words
 from node.command.access.records import owner_name, repository_key
 from node.command.audit.cluster import elsewhere, ids_with_name, list_blobs, settings_changed
 from node.command.audit.proof import Checked, Proofs, gaps
@@ -34,6 +33,7 @@ from node.command.local.home import ClusterNode, Home
 from node.command.output import CommandError, Exit, Output
 from node.command.recovery.journals import copied
 from node.common.platform.encryption import encrypted
+from node.common.text.access_records import words
 from node.config import Config
 from node.maintenance.housekeeping.gc_roots import STORED_PREFIX
 from node.ports.errors import StorageError
