@@ -70,7 +70,7 @@ async def organization(req: ApiRequest) -> Response:
 async def organizations(req: ApiRequest) -> Response:
     """Lists the groups that the caller is a member of, except teams."""
     access = req.snapshot
-    groups = [each for each in access.groups.get(req.who.holder, ()) if not getattr(access.records[each], "team", None)]
+    groups = [each for each in access.groups_of(req.who.holder) if not getattr(access.records[each], "team", None)]
     return req.answer([organization_of(req, each) for each in req.page_of(groups)])
 
 

@@ -106,7 +106,7 @@ class SshConnection:
                     break
             else:
                 raise _Ended("this node cannot confirm access rights with its peers: try again, or use another node")
-        if fingerprint not in access.snapshot.keys and access.snapshot.unreadable:
+        if not access.snapshot.key_holders(fingerprint) and access.snapshot.unreadable:
             return Known(False, "This node cannot read every access record. If your key is refused, ask another node.")
         return Known(fingerprint in access.snapshot.keys)
 

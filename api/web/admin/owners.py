@@ -31,7 +31,7 @@ async def index(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     """Lists the accounts or groups that the viewer administers. The query parameter ``q`` filters them by name."""
     await req.service.access.try_refresh()
     snapshot, kind, wanted = req.service.access.snapshot, _KINDS[req.parts["kind"]], req.query("q").strip().lower()
-    names = snapshot.records if req.is_admin else [n for n in snapshot.groups.get(req.who.holder, ()) if _manages(req, n)]
+    names = snapshot.records if req.is_admin else [n for n in snapshot.groups_of(req.who.holder) if _manages(req, n)]
     found = await asyncio.to_thread(lambda: sorted(n for n in names if wanted in n and isinstance(snapshot.records[n], kind)))
     values: dict[str, Any] = {"typed": typed, "names": req.paged(found), "wanted": wanted, "snapshot": snapshot}
     return req.page("admin_owners.html", f"{req.parts['kind'].title()}s", status=typed.status, tab="admin", **values)
