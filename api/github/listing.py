@@ -62,7 +62,7 @@ def filter_of(req: ApiRequest) -> Filter:
         is_visible = visibilities <= {"public" if settings.public else "private"}
         if not is_visible or not (wanted or only_own):
             return is_visible
-        owner, groups = name.partition("/")[0], req.snapshot.groups.get(holder, ())
+        owner, groups = name.partition("/")[0], req.snapshot.groups_of(holder)
         affiliated = {"owner": owner == holder or req.service.access.open, "collaborator": holder in settings.grants}
         affiliated["organization_member"] = any(group == owner or group in settings.grants for group in groups)
         return (affiliated["owner"] or not only_own) and (not wanted or any(affiliated[each] for each in wanted))

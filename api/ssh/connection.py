@@ -99,7 +99,7 @@ class SshConnection:
         offer many keys, so only the first unknown key triggers a refresh from a majority. If the refresh fails, the node
         disconnects. It does not reject the key, because the user would then create a new key."""
         access = self._access
-        if not access.known or (fingerprint not in access.snapshot.keys and not self._refreshed):
+        if not access.known or (not access.snapshot.key_holders(fingerprint) and not self._refreshed):
             self._refreshed = True
             for _ in range(TRIES):
                 if await access.try_refresh():
@@ -108,7 +108,7 @@ class SshConnection:
                 raise _Ended("this node cannot confirm access rights with its peers: try again, or use another node")
         if not access.snapshot.key_holders(fingerprint) and access.snapshot.unreadable:
             return Known(False, "This node cannot read every access record. If your key is refused, ask another node.")
-        return Known(fingerprint in access.snapshot.keys)
+        return Known(bool(access.snapshot.key_holders(fingerprint)))
 
     async def _serve(self, by: Credential) -> None:
         loop = asyncio.get_running_loop()

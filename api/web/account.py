@@ -39,7 +39,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         manages=manages,
         current=current,
         tokens=[(name, token) for name, token in tokens if manages or name == current],
-        groups=[(name, snapshot.members(name)[who.holder]) for name in snapshot.groups.get(who.holder, ())[: forms.ROWS_MAX]],
+        groups=[(name, snapshot.members(name)[who.holder]) for name in snapshot.groups_of(who.holder)[: forms.ROWS_MAX]],
         MAY=MAY,
         DAYS=DAYS,
     )

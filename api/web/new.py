@@ -38,7 +38,7 @@ async def create(req: PageRequest) -> Page | Response:
 def owners(req: PageRequest) -> list[str]:
     """Returns the owners under which the viewer may create repositories. Cluster admins may also use any other owner."""
     snapshot, me = req.service.access.snapshot, req.who.holder
-    own = (me, *snapshot.groups.get(me, ())) if snapshot.user(me) else ()
+    own = (me, *snapshot.groups_of(me)) if snapshot.user(me) else ()
     return [name for name in own if req.may(Right.ADMIN, OwnerId(name))]
 
 

@@ -44,7 +44,7 @@ async def add(req: PageRequest) -> Page | Response:
 async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     record, name, snapshot = await _find(req), req.parts["name"], req.service.access.snapshot
     if isinstance(record, User):
-        groups = req.paged([(group, snapshot.members(group)[name]) for group in snapshot.groups.get(name, ())])
+        groups = req.paged([(group, snapshot.members(group)[name]) for group in snapshot.groups_of(name)])
         values: dict[str, Any] = {"user": record, "groups": groups, "MAY": account.MAY, "DAYS": account.DAYS}
     else:
         values = {"group": record, "filled_by": [each.name for each in req.config.issuers if name in each.filled_groups]}
