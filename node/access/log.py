@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from node.access.hooks import Hook
-from node.access.records import Group, Name, Record, RecordRefused, RepositoryRecord, decode, name_of
+from node.access.records import NAME_LISTS, Group, Name, Record, RecordRefused, RepositoryRecord, decode, name_of, protect_of
 from node.catalog.repositories import LIST_PREFIXES
 from node.protocol.model.change import Change, RefUpdate
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid
@@ -74,12 +74,16 @@ def _given(record: Record | None, account: str) -> object:
     match record:
         case Hook(by=by) if by == account:
             return [record]
-        case Group(members=members):
-            return [members.get(account)]
-        case RepositoryRecord(grants=grants, protect=protect):
-            given = [(pattern, account in rule.push, account in rule.force) for pattern, rule in protect.items()]
-            return [grants.get(account), *(each for each in given if any(each[1:]))]
-    return [None]
+        case Group(members=roles) | RepositoryRecord(grants=roles):
+            return [roles.get(account), *_listed(record, account)]
+    return [None, *_listed(record, account)]
+
+
+def _listed(record: Record | None, account: str) -> list[tuple[str, str]]:
+    """Returns each pattern and field of the record's protection rules that lists the account."""
+    return [
+        (pattern, how) for pattern, rule in protect_of(record).items() for how in NAME_LISTS if account in getattr(rule, how)
+    ]
 
 
 def _read(name: Name, oid: Oid, blobs: Mapping[Oid, bytes]) -> tuple[Record | None, str]:

@@ -54,7 +54,13 @@ KEYS_TAG = RefName("refs/tags/keys")
 
 
 RULES_MAX = 100
-"""The maximum number of protected patterns per repository. Every node loads all of them when it reads the record."""
+"""The maximum number of protected patterns per repository or owner. Every node loads all of them when it reads the record."""
+
+CONTEXTS_MAX, CONTEXT_LENGTH_MAX = 100, 255
+"""The limits on the statuses that one rule requires."""
+
+NAME_LISTS = ("push", "force", "bypass")
+"""The fields of a protection rule that list roles, accounts and groups."""
 
 LOST_FILES_MAX = 500
 
@@ -93,9 +99,24 @@ class Protection(_Strict, frozen=True):
     push: tuple[str, ...] = ("write",)
     force: tuple[str, ...] = ("admin",)
     """Who may rewind or delete the refs, or move a tag. These users must also be allowed by ``push``."""
+    statuses: tuple[str, ...] | None = None
+    """The contexts that must be ``success`` on a commit before a ref may point to it. An empty list requires nothing."""
+    strict: bool = False
+    """Whether the new commit must contain the old one, even if ``force`` would allow a rewind."""
+    bypass: tuple[str, ...] = ()
+    """Who is exempt from ``statuses`` and ``strict``."""
 
     def __post_init__(self) -> None:
-        _check_owners(name for name in (*self.push, *self.force) if name not in ROLES)
+        _check_owners(self.names.difference(ROLES))
+        if len(self.statuses or ()) > CONTEXTS_MAX:
+            raise ValueError(f"a rule can require at most {CONTEXTS_MAX} statuses: let one CI job report for several")
+        if not all(0 < len(context) <= CONTEXT_LENGTH_MAX and context.isprintable() for context in self.statuses or ()):
+            raise ValueError(f"the context of a status must have 1 to {CONTEXT_LENGTH_MAX} printable characters")
+
+    @property
+    def names(self) -> set[str]:
+        """The roles, accounts and groups that the rule lists."""
+        return {*self.push, *self.force, *self.bypass}
 
 
 class User(_Strict, frozen=True, tag_field="kind", tag="user"):
@@ -109,8 +130,11 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
     links: Mapping[str, str] = {}
     """Company logins, as a map from issuer to subject (``sub``). Names and e-mail addresses are avoided, as they get reused."""
     quota_bytes: Quota | None = None
+    protect: Mapping[str, Protection] = {}
+    """The rules for all of the account's repositories."""
 
     def __post_init__(self) -> None:
+        _check_rules(self.protect, "an account")
         _check_labels(self.tokens, self.keys, self.links)
         for subject in self.links.values():
             _check_subject(subject)
@@ -133,11 +157,14 @@ class Group(_Strict, frozen=True, tag_field="kind", tag="group"):
     members: Mapping[str, Role] = {}
     quota_bytes: Quota | None = None
     team: Team | None = None
+    protect: Mapping[str, Protection] = {}
+    """The rules for all of the group's repositories."""
     writers_create: bool = False
     """Whether members with the role ``write`` may create repositories under the group's name."""
 
     def __post_init__(self) -> None:
         _check_owners(self.members)
+        _check_rules(self.protect, "a group")
 
 
 class Removed(_Strict, frozen=True, tag_field="kind", tag="removed"):
@@ -176,12 +203,7 @@ class RepositoryRecord(_Strict, frozen=True):
         if self.public and self.internal:
             raise ValueError("a repository cannot be both public and internal: set only one")
         _check_owners(self.grants)
-        if len(self.protect) > RULES_MAX:
-            raise ValueError(
-                f"a repository can protect at most {RULES_MAX} patterns: use prefixes, such as refs/heads/release/*"
-            )
-        for pattern in self.protect:
-            _check_pattern(pattern)
+        _check_rules(self.protect, "a repository")
         _check_labels(self.tokens, self.keys, self.jobs)
         if any(token.may == "all" for token in self.tokens.values()):
             raise ValueError("a repository's token must have scope read or write: use an account's token to change settings")
@@ -229,18 +251,15 @@ def check_level(record: Record | None, level: int) -> None:
     for feature, what, used in _features_of(record):
         if used and (refusal := feature.refusal(what, level)):
             raise RecordRefused(refusal)
-    match record:
-        case RepositoryRecord(protect=protect):
-            for pattern in protect.keys() - {"HEAD"}:
-                check_ref_level(pattern, level)
-        case Hook(repos=repos):
-            for pattern in repos:
-                check_name_level(pattern, level)
+    for pattern in protect_of(record).keys() - {"HEAD"}:
+        check_ref_level(pattern, level)
+    if isinstance(record, Hook):
+        for pattern in record.repos:
+            check_name_level(pattern, level)
 
 
 def _ref_patterns_of(record: Record | None) -> Iterator[str]:
-    if isinstance(record, RepositoryRecord):
-        yield from record.protect
+    yield from protect_of(record)
     for token in tokens_of(record).values():
         yield from token.refs
     for key in keys_of(record).values():
@@ -254,6 +273,9 @@ def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]
     yield Feature.JOB_TOKENS, "a lifetime in minutes", any(token.expires_at for token in tokens)
     yield Feature.JOB_TOKENS, "a limit to refs", any(token.refs for token in tokens) or any(key.refs for key in keys)
     yield Feature.GITHUB_SETTINGS, "a key title that is not a valid, unused key name", any(key.title for key in keys)
+    yield Feature.OWNER_RULES, "a rule for all repositories of an owner", isinstance(record, User | Group) and record.protect
+    for rule in protect_of(record).values():
+        yield Feature.REQUIRED_STATUSES, "requiring statuses", rule.statuses is not None or rule.strict or rule.bypass
     yield Feature.GITHUB_SETTINGS, "a team", isinstance(record, Group) and record.team
     yield Feature.WRITERS_CREATE, "letting writers create repositories", isinstance(record, Group) and record.writers_create
     if isinstance(record, RepositoryRecord):
@@ -315,6 +337,10 @@ def keys_of(record: Record | None) -> Mapping[str, Key]:
     return record.keys if isinstance(record, User | RepositoryRecord) else {}
 
 
+def protect_of(record: Record | None) -> Mapping[str, Protection]:
+    return record.protect if isinstance(record, User | Group | RepositoryRecord) else {}
+
+
 def quota_of(record: Record | None) -> int | None:
     return record.quota_bytes if isinstance(record, User | Group | RepositoryRecord) else None
 
@@ -337,16 +363,27 @@ def mentioned(record: Record | None) -> set[str]:
     """Returns the accounts and groups to which this record grants a right."""
     match record:
         case Group(members=members):
-            return set(members)
-        case RepositoryRecord(grants=grants, protect=protect):
-            listed = {name for rule in protect.values() for name in (*rule.push, *rule.force)}
-            return (listed | grants.keys()) - set(ROLES)
-    return set()
+            return named_by_rules(record).union(members)
+        case RepositoryRecord(grants=grants):
+            return named_by_rules(record).union(grants).difference(ROLES)
+    return named_by_rules(record)
+
+
+def named_by_rules(record: Record | None) -> set[str]:
+    """Returns the accounts and groups that the record's protection rules list."""
+    return {name for rule in protect_of(record).values() for name in rule.names}.difference(ROLES)
 
 
 def _check_owners(names: Iterable[str]) -> None:
     for name in names:
         check_owner(name)
+
+
+def _check_rules(rules: Mapping[str, Protection], holder: str) -> None:
+    if len(rules) > RULES_MAX:
+        raise ValueError(f"{holder} can protect at most {RULES_MAX} patterns: use prefixes, such as refs/heads/release/*")
+    for pattern in rules:
+        _check_pattern(pattern)
 
 
 def _check_pattern(pattern: str) -> None:

@@ -37,6 +37,8 @@ class Feature(Enum):
     RELEASE_TREES = 4, "releases that cost only what changes"
     PUSH_QUERIES = 4, "recognizing more repeated pushes"
     SHARED_TIME = 4, "taking the time from a peer"
+    OWNER_RULES = 4, "protection rules for all repositories of an owner"
+    REQUIRED_STATUSES = 4, "protection rules that require statuses"
     INTERNAL_REPOSITORIES = 4, "internal repositories"
     WRITERS_CREATE = 4, "letting a group's writers create repositories"
 
