@@ -37,7 +37,7 @@ _UNSUPPORTED = ("license_template", "gitignore_template", "homepage", "team_id",
 
 class _NewRepository(Struct):
     name: str
-    description: Annotated[str, Meta(max_length=160)] | None = None
+    description: Annotated[str, Meta(max_length=350)] | None = None
     private: bool | None = None
     visibility: str | None = None
     auto_init: bool | None = False

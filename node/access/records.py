@@ -6,11 +6,13 @@ A record is a tag that points to a JSON blob. It is named after what it describe
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, TypeVar
 from zlib import crc32
 
 import msgspec
 
+from node.access.entries import Entries, Field, Part, inline
+from node.access.entries import Role as Role
 from node.access.hooks import PREFIX, Hook, HookName, hook_name
 from node.access.ref_patterns import check_pattern, is_plain
 from node.access.ssh_keys import Key
@@ -28,7 +30,6 @@ from node.protocol.model.names import (
     check_token_name,
 )
 
-Role = Literal["read", "write", "admin"]
 ROLES = ("read", "write", "admin")
 
 Quota = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
@@ -63,6 +64,12 @@ NAME_LISTS = ("push", "force", "bypass")
 """The fields of a protection rule that list roles, accounts and groups."""
 
 LOST_FILES_MAX = 500
+
+RECORD_BYTES_MAX = 48 * 1024
+"""With this limit, a record always fits into a prepare message. Entries in parts do not count (``parts.py``)."""
+INLINE_TOKENS_MAX = 100
+ABOUT_MAX, SHORT_ABOUT_MAX = 350, 160
+"""The maximum length of a description, and the maximum without ``Feature.LONG_DESCRIPTIONS``."""
 
 SUBJECT_MAX = 1024
 """The maximum length of a subject, in characters. GitHub's subjects contain the repository, branch and environment names."""
@@ -132,10 +139,11 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
     quota_bytes: Quota | None = None
     protect: Mapping[str, Protection] = {}
     """The rules for all of the account's repositories."""
+    parts: Mapping[Literal["tokens"], Part] = {}
 
     def __post_init__(self) -> None:
         _check_rules(self.protect, "an account")
-        _check_labels(self.tokens, self.keys, self.links)
+        _check_labels(inline(self.tokens), self.keys, self.links)
         for subject in self.links.values():
             _check_subject(subject)
 
@@ -161,9 +169,10 @@ class Group(_Strict, frozen=True, tag_field="kind", tag="group"):
     """The rules for all of the group's repositories."""
     writers_create: bool = False
     """Whether members with the role ``write`` may create repositories under the group's name."""
+    parts: Mapping[Literal["members"], Part] = {}
 
     def __post_init__(self) -> None:
-        _check_owners(self.members)
+        _check_owners(inline(self.members))
         _check_rules(self.protect, "a group")
 
 
@@ -196,16 +205,17 @@ class RepositoryRecord(_Strict, frozen=True):
         msgspec.Meta(max_length=LOST_FILES_MAX),
     ] = ()
     """The missing large files that an admin has marked as lost (``service/lfs/missing.py``)."""
+    parts: Mapping[Literal["grants", "tokens"], Part] = {}
 
     def __post_init__(self) -> None:
-        if len(self.about) > 160:
-            raise ValueError("the description can have at most 160 characters")
+        if len(self.about) > ABOUT_MAX:
+            raise ValueError(f"the description can have at most {ABOUT_MAX} characters: move the rest to the README")
         if self.public and self.internal:
             raise ValueError("a repository cannot be both public and internal: set only one")
-        _check_owners(self.grants)
+        _check_owners(inline(self.grants))
         _check_rules(self.protect, "a repository")
-        _check_labels(self.tokens, self.keys, self.jobs)
-        if any(token.may == "all" for token in self.tokens.values()):
+        _check_labels(inline(self.tokens), self.keys, self.jobs)
+        if any(token.may == "all" for token in inline(self.tokens).values()):
             raise ValueError("a repository's token must have scope read or write: use an account's token to change settings")
 
     @property
@@ -214,6 +224,7 @@ class RepositoryRecord(_Strict, frozen=True):
 
 
 Record = User | Group | Removed | RepositoryRecord | Hook
+Some = TypeVar("Some", bound=Record)
 
 Name = OwnerId | RepoId | HookName
 """The name of a record. Only a repository's name contains a slash."""
@@ -260,7 +271,7 @@ def check_level(record: Record | None, level: int) -> None:
 
 def _ref_patterns_of(record: Record | None) -> Iterator[str]:
     yield from protect_of(record)
-    for token in tokens_of(record).values():
+    for token in inline(tokens_of(record)).values():
         yield from token.refs
     for key in keys_of(record).values():
         yield from key.refs
@@ -268,7 +279,9 @@ def _ref_patterns_of(record: Record | None) -> Iterator[str]:
 
 def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]:
     """Yields each feature that a record may use, its name in a refusal, and whether this record uses it."""
-    tokens, keys = tokens_of(record).values(), keys_of(record).values()
+    tokens, keys = inline(tokens_of(record)).values(), keys_of(record).values()
+    yield Feature.PARTS, f"having more than {INLINE_TOKENS_MAX} tokens", len(tokens) > INLINE_TOKENS_MAX
+    yield Feature.PARTS, f"having more than {RECORD_BYTES_MAX} bytes of settings", record and size_of(record) > RECORD_BYTES_MAX
     yield Feature.QUOTAS, "a quota", quota_of(record) is not None
     yield Feature.JOB_TOKENS, "a lifetime in minutes", any(token.expires_at for token in tokens)
     yield Feature.JOB_TOKENS, "a limit to refs", any(token.refs for token in tokens) or any(key.refs for key in keys)
@@ -280,6 +293,7 @@ def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]
     yield Feature.WRITERS_CREATE, "letting writers create repositories", isinstance(record, Group) and record.writers_create
     if isinstance(record, RepositoryRecord):
         yield Feature.INTERNAL_REPOSITORIES, "an internal repository", record.internal
+        yield Feature.LONG_DESCRIPTIONS, f"a description over {SHORT_ABOUT_MAX} characters", len(record.about) > SHORT_ABOUT_MAX
         yield Feature.GITHUB_SETTINGS, "a topic", record.topics
         yield Feature.LFS_SETTINGS, "putting large files into archives", record.archive_lfs
         yield Feature.LFS_SETTINGS, "accepting the loss of large files", record.lost_files
@@ -308,7 +322,25 @@ def decode(name: str, blob: bytes) -> Record:
 
 
 def encode(record: Record) -> bytes:
-    return msgspec.json.encode(record)
+    return msgspec.json.encode(stored(record))
+
+
+def stored(record: Some) -> Some:
+    """Returns a record as its tag stores it: in place of the entries of a part, it names the part (``parts.py``)."""
+    views = {field: each.part for field, each in collections_of(record).items() if isinstance(each, Entries)}
+    if not views:
+        return record
+    named = {field: part for field, part in views.items() if part.count}
+    return with_fields(record, {**{field: {} for field in views}, "parts": named})
+
+
+def size_of(record: Record) -> int:
+    """Returns a record's size in bytes. An account's size includes the flag that disables it, so disabling never fails."""
+    return len(encode(msgspec.structs.replace(record, disabled=True) if isinstance(record, User) else record))
+
+
+def with_fields(record: Some, fields: Mapping[Any, object]) -> Some:
+    return msgspec.structs.replace(record, **fields) if fields else record
 
 
 def for_logs(record: Record, *, hashes: bool = False) -> dict[str, Any]:
@@ -319,14 +351,37 @@ def for_logs(record: Record, *, hashes: bool = False) -> dict[str, Any]:
 
 
 def as_json(record: Record, *, hashes: bool) -> dict[str, Any]:
-    """Returns the record as JSON. ``hashes`` adds token hashes and encrypted secrets, for a cluster admin's backup."""
-    shown: dict[str, Any] = msgspec.to_builtins(record)
+    """Returns the record as JSON. ``hashes`` adds token hashes and encrypted secrets, for a cluster admin's backup.
+    This reads every entry of the record's parts."""
+    views = {field: dict(each.after("")) for field, each in collections_of(record).items() if isinstance(each, Entries)}
+    shown: dict[str, Any] = msgspec.to_builtins(with_fields(record, views))
+    shown.pop("parts", None)
     if not hashes:
-        for token in tokens_of(record):
-            del shown["tokens"][token]["sha256"]
+        for token in shown.get("tokens", {}).values():
+            del token["sha256"]
         if isinstance(record, Hook) and record.secret:  # the checksum lets the log show that the secret changed
             shown["secret"] = f"(hidden, {crc32(record.secret.encode()):08x})"
     return shown
+
+
+def collections_of(record: Record | None) -> dict[Field, Mapping[str, Any]]:
+    """Returns the fields of a record that can move to parts."""
+    match record:
+        case User():
+            return {"tokens": record.tokens}
+        case Group():
+            return {"members": record.members}
+        case RepositoryRecord():
+            return {"grants": record.grants, "tokens": record.tokens}
+    return {}
+
+
+def parts_of(record: Record | None) -> dict[Field, Part]:
+    """Returns the parts that a record names, whether the record was just decoded or comes from a snapshot."""
+    if not isinstance(record, User | Group | RepositoryRecord):
+        return {}
+    views = {field: each.part for field, each in collections_of(record).items() if isinstance(each, Entries)}
+    return dict[Field, Part](record.parts.items()) | views
 
 
 def tokens_of(record: Record | None) -> Mapping[str, Token]:

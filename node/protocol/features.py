@@ -39,6 +39,8 @@ class Feature(Enum):
     SHARED_TIME = 4, "taking the time from a peer"
     OWNER_RULES = 4, "protection rules for all repositories of an owner"
     REQUIRED_STATUSES = 4, "protection rules that require statuses"
+    PARTS = 4, "more than 100 tokens, or 48 KiB of members or grants"
+    LONG_DESCRIPTIONS = 4, "descriptions over 160 characters"
     INTERNAL_REPOSITORIES = 4, "internal repositories"
     WRITERS_CREATE = 4, "letting a group's writers create repositories"
 

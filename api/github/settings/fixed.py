@@ -32,7 +32,7 @@ BODY_BYTES_MAX = 64 * 1024
 
 class Settings(Struct):
     name: str | None = None
-    description: Annotated[str, Meta(max_length=160)] | UnsetType | None = UNSET
+    description: Annotated[str, Meta(max_length=350)] | UnsetType | None = UNSET
     private: bool | None = None
     visibility: Literal["public", "private", ""] | None = None
     default_branch: str | None = None

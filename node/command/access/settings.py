@@ -52,7 +52,7 @@ def edit_command(
     name: RepoName,
     output: Output,
     public: Annotated[bool | None, typer.Option("--public/--private", help="Allow or forbid anonymous read access.")] = None,
-    about: Annotated[str | None, typer.Option(help="Description, up to 160 characters.")] = None,
+    about: Annotated[str | None, typer.Option(help="Description, up to 350 characters.")] = None,
     default_branch: Annotated[str | None, typer.Option(help="The branch that a clone checks out.", metavar="BRANCH")] = None,
     archived: Annotated[
         bool | None, typer.Option("--archived/--no-archived", help="An archived repository rejects pushes.")

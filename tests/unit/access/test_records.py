@@ -68,7 +68,7 @@ def test_defaults_are_not_stored() -> None:
         ("acme/web", {"protect": {"refs/*/x": {}}}, "invalid pattern 'refs/*/x'"),
         ("acme/web", {"protect": {"HEAD": {"push": ["Bob"]}}}, "must be in lower case: bob"),
         ("acme/web", {"tokens": {"ci": {"sha256": HASH, "may": "all"}}}, "use an account's token"),
-        ("acme/web", {"about": "x" * 161}, "at most 160 characters"),
+        ("acme/web", {"about": "x" * 351}, "at most 350 characters"),
         ("acme/web", None, "Expected `object`, got `null`"),
     ],
 )

@@ -188,10 +188,10 @@ async def test_a_refused_form_is_shown_again_with_the_users_input(world: SignedI
         ("/-/new", NEW, {"name": '"><b>'}, "must be 1 to 64 letters"),
         ("/-/new", NEW, {"name": "WEB"}, "ada/WEB exists already"),
         ("/-/new", NEW, {"branch": "a..b"}, "Not done"),
-        ("/-/new", NEW, {"about": "x" * 161}, "at most 160 characters"),
+        ("/-/new", NEW, {"about": "x" * 351}, "at most 350 characters"),
         ("/-/account", TOKEN, {"name": "old"}, "you already have a token named old"),
         ("/-/account", TOKEN, {"name": "my laptop"}, "invalid token name"),
-        (SETTINGS, {"do": "about"}, {"about": "x" * 161}, "at most 160 characters"),
+        (SETTINGS, {"do": "about"}, {"about": "x" * 351}, "at most 350 characters"),
         (SETTINGS, {"do": "protect"}, {"pattern": "a**b"}, "invalid pattern"),
         (SETTINGS, {"do": "protect", "pattern": "a"}, {"push": "nobdy"}, "no such account or group"),
     ):
