@@ -11,6 +11,9 @@ from heapq import merge
 from node.access.snapshot import Snapshot
 from node.access.terms import Term
 
+PUBLIC = ""
+"""The holder of an anonymous client, which reaches only the public repositories."""
+
 Names = Callable[[str, str], Iterator[str]]
 """Yields sorted names. They sort after the first argument, and begin with the second."""
 
