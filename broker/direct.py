@@ -4,22 +4,20 @@
 working, ``DirectTransport`` sends the protocol's messages over HTTP too. The server half is ``direct_server.py``, which shares
 the front end's port.
 
-There are several pools of keep-alive connections, so that slow bulk requests do not keep a ping or a prepare waiting for a
-connection. Every message is idempotent, so it is resent once if the peer was just closing the connection.
+Every message is idempotent, so it is resent once if the peer was just closing the connection.
 """
 
 import asyncio
 import logging
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Awaitable, Collection, Mapping, Sequence
+from contextlib import aclosing
 from functools import cache, partial
 from ssl import SSLContext
 from typing import cast
 
-import aiohttp
-
 from broker.codec import Codec, EnvelopeRefused, Opened, Sealed
-from broker.http_exchange import CONNECT_TIMEOUT_S, IDLE_S, REFUSAL_BYTES_MAX, Dropped, HttpPeer, MalformedAnswer, Unreachable
+from broker.http_peer import Dropped, HttpPeer
 from broker.kinds import BY_MESSAGE, BY_WORD, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
 from node.common.tasks import cancel_all
 from node.crypto.peer_tls import PeerTls
@@ -31,13 +29,6 @@ from node.protocol.messages import AnyDownload, Commit, DirectReply, DirectReque
 from node.protocol.model.ids import NodeId
 
 OUTSTANDING_MAX = 4096
-CONNECTIONS_PER_PEER = 64
-BULK_CONNECTIONS_PER_PEER = 16
-FILE_CONNECTIONS_PER_PEER = 48
-"""Large files use a separate connection pool, because a slow client's upload must not delay pushes."""
-TURN_S = 60.0
-"""How long a download waits for a free connection to the peer, if all connections are transferring packs."""
-CHUNK_BYTES = 256 * 1024
 HOLD_S = 1.0
 """How long a response is held open, so that it can carry messages (usually the reply) back to the requesting peer."""
 HELD_MAX = 8
@@ -47,8 +38,6 @@ STOP_S = 0.5
 """How long a stopping node continues to send pending messages, usually its last votes."""
 
 _log = logging.getLogger(__name__)
-
-_BULK = frozenset(("stage", "history", "make-copy", "delegate"))
 
 
 class HttpPeers:
@@ -62,12 +51,9 @@ class HttpPeers:
         self.codec = codec
         self._mutual, self._by_authorities = mutual, cache(peer_context)
         self._urls: dict[NodeId, str] = {}
-        self._quick: dict[NodeId, HttpPeer] = {}
-        self._bulk: dict[NodeId, HttpPeer] = {}
-        self._files: dict[NodeId, HttpPeer] = {}
+        self._connections: dict[NodeId, HttpPeer] = {}
+        self._closing: set[asyncio.Task[None]] = set()
         self.set_urls(urls)
-        self._sessions: dict[str, aiohttp.ClientSession] = {}
-        """One session for each kind of download."""
         self._outstanding = 0
         self._stopped = False
 
@@ -85,15 +71,11 @@ class HttpPeers:
     def set_urls(self, urls: Mapping[NodeId, str]) -> None:
         """Replaces the peers' URLs. Closes the connections to peers that were removed or have a new URL."""
         before, self._urls = self._urls, {node: url.rstrip("/") for node, url in urls.items() if node != self.codec.me}
-        for pools, size in (
-            (self._quick, CONNECTIONS_PER_PEER),
-            (self._bulk, BULK_CONNECTIONS_PER_PEER),
-            (self._files, FILE_CONNECTIONS_PER_PEER),
-        ):
-            for node, _ in before.items() - self._urls.items():
-                pools.pop(node).close()
-            for node, url in self._urls.items() - before.items():
-                pools[node] = HttpPeer(url, size, partial(self.tls, node))
+        for node, _ in before.items() - self._urls.items():
+            self._closing.add(task := asyncio.create_task(self._connections.pop(node).aclose()))
+            task.add_done_callback(self._closing.discard)
+        for node, url in self._urls.items() - before.items():
+            self._connections[node] = HttpPeer(node, url, partial(self.tls, node))
 
     async def request(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
         sealed = self._seal(to, message)
@@ -131,40 +113,24 @@ class HttpPeers:
         """Implements ``ports.ShowVoucher``. Skips TLS verification, as the voucher and the reply are signed and not secret."""
         if to not in self._urls or self._stopped:
             raise PeerUnreachable(f"{to} is not a peer")
-        peer = HttpPeer(self._urls[to], 1, unverified_context)
-        try:
-            status, answer = await peer.post(f"/replicate/{VOUCHER}", voucher, answer_bytes_max=VOUCHER_BYTES_MAX)
-        except (Unreachable, Dropped, MalformedAnswer) as error:
-            raise NoAnswer(f"{to} did not answer: {error}") from error
-        finally:
-            await peer.stop()
-        if status != 200:
-            raise PeerUnreachable(f"{to} refused the voucher with status {status}")
-        return answer
+        async with aclosing(HttpPeer(to, self._urls[to], unverified_context)) as peer:
+            return await peer.post(VOUCHER, voucher, VOUCHER_BYTES_MAX)
 
     async def download(self, to: NodeId, message: AnyDownload, *, stall_s: float) -> AsyncIterator[bytes]:
         sealed = self._seal(to, message)
         wanted = message.size_bytes - message.offset
-        try:
-            async with await self._response(sealed, stall_s) as response:
-                if response.status != 200:
-                    raise _refusal(sealed, sealed.kind.word, response.status, await response.content.read(REFUSAL_BYTES_MAX))
-                async for chunk in response.content.iter_chunked(CHUNK_BYTES):
-                    wanted -= len(chunk)
-                    if wanted < 0:
-                        raise NoAnswer(f"{to} sent more bytes of {message.name} than expected")
-                    yield chunk
-        except (TimeoutError, aiohttp.ClientError) as error:
-            raise _mapped(to, error) from error
+        async with aclosing(self._connections[to].download(sealed.kind.word, sealed.data, stall_s)) as chunks:
+            async for chunk in chunks:
+                wanted -= len(chunk)
+                if wanted < 0:
+                    raise NoAnswer(f"{to} sent more bytes of {message.name} than expected")
+                yield chunk
         if wanted:
             raise NoAnswer(f"{to} sent a truncated {message.name}: {wanted} bytes are missing")
 
     async def stop(self) -> None:
         self._stopped = True
-        for peer in (*self._quick.values(), *self._bulk.values(), *self._files.values()):
-            await peer.stop()
-        for session in list(self._sessions.values()):
-            await session.close()
+        await asyncio.gather(*self._closing, *(peer.aclose() for peer in self._connections.values()))
 
     # ------------------------------------------------------------ one request
 
@@ -178,31 +144,22 @@ class HttpPeers:
 
     async def _post(self, sealed: Sealed, word: str, answer_bytes_max: int) -> bytes:
         try:
-            return await self._post_once(sealed, word, answer_bytes_max)
-        except Dropped as error:
+            return await self._connected(sealed.receiver).post(word, sealed.data, answer_bytes_max)
+        except Dropped:
             # Most likely an idle connection that the peer was just closing.
-            if not error.silent or (self._budget is not None and not self._budget.try_spend()):
-                raise NoAnswer(f"{sealed.receiver} did not answer: {error}") from error
+            if self._budget is not None and not self._budget.try_spend():
+                raise
         try:
-            return await self._post_once(sealed, word, answer_bytes_max)
+            return await self._connected(sealed.receiver).post(word, sealed.data, answer_bytes_max, retry=True)
         except (Dropped, PeerUnreachable) as error:
             # Even though the retry failed, the peer may have received the first request.
             said = f"{sealed.receiver} closed the connection, and the retry failed: {error}"
             raise NoAnswer(said, wrong_version=isinstance(error, PeerUnreachable) and error.wrong_version) from error
 
-    async def _post_once(self, sealed: Sealed, word: str, answer_bytes_max: int) -> bytes:
-        pool = (self._bulk if word in _BULK else self._files if word == "stage-file" else self._quick).get(sealed.receiver)
-        if pool is None:
-            raise PeerUnreachable(f"{sealed.receiver} is not a peer")
-        try:
-            status, data = await pool.post(f"/replicate/{word}", sealed.data, answer_bytes_max=answer_bytes_max)
-        except Unreachable as error:
-            raise PeerUnreachable(f"{sealed.receiver} cannot be reached: {error}") from error
-        except MalformedAnswer as error:
-            raise NoAnswer(f"{sealed.receiver} sent an invalid response: {error}") from error
-        if status != 200:
-            raise _refusal(sealed, word, status, data)
-        return data
+    def _connected(self, to: NodeId) -> HttpPeer:
+        if to not in self._connections:
+            raise PeerUnreachable(f"{to} is not a peer")
+        return self._connections[to]
 
     def _open(self, sealed: Sealed, data: bytes) -> dict[str, DirectReply]:
         """Returns the replies by id. Raises ``NoAnswer`` if the envelope is refused or does not match the request."""
@@ -216,39 +173,6 @@ class HttpPeers:
             self.codec.refused["wrong answer"] += 1
             raise NoAnswer(f"the answer of {sealed.receiver} was refused: {wrong}")
         return {tagged.id: cast(DirectReply, tagged.message) for tagged in opened.messages}
-
-    async def _response(self, sealed: Sealed, stall_s: float) -> aiohttp.ClientResponse:
-        """Starts a download, and retries after a spurious timeout. aiohttp 3.14 may leave a read timer running on an idle
-        connection. That timer makes the next download on the connection fail at once, and the connection is then closed."""
-        clock = asyncio.get_running_loop().time
-        due_at = clock() + stall_s
-        for _ in range(FILE_CONNECTIONS_PER_PEER):
-            try:
-                return await self._stream(sealed, stall_s)
-            except aiohttp.SocketTimeoutError:
-                if clock() >= due_at:
-                    raise
-        return await self._stream(sealed, stall_s)
-
-    def _stream(self, sealed: Sealed, stall_s: float) -> "aiohttp.client._RequestContextManager":
-        word = sealed.kind.word
-        if word not in self._sessions:  # aiohttp must be built inside the loop that it works on
-            limit = BULK_CONNECTIONS_PER_PEER if word == "download" else FILE_CONNECTIONS_PER_PEER
-            connector = aiohttp.TCPConnector(
-                limit=0,  # the number of peers may grow
-                limit_per_host=limit,
-                keepalive_timeout=IDLE_S,
-            )
-            self._sessions[word] = aiohttp.ClientSession(
-                connector=connector, cookie_jar=aiohttp.DummyCookieJar(), trust_env=False
-            )
-        url = f"{self._urls[sealed.receiver]}/replicate/{word}"
-        timeout = aiohttp.ClientTimeout(total=None, connect=TURN_S, sock_connect=CONNECT_TIMEOUT_S, sock_read=stall_s)
-        headers = {"Content-Type": "application/json"}
-        tls = self.tls(sealed.receiver) if url.startswith("https:") else True
-        return self._sessions[word].post(
-            url, data=sealed.data, headers=headers, timeout=timeout, allow_redirects=False, ssl=tls
-        )
 
 
 class DirectTransport:
@@ -366,17 +290,3 @@ def _mismatch(sealed: Sealed, opened: Opened) -> str:
         if (word := BY_MESSAGE[type(tagged.message)].word) not in sealed.kind.answers:
             return f"a {word} is not a valid answer to a {sealed.kind.word}"
     return ""
-
-
-def _refusal(sealed: Sealed, word: str, status: int, body: bytes) -> PeerUnreachable | NoAnswer:
-    """Converts an HTTP status to an error. 4xx and 503 are definite refusals. Other statuses leave the outcome uncertain."""
-    said = f"{sealed.receiver} refused a {word}: {status} {body.decode(errors='replace')[:300]}"
-    certain = 400 <= status < 500 or status == 503
-    wrong_version = b'"detail":"wrong version: ' in body  # no release sends a code, and JSON escapes any quoted text
-    return (PeerUnreachable if certain else NoAnswer)(said, wrong_version=wrong_version)
-
-
-def _mapped(to: NodeId, error: Exception) -> PeerUnreachable | NoAnswer:
-    if isinstance(error, aiohttp.ClientConnectorError | aiohttp.ConnectionTimeoutError | aiohttp.InvalidURL):
-        return PeerUnreachable(f"{to} cannot be reached: {error}")
-    return NoAnswer(f"{to} did not answer: {error or type(error).__name__}")

@@ -18,7 +18,7 @@ ADAPTERS = {
         "node/storage/journal/errors.py node/command/local/docker.py api/github/graphql/execution.py"
     ),
     "sentences that releases send or store without a code": (
-        "node/command/push_report.py node/command/doctor/symptoms.py node/command/backup/protection.py broker/direct.py "
+        "node/command/push_report.py node/command/doctor/symptoms.py node/command/backup/protection.py broker/http_peer.py "
         "node/storage/journal/tables/epochs.py"
     ),
     "the format of a file, a Git commit or a line of output": (

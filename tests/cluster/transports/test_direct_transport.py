@@ -14,6 +14,7 @@ from aiohttp import web
 
 from broker.direct import HELD_MAX, HttpPeers
 from broker.direct_server import DirectServer
+from broker.http_peer import CONNECTIONS
 from broker.kinds import BY_MESSAGE, Kind
 from node.ports.errors import Busy, NoAnswer, PeerUnreachable
 from node.ports.transport import DirectAnswer, TaggedMessage
@@ -89,7 +90,7 @@ async def test_a_late_vote_is_sent_in_its_own_request(cluster: DirectCluster) ->
 
 
 async def test_unanswered_messages_do_not_block_heartbeats(cluster: DirectCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("broker.direct.CONNECTIONS_PER_PEER", HELD_MAX + 1)
+    monkeypatch.setitem(CONNECTIONS, "quick", HELD_MAX + 1)
     one, two = await cluster.start(ONE), await cluster.start(TWO, lambda sender, message: None)
     for number in range(1, 51):
         one.post(TWO, claim(round_=number))
@@ -137,7 +138,7 @@ async def test_a_timeout_on_an_idle_connection_does_not_break_the_next_download(
     await cluster.start(ONE)
     await cluster.start(TWO, download=serving([BYTES[:1000]]))
     await drained(cluster.peers[ONE])
-    connector: Any = cluster.peers[ONE]._sessions["download"].connector
+    connector: Any = cluster.peers[ONE]._connections[TWO]._sessions["download"].connector
     (((idle, _),),) = connector._conns.values()
     idle._on_read_timeout()
     assert await drained(cluster.peers[ONE]) == BYTES[:1000]
@@ -305,7 +306,7 @@ async def test_an_endless_response_from_a_peer_is_cut_off(cluster: DirectCluster
 async def test_slow_bulk_queries_do_not_delay_protocol_messages(
     cluster: DirectCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("broker.direct.BULK_CONNECTIONS_PER_PEER", 2)
+    monkeypatch.setitem(CONNECTIONS, "bulk", 2)
     release = asyncio.Event()
 
     async def slow(sender: NodeId, message: object) -> HistoryPage:

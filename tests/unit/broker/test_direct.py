@@ -7,7 +7,7 @@ from http import HTTPStatus
 import pytest
 from aiohttp import web
 
-from broker import direct
+from broker import http_peer
 from broker.codec import EnvelopeRefused, Opened, Sealed
 from broker.direct import HELD_MAX, HOLD_S, STOP_S, DirectTransport, HttpPeers
 from broker.direct_server import problem
@@ -25,8 +25,8 @@ RINGS = keyrings(ONE, TWO)
 
 async def test_a_fetch_does_not_wait_for_ever_for_a_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     """Every connection to the peer is busy with a slow pack download."""
-    monkeypatch.setattr(direct, "BULK_CONNECTIONS_PER_PEER", 1)
-    monkeypatch.setattr(direct, "TURN_S", 0.2)
+    monkeypatch.setitem(http_peer.CONNECTIONS, "download", 1)
+    monkeypatch.setattr(http_peer, "TURN_S", 0.2)
     ref, inline = pack(1)
     go_on = asyncio.Event()
 
@@ -170,6 +170,4 @@ async def test_stopping_waits_a_limited_time_for_unsent_messages(takes_s: float,
 @pytest.mark.parametrize("reason", ["wrong version", "unknown kind"])
 def test_only_a_peers_own_words_mean_that_its_version_is_wrong(reason) -> None:
     answer = problem(HTTPStatus.BAD_REQUEST, str(EnvelopeRefused(reason, '"detail":"wrong version: 6"')))
-    assert direct._refusal(Sealed(TWO, (), 0, b""), "ping", answer.status, answer.body).wrong_version == (
-        reason == "wrong version"
-    )
+    assert http_peer._refusal(TWO, "ping", answer.status, answer.body).wrong_version == (reason == "wrong version")

@@ -3,15 +3,15 @@
 import asyncio
 import gc
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from datetime import timedelta
 from pathlib import Path
 
 import pytest
 
-from broker import http_exchange
-from broker.http_exchange import OVERHEAD_BYTES_MAX, REFUSAL_BYTES_MAX, Dropped, HttpPeer, MalformedAnswer, Unreachable
+from broker.http_peer import CONNECTIONS, REFUSAL_BYTES_MAX, Dropped, HttpPeer
 from node.crypto.tls import ServerCertificate, peer_context
+from node.ports.errors import NoAnswer, PeerUnreachable
 from tests.support.in_process.stalls import ignore_stalls
 from tests.support.values.certificates import certify
 from tests.support.waiting import until
@@ -49,92 +49,38 @@ class Server:
 
 
 @asynccontextmanager
-async def peer_of(serve: Serve, connections_max: int = 4, path: str = "") -> AsyncIterator[HttpPeer]:
+async def peer_of(serve: Serve, path: str = "") -> AsyncIterator[HttpPeer]:
     ignore_stalls()
     server = await asyncio.start_server(serve, "127.0.0.1", 0)
-    peer = HttpPeer(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}{path}", connections_max)
+    peer = HttpPeer("node-2", f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}{path}", peer_context)
     try:
         async with asyncio.timeout(10):
             yield peer
     finally:
-        await peer.stop()
+        await peer.aclose()
         server.close()
         await server.wait_closed()
 
 
-async def post(peer: HttpPeer, body: bytes = b"{}", most: int = 1000) -> tuple[int, bytes]:
-    return await peer.post("/replicate/ping", body, answer_bytes_max=most)
+async def post(peer: HttpPeer, body: bytes = b"{}", *, retry: bool = False) -> bytes:
+    return await peer.post("ping", body, 1000, retry=retry)
 
 
 async def test_a_connection_is_reused() -> None:
     server = Server(OK)
     async with peer_of(server, path="/prefix") as peer:
         for _ in range(3):
-            assert await post(peer) == (200, b"yes")
+            assert await post(peer) == b"yes"
     assert server.connections == 1
     assert all(request.startswith(b"POST /prefix/replicate/ping HTTP/1.1\r\nHost: 127.0.0.1:") for request in server.requests)
 
 
-@pytest.mark.parametrize(
-    ("url", "authority"),
-    [
-        ("http://git.bücher:3001", "git.xn--bcher-kva:3001"),
-        ("http://bücher.example", "bücher.example".encode("idna").decode()),
-        ("http://[::1]:3001", "[::1]:3001"),
-    ],
-)
-async def test_the_url_authority_contains_the_encoded_host_and_the_port(url: str, authority: str) -> None:
-    assert HttpPeer(url, 1)._authority == authority
-
-
-async def test_concurrent_exchanges_use_separate_connections_up_to_the_limit() -> None:
+async def test_concurrent_exchanges_use_separate_connections_up_to_the_limit(monkeypatch) -> None:
+    monkeypatch.setitem(CONNECTIONS, "quick", 3)
     server = Server(OK, wait_s=0.05)
-    async with peer_of(server, connections_max=3) as peer:
+    async with peer_of(server) as peer:
         await asyncio.gather(*(post(peer) for _ in range(9)))
     assert (server.connections, len(server.requests)) == (3, 9)
-
-
-async def test_a_connection_that_was_idle_too_long_is_not_reused(monkeypatch: pytest.MonkeyPatch) -> None:
-    server = Server(OK)
-    async with peer_of(server) as peer:
-        await asyncio.gather(post(peer), post(peer))
-        monkeypatch.setattr(http_exchange, "IDLE_S", 0.0)
-        await post(peer)
-        await until(lambda: server.ended >= 2)
-    assert server.connections == 3
-
-
-@pytest.mark.parametrize(
-    "answer",
-    [
-        b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\ny\r\n2;x=y\r\nes\r\n0\r\nTrailer: x\r\n\r\n",
-        b"HTTP/1.1 100 Continue\r\n\r\n" + OK,
-        b"HTTP/1.1 103 Early Hints\r\nLink: </x>\r\n\r\n" + OK,
-    ],
-)
-async def test_a_connection_is_reused_after_a_chunked_or_1xx_response(answer: bytes) -> None:
-    server = Server(answer)
-    async with peer_of(server) as peer:
-        assert await post(peer) == (200, b"yes")
-        assert await post(peer) == (200, b"yes")
-    assert server.connections == 1
-
-
-@pytest.mark.parametrize(
-    "answer",
-    [
-        OK + OK,
-        OK + b"more",
-        b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 3\r\n\r\nyes",
-        b"HTTP/1.0 200 OK\r\nContent-Length: 3\r\n\r\nyes",
-    ],
-)
-async def test_a_connection_is_not_reused_after_surplus_bytes_or_a_close_header(answer: bytes) -> None:
-    server = Server(answer, OK)
-    async with peer_of(server) as peer:
-        assert await post(peer) == (200, b"yes")
-        assert await post(peer) == (200, b"yes")
-    assert server.connections == 2
 
 
 async def test_unsolicited_data_on_an_idle_connection_is_not_used_as_a_response() -> None:
@@ -149,7 +95,9 @@ async def test_unsolicited_data_on_an_idle_connection_is_not_used_as_a_response(
         await post(peer)
         writers[0].write(OK.replace(b"yes", b"odd"))
         await asyncio.sleep(0.05)
-        assert await post(peer) == (200, b"yes")
+        with pytest.raises(Dropped):
+            await post(peer)
+        assert await post(peer) == b"yes"
         for writer in writers:
             writer.close()
     assert len(writers) == 2
@@ -158,47 +106,45 @@ async def test_unsolicited_data_on_an_idle_connection_is_not_used_as_a_response(
 @pytest.mark.parametrize(
     ("answer", "said"),
     [
-        (b"SSH-2.0-OpenSSH_9.2\r\n", "not valid HTTP/1.1"),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 1001\r\n\r\n" + b"x" * 1001, "more than 1000 bytes"),
-        (b"HTTP/1.1 200 OK\r\nX: " + b"x" * (OVERHEAD_BYTES_MAX + 3000), "too much room"),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\nContent-Length: 4\r\n\r\nyes", "not valid HTTP/1.1"),
+        (b"SSH-2.0-OpenSSH_9.2\r\n", "did not answer"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 9999\r\n\r\n" + b"x" * 1001, "more than 1000 bytes"),
+        (b"HTTP/1.1 200 OK\r\nX: " + b"x" * 70_000, "did not answer"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\nContent-Length: 4\r\n\r\nyes", "did not answer"),
     ],
 )
 async def test_an_invalid_or_oversized_response_closes_the_connection(answer: bytes, said: str) -> None:
     server = Server(answer, OK)
     async with peer_of(server) as peer:
-        with pytest.raises(MalformedAnswer, match=said):
+        with pytest.raises(NoAnswer, match=said):
             await post(peer)
-        assert await post(peer) == (200, b"yes")
+        assert await post(peer) == b"yes"
     assert server.connections == 2
 
 
 async def test_only_the_beginning_of_an_error_response_is_read() -> None:
     server = Server(b"HTTP/1.1 502 Bad Gateway\r\nContent-Length: 9999999\r\n\r\n" + b"x" * (REFUSAL_BYTES_MAX + 1))
     async with peer_of(server) as peer:
-        status, body = await post(peer)
-    assert (status, body[:3]) == (502, b"xxx")
+        with pytest.raises(NoAnswer, match="refused a ping: 502 x{300}$"):
+            await post(peer)
 
 
 @pytest.mark.parametrize(("sent", "silent"), [(b"", True), (b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nye", False)])
-async def test_a_dropped_connection_reports_whether_any_bytes_arrived(sent: bytes, silent: bool) -> None:
+async def test_a_dropped_connection_reports_whether_a_response_had_begun(sent: bytes, silent: bool) -> None:
     async with peer_of(Server(sent, then_close=True)) as peer:
-        with pytest.raises(Dropped) as dropped:
+        with pytest.raises(NoAnswer) as dropped:
             await post(peer)
-    assert dropped.value.silent == silent
+    assert isinstance(dropped.value, Dropped) == silent
 
 
-async def test_finding_a_dead_connection_closes_all_idle_connections() -> None:
+async def test_a_retry_uses_a_new_connection() -> None:
     """After a peer loses power, a retry would otherwise pick the next dead connection."""
     server = Server(OK, OK, OK, b"", OK, wait_s=0.02)
     async with peer_of(server) as peer:
         await asyncio.gather(post(peer), post(peer), post(peer))
-        assert len(peer._idle) == 3
         server.then_close = True
         with pytest.raises(Dropped):
             await post(peer)
-        assert not peer._idle
-        assert await post(peer) == (200, b"yes")
+        assert await post(peer, retry=True) == b"yes"
     assert server.connections == 4
 
 
@@ -207,20 +153,21 @@ async def test_a_refused_connection_is_reported_as_unreachable() -> None:
     url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
     server.close()
     await server.wait_closed()
-    with pytest.raises(Unreachable):
-        await post(HttpPeer(url, 1))
+    async with aclosing(HttpPeer("node-2", url, peer_context)) as peer:
+        with pytest.raises(PeerUnreachable):
+            await post(peer)
 
 
 async def test_cancelling_an_exchange_closes_its_connection() -> None:
     """Otherwise the late response would be mistaken for the response to the next request."""
     server = Server(OK.replace(b"yes", b"old"), OK, wait_s=0.1)
-    async with peer_of(server, connections_max=1) as peer:
+    async with peer_of(server) as peer:
         posting = asyncio.create_task(post(peer))
         await until(lambda: bool(server.requests), every_s=0)
         posting.cancel()
         with pytest.raises(asyncio.CancelledError):
             await posting
-        assert await post(peer) == (200, b"yes")
+        assert await post(peer) == b"yes"
     assert server.connections == 2
 
 
@@ -250,8 +197,8 @@ async def test_a_large_request_is_sent_only_as_fast_as_the_server_reads_it() -> 
     server = Server(OK)
     body = bytes(range(256)) * 40_000
     async with peer_of(server) as peer:
-        assert await post(peer, body) == (200, b"yes")
-        assert await post(peer, body[:5]) == (200, b"yes")
+        assert await post(peer, body) == b"yes"
+        assert await post(peer, body[:5]) == b"yes"
     assert server.connections == 1
     assert [request.partition(b"\r\n\r\n")[2] for request in server.requests] == [body, body[:5]]
 
@@ -269,8 +216,8 @@ async def test_sending_stops_if_the_server_refuses_a_large_request_early() -> No
         writer.close()
 
     async with peer_of(serve) as peer:
-        assert (await post(peer, b"x" * 64 * 1024**2))[0] == 413
-        assert not peer._idle
+        with pytest.raises(PeerUnreachable, match="413"):
+            await post(peer, b"x" * 64 * 1024**2)
         over.set()
     assert read < 1024
 
@@ -285,20 +232,22 @@ async def test_a_trusted_peer_certificate_is_accepted_even_if_it_has_expired(
     server = await asyncio.start_server(answering, "127.0.0.1", 0, ssl=ServerCertificate(certificate, key).context)
     port = server.sockets[0].getsockname()[1]
     distrusting = peer_context()
-    stranger = HttpPeer(f"https://localhost:{port}", 1, lambda: distrusting)
+    stranger = HttpPeer("node-2", f"https://localhost:{port}", lambda: distrusting)
     monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
-    trusted, otherwise_named = HttpPeer(f"https://localhost:{port}", 1), HttpPeer(f"https://127.0.0.1:{port}", 1)
+    trusted, otherwise_named = (
+        HttpPeer("node-2", f"https://{host}:{port}", peer_context) for host in ("localhost", "127.0.0.1")
+    )
     try:
         async with asyncio.timeout(10):
-            assert [await post(trusted), await post(trusted)] == [(200, b"yes")] * 2
+            assert [await post(trusted), await post(trusted)] == [b"yes"] * 2
             for refused in (stranger, otherwise_named):
-                with pytest.raises(Unreachable, match="certificate verify failed"):
+                with pytest.raises(PeerUnreachable, match="certificate verify failed"):
                     await post(refused)
         assert len(answering.requests) == 2
         assert ("the certificate of localhost expired on" in caplog.text) == (days < 0)
     finally:
         for peer in (stranger, trusted, otherwise_named):
-            await peer.stop()
+            await peer.aclose()
         server.close()
         await server.wait_closed()
 
@@ -308,8 +257,8 @@ async def test_stopping_aborts_running_exchanges_and_refuses_new_ones() -> None:
     async with peer_of(server) as peer:
         under_way = asyncio.create_task(post(peer))
         await until(lambda: bool(server.requests))
-        await peer.stop()
+        await peer.aclose()
         with pytest.raises(Dropped):
             await under_way
-        with pytest.raises(Unreachable, match="stopping"):
+        with pytest.raises(PeerUnreachable, match="stopping"):
             await post(peer)

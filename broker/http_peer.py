@@ -1,0 +1,153 @@
+"""The keep-alive connections to one peer, over aiohttp. ``direct.py`` decides what is sent, and whether it is sent again.
+
+Each kind of traffic has a pool of its own, so that slow bulk requests do not keep a ping or a prepare waiting for a connection.
+"""
+
+import asyncio
+import logging
+from collections.abc import AsyncGenerator, Callable
+from functools import lru_cache
+from io import BytesIO
+from ssl import SSLContext
+
+import aiohttp
+from aiohttp.connector import Connection
+
+from node.crypto.tls import expired_on
+from node.ports.errors import NoAnswer, PeerUnreachable
+
+CONNECTIONS = {"quick": 64, "bulk": 16, "stage-file": 48, "download": 16, "download-file": 48, "retry": 64}
+"""The size of each pool. ``retry`` never reuses a connection: if one idle connection was dead, the others may be too."""
+_POOLS = dict.fromkeys(("stage", "history", "make-copy", "delegate"), "bulk") | {"stage-file": "stage-file"}
+CONNECT_TIMEOUT_S = 2.0
+IDLE_S = 12.0
+"""The idle timeout of a connection. The server's timeout is 30 s, so the two sides seldom close it at the same time."""
+TURN_S = 60.0
+"""How long a download waits for a free connection."""
+CHUNK_BYTES = 256 * 1024
+REFUSAL_BYTES_MAX = 4096
+"""How many bytes of a response are read if its status is not 200."""
+
+_log = logging.getLogger(__name__)
+
+
+class Dropped(NoAnswer):
+    """The connection closed before the response's headers had arrived."""
+
+
+class HttpPeer:
+    """Its methods raise ``PeerUnreachable`` if the peer has certainly not acted on the request, and otherwise ``NoAnswer``."""
+
+    def __init__(self, name: str, url: str, tls: Callable[[], SSLContext]) -> None:
+        """``url`` is already validated by ``node.config``; ``tls`` is for ``https://``. Connects on first use."""
+        self._name, self._url, self._tls = name, url, tls if url.startswith("https:") else None
+        self._sessions: dict[str, aiohttp.ClientSession] = {}
+        self._closed = False
+
+    async def post(self, word: str, body: bytes, answer_bytes_max: int, *, retry: bool = False) -> bytes:
+        """Returns the body of the response. The caller sets the time limit, and may cancel at any moment."""
+        pool, answer = "retry" if retry else _POOLS.get(word, "quick"), bytearray()
+        try:
+            async with await self._send(pool, word, body, aiohttp.ClientTimeout(sock_connect=CONNECT_TIMEOUT_S)) as response:
+                while chunk := await response.content.readany():
+                    answer += chunk
+                    if len(answer) > answer_bytes_max:
+                        raise NoAnswer(f"{self._name} sent an invalid response: more than {answer_bytes_max} bytes")
+        except aiohttp.ClientError as error:
+            raise self._mapped(error) from error
+        return bytes(answer)
+
+    async def download(self, word: str, body: bytes, stall_s: float) -> AsyncGenerator[bytes, None]:
+        try:
+            async with await self._start_download(word, body, stall_s) as response:
+                async for chunk in response.content.iter_chunked(CHUNK_BYTES):
+                    yield chunk
+        except (TimeoutError, aiohttp.ClientError) as error:
+            raise self._mapped(error) from error
+
+    async def aclose(self) -> None:
+        """Closes all connections, which ends the running requests."""
+        self._closed = True
+        await asyncio.gather(*(session.close() for session in self._sessions.values()))
+
+    async def _start_download(self, word: str, body: bytes, stall_s: float) -> aiohttp.ClientResponse:
+        """Starts a download, and retries after a spurious timeout. aiohttp 3.14 may leave a read timer running on an idle
+        connection. That timer makes the next download on the connection fail at once, and the connection is then closed."""
+        timeout = aiohttp.ClientTimeout(connect=TURN_S, sock_connect=CONNECT_TIMEOUT_S, sock_read=stall_s)
+        clock = asyncio.get_running_loop().time
+        due_at = clock() + stall_s
+        for _ in range(CONNECTIONS[word]):
+            try:
+                return await self._send(word, word, body, timeout)
+            except aiohttp.SocketTimeoutError:
+                if clock() >= due_at:
+                    raise
+        return await self._send(word, word, body, timeout)
+
+    async def _send(self, pool: str, word: str, body: bytes, timeout: aiohttp.ClientTimeout) -> aiohttp.ClientResponse:
+        """Returns a response with status 200."""
+        data = body if len(body) <= CHUNK_BYTES else BytesIO(body)  # a file is sent only as fast as the peer reads it
+        try:
+            response = await self._session(pool).post(
+                f"{self._url}/replicate/{word}",
+                data=data,
+                timeout=timeout,
+                allow_redirects=False,
+                ssl=self._tls() if self._tls else True,
+            )
+        except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError, aiohttp.InvalidURL) as error:
+            raise PeerUnreachable(f"{self._name} cannot be reached: {error}") from error
+        except (aiohttp.ServerDisconnectedError, aiohttp.ClientOSError, aiohttp.ClientConnectionResetError) as error:
+            raise Dropped(f"{self._name} did not answer: {error}") from error
+        if (status := response.status) == 200:
+            return response
+        async with response:
+            try:
+                start = await response.content.readexactly(REFUSAL_BYTES_MAX)
+            except asyncio.IncompleteReadError as short:
+                start = short.partial
+        raise _refusal(self._name, word, status, start)
+
+    def _session(self, pool: str) -> aiohttp.ClientSession:
+        if self._closed:
+            raise PeerUnreachable(f"{self._name} cannot be reached: this node is stopping, or the address has changed")
+        if pool not in self._sessions:  # aiohttp must be built inside the loop that it works on
+            idle_s = None if pool == "retry" else IDLE_S
+            self._sessions[pool] = aiohttp.ClientSession(
+                connector=aiohttp.TCPConnector(
+                    limit=CONNECTIONS[pool], force_close=not idle_s, keepalive_timeout=idle_s, use_dns_cache=False
+                ),
+                headers={"Content-Type": "application/json"},
+                skip_auto_headers=("Accept-Encoding",),
+                auto_decompress=False,
+                cookie_jar=aiohttp.DummyCookieJar(),
+                request_class=_Request,
+            )
+        return self._sessions[pool]
+
+    def _mapped(self, error: Exception) -> NoAnswer:
+        return NoAnswer(f"{self._name} did not answer: {str(error) or type(error).__name__}")
+
+
+def _refusal(peer: str, word: str, status: int, body: bytes) -> PeerUnreachable | NoAnswer:
+    """Converts an HTTP status to an error. 4xx and 503 are definite refusals. Other statuses leave the outcome uncertain."""
+    said = f"{peer} refused a {word}: {status} {body.decode(errors='replace')[:300]}"
+    certain = 400 <= status < 500 or status == 503
+    wrong_version = b'"detail":"wrong version: ' in body  # no release sends a code, and JSON escapes any quoted text
+    return (PeerUnreachable if certain else NoAnswer)(said, wrong_version=wrong_version)
+
+
+class _Request(aiohttp.ClientRequest):
+    async def send(self, conn: Connection) -> aiohttp.ClientResponse:
+        if conn.protocol and conn.protocol.should_close:  # aiohttp would take the data for this request's response
+            raise aiohttp.ClientConnectionResetError("data arrived on an idle connection")
+        certificate = conn.transport and conn.transport.get_extra_info("peercert")
+        if certificate and (expired := expired_on(certificate)):
+            _log_expiry(self.url.host, expired)
+        return await super().send(conn)
+
+
+@lru_cache
+def _log_expiry(host: str, expired: str) -> None:
+    """Logs each expiry once. The certificate is still accepted."""
+    _log.error("the certificate of %s expired on %s", host, expired)
