@@ -80,14 +80,14 @@ class DiskMachine(Machine):
         self.clock = self._simulation.clocks.setdefault(self.node, LoopClock())
         self.journal = SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster)
         self.store = DiskObjects(config.data_dir, serve.GitLimits(free_bytes_min=0, warm_max=0))
-        self.marks, self.stamp = SqliteCursors(config.data_dir), AccessStampFile(config.data_dir)
+        self.cursors, self.stamp = SqliteCursors(config.data_dir), AccessStampFile(config.data_dir)
         self.workers = rest_workers(self.store.git_environment)
 
     async def crash(self):
         stopping = self.release()
         self._simulation.network.down.add(self.node)
         self.journal.fail("killed")
-        for replica in stopping._replicas._loaded.values():
+        for replica in stopping.replication.replicas._loaded.values():
             replica._applier._gave_up = True  # otherwise ``stop`` would write pending changes to the repository
         with suppress(StorageError):
             await stopping.stop()

@@ -111,7 +111,7 @@ async def check_dataloss(node, token, access):
     with copied(node.data) as db:
         assert isinstance(dataloss._load(db, "gitquorum/access", node).register.refs, StoredRefs)
     assert list(dataloss._read_refs(node, ["gitquorum/access"])) == expected
-    assert (source.how, source.listed["acme/old"].name, source.listed["bob/gone"].state) == ("answers", "acme/new", "trash")
+    assert (source.how, source.copies["acme/old"].name, source.copies["bob/gone"].state) == ("answers", "acme/new", "trash")
 
 
 async def check_lists(here, shell, bob, monkeypatch):

@@ -76,7 +76,7 @@ class Machine(Box):
             identity=identity,
             show_voucher=direct.show_voucher,
             epochs=epochs,
-            hooks=HookEdges(lambda: (KEY,), FakeReceivers(FakeReceiver(), self.node), self.marks),
+            hooks=HookEdges(lambda: (KEY,), FakeReceivers(FakeReceiver(), self.node), self.cursors),
             access_stamp=self.stamp,
             probe=self._probe,
         )

@@ -46,7 +46,7 @@ from node.storage.git.store import DiskObjects
 from node.storage.journal.journal import SqliteJournal
 from tests.longruns.crash.values import NAME, A, B, Chain, Packed, config, keyring
 from tests.support.fakes.fakes import FakePeers, FakeTransport, LoopClock, Network, SeededEntropy
-from tests.support.fakes.hooks import MemoryMarks
+from tests.support.fakes.hooks import MemoryCursors
 from tests.support.in_process.insides import breakers, replicas
 from tests.support.in_process.messaging import reply_to
 from tests.support.in_process.runtime import push_to
@@ -146,7 +146,7 @@ class Subject:
             transport=FakeTransport(self._network, A, epochs),
             direct=FakePeers(self._network, A, epochs),
             epochs=epochs,
-            hooks=HookEdges(lambda: (b"",), HttpReceivers(), MemoryMarks()),
+            hooks=HookEdges(lambda: (b"",), HttpReceivers(), MemoryCursors()),
         )
         self.runtime = Runtime(settings, adapters)
         # The fake peer ignores heartbeats. Bypass the circuit breaker, so that the node still asks it for history and packs.

@@ -249,7 +249,9 @@ class Node:
         deadline_at = self.clock() + sim.timing.of(request).prepare_s
         listed = sim.invariants.judged[txn] = register.labeled
         patient_until = deadline_at + PATIENCE_S
-        submitted = Submitted(kind, request, deadline_at, name=name, patient_until=patient_until, after=after, listed=listed)
+        submitted = Submitted(
+            kind, request, deadline_at, name=name, patient_until=patient_until, after=after, list_version=listed
+        )
         small = kind is ChangeKind.UPDATE and head is None and len(updates) == 1
         self.feed(replace(submitted, may_delegate=True) if sim.delegations and small else submitted)
 

@@ -81,7 +81,7 @@ def delegate(effect: DelegateToOwner, committed: Position) -> Delegate:
         asked.request,
         tries=asked.tries,
         after=asked.after,
-        listed=asked.list_version,
+        list_version=asked.list_version,
         in_round=effect.in_round,
     )
 
@@ -94,7 +94,7 @@ def from_peer(message: Delegate, deadline_at: float, patient_until: float = 0.0)
         deadline_at,
         patient_until=patient_until,
         after=message.after,
-        listed=message.list_version,
+        list_version=message.list_version,
         tries=message.tries,
         in_round=message.in_round or None,
     )

@@ -78,7 +78,7 @@ class FakeReceivers:
         """Does nothing, because there are no connections."""
 
 
-class MemoryMarks:
+class MemoryCursors:
     """Implements ``ports.CursorFile`` in memory."""
 
     def __init__(self) -> None:

@@ -50,7 +50,7 @@ def sweeping(runtime: Runtime) -> GarbageCollector:
 
 def loaded(runtime: Runtime) -> Sized:
     """The replicas that are in memory."""
-    return runtime.replication.replicas._replicas
+    return runtime.replication.replicas._loaded
 
 
 def peers(runtime: Runtime) -> Peers:

@@ -39,7 +39,7 @@ from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.lfs.bucket import S3Bucket
 from tests.support.fakes.fakes import FakeObjects, FakePeers, FakeTransport, LoopClock, Network, SeededEntropy
-from tests.support.fakes.hooks import KEY, FakeReceiver, FakeReceivers, MemoryMarks
+from tests.support.fakes.hooks import KEY, FakeReceiver, FakeReceivers, MemoryCursors
 from tests.support.fakes.journal import MemoryJournal
 from tests.support.in_process.insides import replicas
 from tests.support.in_process.stalls import ignore_stalls
@@ -142,7 +142,7 @@ class Box:
         self.clock = LoopClock()
         self.journal = MemoryJournal(node)
         self.store: Any = DiskObjects(cluster.disks / node, GitLimits(free_bytes_min=0)) if cluster.disks else FakeObjects()
-        self.marks = MemoryMarks()
+        self.cursors = MemoryCursors()
         self.stamp = MemoryStamp()
         self.index_folder = None
         self.data, self.key = MemoryFolder(), MemoryFolder()
@@ -192,7 +192,7 @@ class Box:
             identity=identity,
             show_voucher=direct.show_voucher,
             epochs=epochs,
-            hooks=HookEdges(lambda: (KEY,), FakeReceivers(cluster.receiver, self.node), self.marks),
+            hooks=HookEdges(lambda: (KEY,), FakeReceivers(cluster.receiver, self.node), self.cursors),
             access_stamp=self.stamp,
             index_folder=self.index_folder,
             certificate=ServerCertificate.of(config),
@@ -215,7 +215,7 @@ class Box:
         runtime = self.release()
         self._cluster.network.down.add(self.node)
         self.journal.failure = StorageError("killed")
-        for replica in runtime.replication.replicas._replicas.values():
+        for replica in runtime.replication.replicas._loaded.values():
             replica._applier._gave_up = True  # otherwise ``stop`` would write pending changes to the repository
         with contextlib.suppress(StorageError):
             await runtime.stop()
@@ -229,7 +229,7 @@ class Box:
         self.data = MemoryFolder()
         self.journal = MemoryJournal(self.node, journal=f"journal-of-{self.node}-disk-{self._disks}")
         self.store = FakeObjects()
-        self.marks = MemoryMarks()
+        self.cursors = MemoryCursors()
 
     def copy_disk(self) -> tuple[MemoryJournal, FakeObjects]:
         """Copies the disk of a stopped node, as a disk snapshot or clone would."""

@@ -124,7 +124,7 @@ async def test_an_invalid_or_oversized_response_closes_the_connection(answer: by
 async def test_only_the_beginning_of_an_error_response_is_read() -> None:
     server = Server(b"HTTP/1.1 502 Bad Gateway\r\nContent-Length: 9999999\r\n\r\n" + b"x" * (REFUSAL_BYTES_MAX + 1))
     async with peer_of(server) as peer:
-        with pytest.raises(NoAnswer, match="refused a ping: 502 x{300}$"):
+        with pytest.raises(NoAnswer, match=r"refused a ping: 502 x{300}$"):
             await post(peer)
 
 

@@ -108,7 +108,7 @@ async def test_a_change_that_updates_no_refs_produces_no_event() -> None:
         assert [event["created"] for event in world.receiver.events] == [True, False]
 
 
-@pytest.cursor.slow
+@pytest.mark.slow
 @simulated
 async def test_frequent_pushes_produce_at_most_one_event_a_second() -> None:
     async with HookCluster() as world:

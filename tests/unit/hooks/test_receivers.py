@@ -19,7 +19,7 @@ async def receivers() -> AsyncIterator[HttpReceivers]:
     await made.close()
 
 
-@pytest.cursor.parametrize("status", [301, 302, 303, 307, 308])
+@pytest.mark.parametrize("status", [301, 302, 303, 307, 308])
 async def test_requests_use_no_redirect_proxy_or_cookie(
     status: int, receivers: HttpReceivers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -36,7 +36,7 @@ async def test_requests_use_no_redirect_proxy_or_cookie(
         assert [(each.url, each.headers.get("Cookie")) for each in real.posted] == [("/a%7e/../b?c=%2F", None)] * 2
 
 
-@pytest.cursor.parametrize(
+@pytest.mark.parametrize(
     ("answer", "said"),
     [
         (b"HTTP/1.1 200 private\r\nContent-Length: 9999999999\r\n\r\nprivate", "the receiver answered 200"),
@@ -78,7 +78,7 @@ async def test_nothing_is_sent_to_a_receiver_with_an_untrusted_certificate(recei
     assert ("certificate is not trusted" in reception.summary, served) == (True, [])
 
 
-@pytest.cursor.parametrize(
+@pytest.mark.parametrize(
     ("value", "seconds"),
     [
         ("120", 120),

@@ -90,7 +90,7 @@ async def test_each_account_has_a_limit_on_hooks_and_on_concurrent_test_deliveri
         assert [isinstance(each, Busy) for each in found] == [False, True, False]
 
 
-@pytest.cursor.parametrize("patch", [{"eve/web": {"grants": {"bob": None}}}, {"bob": {"disabled": True}}, {"bob": None}])
+@pytest.mark.parametrize("patch", [{"eve/web": {"grants": {"bob": None}}}, {"bob": {"disabled": True}}, {"bob": None}])
 @simulated
 async def test_a_hook_receives_nothing_once_its_creator_loses_read_access(patch: dict[str, Any]) -> None:
     """Events that were already pending are not delivered either."""

@@ -68,8 +68,8 @@ async def test_another_node_delivers_the_events_if_the_sender_is_partitioned() -
         assert [posted.node != first for posted in world.receiver.taken] == [True]
 
 
-@pytest.cursor.slow
-@pytest.cursor.parametrize(("lost", "repeated"), [(0, False), (1, False), (3, True)])
+@pytest.mark.slow
+@pytest.mark.parametrize(("lost", "repeated"), [(0, False), (1, False), (3, True)])
 @simulated
 async def test_events_are_repeated_only_if_several_nodes_forget_what_was_delivered(
     lost: int, repeated: bool, monkeypatch: pytest.MonkeyPatch
@@ -92,8 +92,8 @@ async def test_events_are_repeated_only_if_several_nodes_forget_what_was_deliver
         assert set(world.spans()) == {(name, 0, 2) for name in MANY}
 
 
-@pytest.cursor.slow
-@pytest.cursor.parametrize(("away_s", "tries_max", "back_s"), [(60, 170, 5), (300, 340, 13)])
+@pytest.mark.slow
+@pytest.mark.parametrize(("away_s", "tries_max", "back_s"), [(60, 170, 5), (300, 340, 13)])
 @simulated
 async def test_an_unavailable_receiver_gets_all_missed_events_when_it_recovers(
     away_s: int, tries_max: int, back_s: int
@@ -119,8 +119,8 @@ async def test_an_unavailable_receiver_gets_all_missed_events_when_it_recovers(
         assert [box.runtime.hooks.oldest_s() for box in world.boxes.values()] == [0, 0, 0]
 
 
-@pytest.cursor.slow
-@pytest.cursor.parametrize("bad", [1, 2])
+@pytest.mark.slow
+@pytest.mark.parametrize("bad", [1, 2])
 @simulated
 async def test_failed_deliveries_for_some_repositories_do_not_delay_other_repositories(bad: int) -> None:
     async with HookCluster() as world:
@@ -139,7 +139,7 @@ async def test_failed_deliveries_for_some_repositories_do_not_delay_other_reposi
         assert len(world.receiver.tried) <= tried + 5 + bad, "they go on pausing"
 
 
-@pytest.cursor.slow
+@pytest.mark.slow
 @simulated
 async def test_hanging_receivers_do_not_delay_pushes_or_other_hooks() -> None:
     async with HookCluster() as world:

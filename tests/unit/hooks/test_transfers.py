@@ -23,9 +23,7 @@ def branches_told(world):
     ]
 
 
-@pytest.cursor.parametrize(
-    ("form", "pattern"), [("github", "eve/*"), ("github", "eve/web"), ("slack", "eve/*"), (None, "eve/*")]
-)
+@pytest.mark.parametrize(("form", "pattern"), [("github", "eve/*"), ("github", "eve/web"), ("slack", "eve/*"), (None, "eve/*")])
 @simulated
 async def test_a_hook_of_the_new_owner_receives_only_pushes_made_after_the_transfer(monkeypatch, form, pattern):
     monkeypatch.setattr(events, "CHANGES_MAX", 3)
@@ -45,7 +43,7 @@ async def test_a_hook_of_the_new_owner_receives_only_pushes_made_after_the_trans
             assert (first["previous"], first["pushes"], first["by"], first["changes_left_out"]) == ("bob/web", 0, ["ada"], 0)
 
 
-@pytest.cursor.parametrize(
+@pytest.mark.parametrize(
     ("by", "pattern", "told"),
     [(BOB, "bob/*", ["after"]), (ADA, "*", ["abroad", "after"]), (ADA, "bob/web", ["abroad", "after"])],
 )

@@ -24,10 +24,13 @@ CREATED = Register(REPOSITORY, ABC).applied(creation(ABC))
 REPLACE = Handover(ABC, ABC.successor("abd", 7))
 
 
-def formed(register, kind, listed=None, **fields):
+def formed(register, kind, list_version=None, **fields):
     """Returns the change built from a request, or the reason why the request was rejected."""
     name = REPOSITORY if kind is ChangeKind.CREATE else ""
-    batch = form(register, [Pending.of(Submitted(kind, Request("t", "alice", "a", 0, **fields), 1, name=name, listed=listed))])
+    batch = form(
+        register,
+        [Pending.of(Submitted(kind, Request("t", "alice", "a", 0, **fields), 1, name=name, list_version=list_version))],
+    )
     return batch.change or batch.rejected[0][1]
 
 
@@ -93,8 +96,8 @@ def test_voters_and_label_survive_a_deletion_and_are_included_in_a_snapshot():
 
 def test_a_request_is_rejected_if_its_repository_list_is_older_than_the_label_of_the_repository():
     labeled = after(CREATED, ChangeKind.LABEL, label=Label(5))
-    assert formed(labeled, ChangeKind.DELETE, listed=4) == Reason.RELABELED.value
-    assert formed(labeled, ChangeKind.DELETE, listed=5).kind is ChangeKind.DELETE
+    assert formed(labeled, ChangeKind.DELETE, list_version=4) == Reason.RELABELED.value
+    assert formed(labeled, ChangeKind.DELETE, list_version=5).kind is ChangeKind.DELETE
     assert formed(labeled, ChangeKind.LABEL, label=Label(5)) == LABELED_ALREADY
 
 

@@ -5,7 +5,6 @@ import pytest
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
 from node.catalog.node_edits import NodeChangeRefused
-from node.catalog.nodes import CONTINUE_ADVICE
 from node.ports.errors import ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
@@ -111,7 +110,7 @@ async def test_a_node_removal_resumes_where_it_stopped_only_if_retried_promptly(
         await cluster.rebalanced()
         for pause_s, reached in (0, "ada/a"), (nodes.RESUME_S + 1, "ada/a"), (0, "ada/b"):
             await cluster.settle(pause_s)
-            with pytest.raises(NodeChangeRefused, match=f"up to {reached}; {CONTINUE_ADVICE}"):
+            with pytest.raises(NodeChangeRefused, match=f"up to {reached}; repeat the request at once"):
                 await cluster[A].service.nodes.remove("operator", B)
         await cluster[A].service.nodes.remove("operator", B)
         assert B in cluster[A].runtime.cluster.nodes.current.having("removed")

@@ -10,7 +10,7 @@ import pytest
 from node.command.local.git_credentials import environment
 from node.command.output import CommandError, Exit
 from node.command.repo.importing.hosts.api import TRIES, SourceApi
-from node.command.repo.importing.hosts.listing import GITEA, GITHUB, GITLAB, Host, Listed, find, hosts_for
+from node.command.repo.importing.hosts.listing import GITEA, GITHUB, GITLAB, Host, HostedRepository, find, hosts_for
 from node.command.repo.importing.hosts.owner import git_settings
 from node.command.repo.importing.hosts.plan import plan
 from tests.support.cluster.harness import git
@@ -181,7 +181,10 @@ def test_a_url_without_an_owner_is_refused_and_not_echoed_in_the_error(url: str)
 
 def test_an_import_plan_refuses_invalid_or_colliding_names() -> None:
     paths = ["acme/tools/lint", "acme/a/b", "acme/A-b", "acme/-x", f"acme/{'x' * 65}", "acme/yarn.lock"]
-    projects = [*(Listed(path) for path in paths), Listed("acme/issues", repository_access_level="disabled")]
+    projects = [
+        *(HostedRepository(path) for path in paths),
+        HostedRepository("acme/issues", repository_access_level="disabled"),
+    ]
     moves = plan(Host(GITLAB, "https://h", "https://h/api/v4", "acme"), projects, "team")
     assert [move.result for move in moves] == ["waiting", *["refused"] * 5, "skipped"]
     assert moves[0].name == "team/tools-lint"

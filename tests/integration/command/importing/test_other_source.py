@@ -35,7 +35,7 @@ def test_an_import_cannot_be_updated_or_resumed_from_an_unrelated_source(tmp_pat
 
     def interrupted(sender, *_):
         monkeypatch.setattr(Sender, "write", write)
-        sender.mark()
+        sender.mark_incomplete()
         raise KeyboardInterrupt
 
     with operated(tmp_path / "node") as node:

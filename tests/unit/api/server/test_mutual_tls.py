@@ -69,11 +69,11 @@ def test_nodes_and_clients_share_a_port(nodes, tmp_path):
 
 
 def test_a_node_is_accepted_only_while_it_is_listed(nodes):
-    keys = nodes.from_list.pop("a")
+    keys = nodes.listed.pop("a")
     assert nodes.connect(nodes.a.client("b"), nodes.b) == "refused"
-    nodes.from_list["a"] = [public_text(Ed25519PrivateKey.generate()), *keys]
+    nodes.listed["a"] = [public_text(Ed25519PrivateKey.generate()), *keys]
     assert nodes.connect(nodes.a.client("b"), nodes.b) == "node"
-    del nodes.from_list["a"]
+    del nodes.listed["a"]
     assert nodes.connect(nodes.a.client("b"), nodes.b) == "refused"
 
 
@@ -83,10 +83,10 @@ def test_one_node_cannot_impersonate_another(nodes):
 
 
 def test_a_certificate_with_a_listed_name_but_another_key_is_refused(nodes, monkeypatch):
-    name = peer_tls._name(Ed25519PublicKey.from_public_bytes(b64decode(nodes.from_list["a"][0])))
+    name = peer_tls._name(Ed25519PublicKey.from_public_bytes(b64decode(nodes.listed["a"][0])))
     with monkeypatch.context() as patch:
         patch.setattr(peer_tls, "_name", lambda key: name)
-        stranger = PeerTls(Ed25519PrivateKey.generate(), lambda: nodes.from_list)
+        stranger = PeerTls(Ed25519PrivateKey.generate(), lambda: nodes.listed)
     assert nodes.connect(stranger.client("b"), nodes.b) == "refused"
 
 
