@@ -75,7 +75,7 @@ def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
     html = render(
         "commit.html", job, commit=commit, body=decode(body).strip(), whole=whole, diff=diff, having=having, new=commit.oid
     )
-    return PageResult(visible(commit.subject[:100]), html, commit=commit.oid, hurried=not complete)
+    return PageResult(visible(commit.subject[:100]), html, commit=commit.oid, hurried=diff.hurried or not complete)
 
 
 def _having(refs: list[str], git: Git) -> list[str]:
@@ -106,7 +106,7 @@ def compare(git: Git, job: PageJob) -> PageResult:
     html = render(
         "compare.html", job, ahead=ahead, behind=behind, related=bool(fork), commits=commits, diff=diff, new=topic, merge=merge
     )
-    return PageResult(visible(f"{job.rev} compared with {job.base}"), html, commit=topic)
+    return PageResult(visible(f"{job.rev} compared with {job.base}"), html, commit=topic, hurried=bool(diff and diff.hurried))
 
 
 def _annotations(git: Git, job: PageJob, oid: str) -> bytes:

@@ -1,7 +1,7 @@
 """Parses git's diff of two commits into rows for a page."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -13,6 +13,8 @@ from node.protocol.model.object_format import ObjectFormat, is_zero
 from node.workers.charsets import SNIFF_BYTES, UTF_8, charset_of, decode, is_binary, text_of
 from node.workers.diffs import NO_MODE, ChangedFile, patches_of
 from node.workers.git import SUBMODULE, Absent, Git, TooMuch
+from node.workers.html.diff_syntax import Side, tokenize
+from node.workers.html.highlighting import Tokens
 from node.workers.html.job import PageJob
 from node.workers.html.word_diff import marked
 from node.workers.jobs import IMAGES
@@ -43,6 +45,8 @@ class File(ChangedFile):
     rows: list[Row] = field(default_factory=list)
     charsets: tuple[str, ...] = ()
     """The encodings of the old and the new side, in that order. A side that is pure ASCII is omitted."""
+    syntax: Sequence[Tokens] = ()
+    """The tokens of each row, if the file is highlighted."""
 
     @property
     def encoding(self) -> str:
@@ -56,7 +60,18 @@ class File(ChangedFile):
     @property
     def lines(self) -> Iterator[tuple[Row, Markup]]:
         """Yields each row together with its text as HTML."""
-        return zip(self.rows, marked("".join(row.sign for row in self.rows), [row.text for row in self.rows]), strict=True)
+        signs, texts = "".join(row.sign for row in self.rows), [row.text for row in self.rows]
+        return zip(self.rows, marked(signs, texts, self.syntax), strict=True)
+
+    @property
+    def sides(self) -> tuple[Side | None, Side | None]:
+        """The old and the new side, each only if it is a regular file from which the diff shows a line."""
+        old = Side(self.old_oid, self.old_path, max((row.old for row in self.rows if row.sign == "-"), default=0))
+        new = Side(self.oid, self.path, max((row.new for row in self.rows), default=0))
+        return (
+            old if old.last_line and self.old_mode.startswith("100") else None,
+            new if new.last_line and self.mode.startswith("100") else None,
+        )
 
     @property
     def remark(self) -> str:
@@ -72,6 +87,8 @@ class Diff:
     files: list[File]
     shown: list[File]
     rows: bool
+    hurried: bool
+    """Whether some files are not highlighted, because the time ran out."""
 
     @property
     def added(self) -> int:
@@ -107,7 +124,17 @@ def between(git: Git, job: PageJob, old: str, new: str) -> Diff:
         if git.left_s > 1 and file.oid != file.old_oid and SUBMODULE not in (file.old_mode, file.mode):
             _compare_as_text(git, job, file, FILE_LINES_MAX - lines)
             lines += len(file.rows)
-    return Diff(files, shown, complete)
+    return Diff(files, shown, complete, _highlight(git, shown))
+
+
+def _highlight(git: Git, files: Sequence[File]) -> bool:
+    """Gives the files their syntax, the collapsed ones last. Returns whether the time ran out."""
+    ordered = sorted(files, key=lambda file: file.folded)
+    found, hurried = tokenize(git, [side for file in ordered for side in file.sides if side])
+    for file in files:
+        old, new = (dict(enumerate(found.get(side, ()) if side else (), 1)) for side in file.sides)
+        file.syntax = [old.get(row.old, []) if row.sign == "-" else new.get(row.new, []) for row in file.rows]
+    return hurried
 
 
 def _decode_rows(file: File) -> None:

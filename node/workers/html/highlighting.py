@@ -25,6 +25,9 @@ _ALARMS = ((signal.ITIMER_PROF, signal.SIGPROF, 1.5), (signal.ITIMER_REAL, signa
 
 COLOURED_LENGTH_MAX = 512 * 1024
 
+Tokens = list[tuple[str, str]]
+"""Pieces of text, each preceded by its CSS class. Plain text has an empty class."""
+
 _SPECIAL = re.compile("[&<>'\"\n]")
 
 _CLASSES = (
@@ -64,7 +67,7 @@ def in_time(left_s: float) -> Iterator[None]:
 
 def file_lines(text: str, name: str, left_s: float) -> tuple[list[Markup], bool]:
     """Returns the file's lines as HTML, and a flag that is true if highlighting timed out."""
-    text = visible(text.replace("\r\n", "\n")).removesuffix("\n") + "\n"
+    text = _shown(text)
     try:
         with in_time(left_s), suppress(ClassNotFound, RecursionError):
             if len(text) <= COLOURED_LENGTH_MAX:
@@ -74,12 +77,34 @@ def file_lines(text: str, name: str, left_s: float) -> tuple[list[Markup], bool]
     return _lines([("", text)]), False
 
 
+def line_tokens(text: str, name: str, count: int) -> list[Tokens]:
+    """Returns the tokens of a file's first ``count`` lines, or none if its language is unknown. The caller limits the time."""
+    lines: list[Tokens] = [[]]
+    with suppress(ClassNotFound, RecursionError):
+        for _, kind, value in get_lexer_for_filename(name).get_tokens_unprocessed(_shown(text)):
+            first, *rest = value.split("\n")
+            lines[-1].append((_class(kind), first))
+            lines += ([(_class(kind), part)] for part in rest)
+            if len(lines) > count:
+                break
+    return lines[:-1]
+
+
+def line_html(tokens: Tokens) -> Markup:
+    """Renders the tokens of one line."""
+    return _lines(tokens)[0]
+
+
 def fenced(text: str, language: str, attributes: str) -> str:
     """Highlights a document's code block. Returns an empty string for an unknown language. The caller limits the time."""
     try:
         return "\n".join(_lines(_tokens(text, get_lexer_by_name(language))))
     except ClassNotFound:
         return ""
+
+
+def _shown(text: str) -> str:
+    return visible(text.replace("\r\n", "\n")).removesuffix("\n") + "\n"
 
 
 def _tokens(text: str, lexer: Lexer) -> Iterable[tuple[str, str]]:

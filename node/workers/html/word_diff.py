@@ -2,11 +2,12 @@
 
 import re
 from collections.abc import Sequence
-from itertools import takewhile
+from itertools import accumulate, repeat, takewhile
 
-from markupsafe import Markup, escape
+from markupsafe import Markup
 
 from node.workers.charsets import visible
+from node.workers.html.highlighting import Tokens, line_html
 
 LENGTH_MAX = 400
 
@@ -14,17 +15,35 @@ _REPLACED = re.compile(r"(-+)(\+*)")
 _WORD = re.compile(r"\w+|.", re.DOTALL)
 
 
-def marked(signs: str, texts: Sequence[str]) -> list[Markup]:
-    """Renders diff lines as HTML. If a change removes and adds the same number of lines, the lines are compared pairwise."""
-    lines = [escape(visible(text)) for text in texts]
+def marked(signs: str, texts: Sequence[str], syntax: Sequence[Tokens] = ()) -> list[Markup]:
+    """Renders diff lines as HTML. If a change removes and adds the same number of lines, the lines are compared pairwise.
+
+    ``syntax`` has the tokens of each line. They are used only if they spell that line, because the user must see the real text.
+    """
+    changed = [range(0)] * len(texts)
     for run in _REPLACED.finditer(signs):
         for old, new in zip(range(*run.span(1)), range(*run.span(2)), strict=True) if len(run[1]) == len(run[2]) else ():
-            lines[old], lines[new] = _pair(texts[old], texts[new]) or (lines[old], lines[new])
-    return lines
+            changed[old], changed[new] = _pair(texts[old], texts[new]) or (range(0), range(0))
+    return list(map(_line, map(visible, texts), syntax or repeat([]), changed))
 
 
-def _pair(*texts: str) -> list[Markup] | None:
-    """Highlights the difference between two lines. Returns ``None`` if they are too long or have too little in common."""
+def _line(text: str, tokens: Tokens, changed: range) -> Markup:
+    if "".join(value for _, value in tokens) != text:
+        tokens = [("", text)]
+    if not changed:
+        return line_html(tokens)
+    parts = (0, changed.start), (changed.start, changed.stop), (changed.stop, len(text))
+    return Markup("{}<mark>{}</mark>{}").format(*(line_html(_between(tokens, *part)) for part in parts))
+
+
+def _between(tokens: Tokens, start: int, stop: int) -> Tokens:
+    """Cuts the tokens to the characters between two offsets of their line."""
+    offsets = accumulate((len(value) for _, value in tokens), initial=0)
+    return [(name, value[max(start - at, 0) : max(stop - at, 0)]) for (name, value), at in zip(tokens, offsets, strict=False)]
+
+
+def _pair(*texts: str) -> list[range] | None:
+    """Returns where two lines differ, as offsets in their visible text, unless they are too long or have little in common."""
     if (longest := max(len(text) for text in texts)) > LENGTH_MAX:
         return None
     sides = [_WORD.findall(text) for text in texts]
@@ -32,11 +51,7 @@ def _pair(*texts: str) -> list[Markup] | None:
     before, after = "".join(begin), "".join(_common(*(side[len(begin) :][::-1] for side in sides))[::-1])
     if len((before + after).strip()) < (longest - len(before) + len(before.lstrip())) / 4:
         return None
-    middles = (text[len(before) : len(text) - len(after)] for text in texts)
-    return [
-        Markup("{}<mark>{}</mark>{}" if middle else "{}{}{}").format(*map(visible, (before, middle, after)))
-        for middle in middles
-    ]
+    return [range(len(visible(before)), len(visible(text)) - len(visible(after))) for text in texts]
 
 
 def _common(one: list[str], other: list[str]) -> list[str]:

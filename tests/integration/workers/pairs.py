@@ -23,6 +23,7 @@ from tests.support.in_process.git_node import git
 Line = tuple[str, int, int, str]
 
 _ROW = re.compile(r'<(ins|del|span) data-o="(\d*)" data-n="(\d*)">([^\n]*)\n</\1>')
+_TAG = re.compile("<[^>]*>")
 _SIGNS = {"ins": "+", "del": "-", "span": " "}
 
 
@@ -32,8 +33,8 @@ def of_the_page(folder: Path, old: str, new: str, spaces: bool, file: int = 0) -
     diff = diffs.between(Git(str(folder)), job, old, new)
     if not diff.rows:
         return [line for each in diff.files for line in of_the_page(folder, old, new, spaces, each.number)]
-    rows = _ROW.findall(render("diff.html", job, diff=diff, new=new).decode().replace("<mark>", "").replace("</mark>", ""))
-    return [(_SIGNS[tag], int(before or 0), int(after or 0), unescape(text)) for tag, before, after, text in rows]
+    rows = _ROW.findall(render("diff.html", job, diff=diff, new=new).decode())
+    return [(_SIGNS[tag], int(was or 0), int(now or 0), unescape(_TAG.sub("", text))) for tag, was, now, text in rows]
 
 
 def of_git(folder: Path, old: str, new: str, spaces: bool) -> list[Line]:

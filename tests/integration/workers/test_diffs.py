@@ -9,7 +9,7 @@ from node.workers.html import diffs
 from tests.integration.workers.pairs import compare
 from tests.support.in_process.git_node import git
 
-NAMES = [b"a", b"b c", b'"\\303\\244"', b'"t\\tab\\n"', b"d/e", b"d/f", b'"\\377"', b"diff --git a"]
+NAMES = [b"a.py", b"b c.md", b'"\\303\\244"', b'"t\\tab\\n"', b"d/e", b"d/f", b'"\\377"', b"diff --git a"]
 LINES = [
     b"diff --git a/x b/x",
     b"@@ -1 +1 @@",
