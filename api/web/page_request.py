@@ -160,10 +160,10 @@ class PageRequest:
         return self.who is not ANONYMOUS
 
     @property
-    def clone_url(self) -> str:
-        """The base URL for cloning: the SSH URL if there is one and the viewer has a key, otherwise the HTTP URL."""
-        user = self.service.access.snapshot.user(self.who.holder)
-        return (user and user.keys and self.config.ssh_url) or self.config.client_url
+    def clone_urls(self) -> dict[str, str]:
+        """The base URLs for cloning, by the name of their protocol. SSH needs an account, so guests get only HTTP."""
+        http, ssh = self.config.client_url, self.config.ssh_url
+        return {http.partition(":")[0].upper(): http, **({"SSH": ssh} if ssh and self.signed_in else {})}
 
     def may(self, right: Right, on: Name) -> bool:
         """Use this check only to hide links and list entries. The authorizer and the service enforce permissions."""

@@ -3,6 +3,7 @@
 from pathlib import Path
 
 from node.crypto.host_keys import new_pair
+from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site, words
 from tests.support.values.ssh import public_line
 
@@ -11,7 +12,6 @@ async def test_an_ssh_key_can_be_added_listed_and_removed(tmp_path: Path) -> Non
     async with site(tmp_path, ssh_port=3021) as made:
         ada = await made.account("ada")
         await made.create("ada/web", {"README": "hello"})
-        assert "git clone http://" in await ada.reads("/ada/web")
         for page, holder in (("/-/account", "ada"), ("/ada/web/settings", "ada/web")):
             fields = {"do": "key", "name": "desk", "key": f"{public_line()} ada@desk\n", "may": "read"}
             assert "Anyone with the private key can read" in words(await ada.post(page, fields))
@@ -22,10 +22,24 @@ async def test_an_ssh_key_can_be_added_listed_and_removed(tmp_path: Path) -> Non
             assert "there is already a key named desk" in words(await ada.post(page, {**fields, "key": public_line()}))
             private = await ada.post(page, {**fields, "key": new_pair()})
             assert (private.status, "a private key" in words(private), b"BEGIN" in private.body) == (422, True, False)
-        assert "git clone ssh://git@" in await ada.reads("/ada/web")
         for page in ("/-/account", "/ada/web/settings"):
             assert (await ada.post(page, {"do": "unkey", "name": "desk", "sure": "1"})).status == 303
             assert "SHA256:" not in await ada.reads(page)
+
+
+async def test_both_clone_urls_are_offered_with_or_without_a_key(tmp_path: Path) -> None:
+    async with site(tmp_path, ssh_port=3021) as made:
+        ada, config = await made.account("ada"), made.cluster.config(A)
+        await made.create("ada/web", {"README": "hello"}, public=True)
+        await made.create("ada/empty")
+        for keys in (None, {"desk": {"key": public_line()}}):
+            await made.edit({"ada": {"keys": keys}})
+            for name, command in (("ada/web", "git clone"), ("ada/empty", "git remote add origin")):
+                shown = await ada.reads(f"/{name}")
+                assert f"HTTP {command} {config.client_url}/{name}.git" in shown
+                assert f"SSH {command} {config.ssh_url}/{name}.git" in shown
+        shown = await made.stranger().reads("/ada/web")
+        assert (f"git clone {config.client_url}/ada/web.git" in shown, "ssh://" in shown) == (True, False)
 
 
 async def test_a_write_token_cannot_add_a_key(tmp_path: Path) -> None:
@@ -33,5 +47,5 @@ async def test_a_write_token_cannot_add_a_key(tmp_path: Path) -> None:
         ada = await made.account("ada", may="write")
         fields = {"do": "key", "name": "desk", "key": public_line(), "sure": "1", "token": ada.token}
         assert (await ada.post("/-/account", fields)).status == 403
-        assert not made.service.access.snapshot.keys
+        assert not made.service.access.snapshot.user("ada").keys
         assert (await made.stranger().get("/-/ssh")).headers["content-type"].startswith("text/plain")
