@@ -11,7 +11,7 @@ from starlette.types import ASGIApp
 
 from api.authorization import ANYBODY, EVERYBODY, Needs, On
 from api.web import account, cluster, contents, downloads, new, pushes, releases, repositories, settings, sign_in, trash, undo
-from api.web.admin import hooks, owners
+from api.web.admin import hooks, log, owners
 from api.web.page_request import Page, PageRequest
 from node.access.rules import Right
 
@@ -65,6 +65,7 @@ ADDRESSES = (
     _site("/-/admin/(?P<kind>group)s/(?P<name>[^/]+)", FULL_TOKEN, owners.change, "POST"),
     _site("/-/admin/webhooks", FULL_TOKEN, hooks.show),
     _site("/-/admin/webhooks", FULL_TOKEN, hooks.change, "POST"),
+    _site("/-/admin/log", FULL_TOKEN, log.show),
     _site("/-/cluster", EVERYBODY, cluster.show),
     _site("/-/push/(?P<txn>[^/]+)", ANYBODY, pushes.one),
     _site("/(?P<owner>[^/]+)/?", VISITOR, repositories.index),

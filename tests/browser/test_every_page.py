@@ -55,6 +55,8 @@ VISITS = {
     "groups": RequestLogEntry("/-/admin/groups", "2 members"),
     "a group": RequestLogEntry("/-/admin/groups/acme", "Remove the group"),
     "webhooks": RequestLogEntry("/-/admin/webhooks", "New webhook"),
+    "access log": RequestLogEntry("/-/admin/log", "grant acme: read"),
+    "filtered access log": RequestLogEntry("/-/admin/log?account=nobody&from=2020-01-01", "No change matches."),
     "hostile pushes": RequestLogEntry(f"/{HOSTILE}/pushes", "<script>alert(3)"),
     "hostile push": RequestLogEntry("/-/push/{hostile_push}", "<script>alert(3)"),
     "hostile settings": RequestLogEntry(f"/{HOSTILE}/settings", "<script>alert(3)"),

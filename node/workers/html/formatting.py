@@ -39,6 +39,7 @@ def environment(*folders: Path) -> Environment:
     )
     made.filters |= {"visible": visible, "name": name, "when": when, "size": size, "number": number, "counted": counted}
     made.filters |= {"numbered": numbered, "exact": exact, "shell": shlex.quote, "short_name": short_name}
+    made.filters["exact_time"] = exact_time
     made.tests["addressable"] = fits
     return made
 
@@ -74,6 +75,12 @@ def when(at_s: float) -> Markup:
     at, now = datetime.fromtimestamp(at_s, UTC), datetime.now(UTC)
     words = f"\x00{at_s}\x00" if -DAY_S < now.timestamp() - at_s < RECENT_S else day(at, now)
     return Markup(f'<time datetime="{at:%Y-%m-%dT%H:%M:%SZ}" title="{at.day} {at:%B %Y, %H:%M:%S} UTC">{words}</time>')
+
+
+def exact_time(at_s: float) -> Markup:
+    """Renders a time in UTC, to the second."""
+    at = datetime.fromtimestamp(min(max(int(at_s), 0), TIME_MAX_S), UTC)
+    return Markup(f'<time datetime="{at:%Y-%m-%dT%H:%M:%SZ}">{at:%Y-%m-%d %H:%M:%S}</time>')
 
 
 def with_times(html: bytes, now_s: float) -> bytes:

@@ -56,6 +56,7 @@ ADMINISTRATION = {
     "/-/admin/groups": ({"eve", "reader", "owner", "boss", "operator"}, 403),
     "/-/admin/groups/acme": ({"owner", "boss", "operator"}, 404),
     "/-/admin/groups/absent": (set(), 404),
+    "/-/admin/log": ({"eve", "reader", "owner", "boss", "operator"}, 403),
     "/-/admin/webhooks": ({"eve", "reader", "owner", "boss", "operator"}, 403),
 }
 

@@ -1,0 +1,123 @@
+"""The access log as a page, newest entry first. It has the entries of ``GET /access/log``, but never a token's hash.
+
+No index covers the log, so the filters are applied while it is read. One page reads a limited part, and the next continues.
+"""
+
+import asyncio
+from collections.abc import Iterable, Iterator
+from datetime import UTC, date, datetime, time
+from typing import Any, NamedTuple, Self
+from urllib.parse import urlencode
+
+from api.access_log import visible_changes
+from api.web.page_request import PAGE_ROWS, Page, PageRequest
+from node.access.log import RecordChange, concerns
+from node.access.records import ACCESS_REPOSITORY, for_logs
+from node.common.text.access_records import words
+from node.ports.errors import HistorySkipped, RepositoryAbsent
+from node.service.read.reads import Consistency
+
+FIELDS = ("account", "record", "q", "from", "to")
+FIELD_LENGTH_MAX = 200
+READS_MAX = 16
+"""One page reads at most this many pages of ``AccessLogReader``."""
+LINES_SHOWN = 20
+"""The lines of one entry that are shown. An import can change thousands of grants at once."""
+DAY_MS = 86_400_000
+
+
+class Entry(NamedTuple):
+    change: RecordChange
+    lines: list[str]
+
+
+class Filter(NamedTuple):
+    account: str
+    record: str
+    """The name of a record. An owner's name also selects the owner's repositories."""
+    text: str
+    from_ms: int | None
+    before_ms: int | None
+
+    @classmethod
+    def of(cls, fields: dict[str, str]) -> Self:
+        """Raises ``ValueError`` if a day is not valid."""
+        first, last = (_start_ms(fields[name]) if fields[name] else None for name in ("from", "to"))
+        before_ms = None if last is None else last + DAY_MS
+        return cls(fields["account"].lower(), fields["record"].lower().rstrip("/"), fields["q"].casefold(), first, before_ms)
+
+    def entries(self, changes: Iterable[RecordChange]) -> Iterator[Entry]:
+        for change in filter(self._matches, changes):
+            if lines := [line for line in _lines(change) if self.text in line.casefold()]:
+                yield Entry(change, lines)
+
+    def _matches(self, change: RecordChange) -> bool:
+        return (
+            (not self.account or concerns(change, self.account))
+            and (not self.record or self.record in (change.name, change.name.partition("/")[0]))
+            and (self.from_ms is None or change.at_ms >= self.from_ms)
+            and (self.before_ms is None or change.at_ms < self.before_ms)
+        )
+
+
+async def show(req: PageRequest) -> Page:
+    """Lists the matching entries. The query parameter ``until`` is the newest version to show."""
+    fields = {name: req.query(name).strip()[:FIELD_LENGTH_MAX] for name in FIELDS}
+    try:
+        wanted, problem = Filter.of(fields), ""
+    except ValueError:
+        wanted, problem = None, "Write each day as YYYY-MM-DD, such as 2026-03-17."
+    if wanted and wanted.from_ms is not None and wanted.before_ms is not None and wanted.from_ms >= wanted.before_ms:
+        wanted, problem = None, "The first day is after the last day."
+    entries, older = await _search(req, wanted) if wanted else ([], None)
+    query = urlencode({name: value for name, value in fields.items() if value})
+    values: dict[str, Any] = {
+        "entries": entries,
+        "older": older,
+        "fields": fields,
+        "query": query,
+        "problem": problem,
+        "SHOWN": LINES_SHOWN,
+    }
+    return req.page("admin_log.html", "Access log", status=400 if problem else 200, tab="admin", **values)
+
+
+async def _search(req: PageRequest, wanted: Filter) -> tuple[list[Entry], int | None]:
+    """Returns one page of entries, and the version at which the next page continues. A version is never split."""
+    log, found = req.service.access_log, list[Entry]()
+    req.old = not await req.service.access.try_refresh()
+    try:
+        register = await req.service.reads.read(ACCESS_REPOSITORY, Consistency.LOCAL)
+    except RepositoryAbsent:
+        return [], None
+    until = req.number("until", 0, register.position.version) or register.position.version
+    if wanted.before_ms is not None:
+        until = min(until, await log.version_before(register, wanted.before_ms))
+    floor = 0 if wanted.from_ms is None else await log.version_before(register, wanted.from_ms)
+    for count in range(READS_MAX):
+        try:
+            page = await log.backward(register, until)
+        except HistorySkipped:
+            if count:  # the next page explains the gap
+                break
+            raise
+        visible = await visible_changes(req.service, req.who, page.changes)
+        for entry in await asyncio.to_thread(list, wanted.entries(reversed(visible))):
+            if len(found) >= PAGE_ROWS and entry.change.version != found[-1].change.version:
+                return found, entry.change.version
+            found.append(entry)
+        if page.next is None or page.next <= floor:
+            return found, None
+        until = page.next
+    return found, until
+
+
+def _lines(change: RecordChange) -> list[str]:
+    if change.problem:
+        return [change.problem]
+    before, after = (None if record is None else for_logs(record) for record in (change.before, change.after))
+    return list(words(before, after)) or ["no visible setting changed"]
+
+
+def _start_ms(day: str) -> int:
+    return int(datetime.combine(date.fromisoformat(day), time(), UTC).timestamp()) * 1000

@@ -1,0 +1,79 @@
+"""The page of the access log: who sees what, its filters, and its pages."""
+
+import re
+from collections.abc import AsyncIterator
+from datetime import timedelta
+from html import unescape
+from pathlib import Path
+
+import pytest
+
+from api.web.admin import log
+from node.access.rules import Credential
+from node.protocol.model.names import RepositoryName
+from node.service.admin import access_log
+from tests.support.asgi import ask
+from tests.support.in_process.runtime import OPERATOR
+from tests.support.in_process.site import Visitor, WebSite, site
+
+_ROW = re.compile(r'<bdi>([^<]*)</bdi></td><td><a href="\?record=[^"]*">([^<]*)</a>')
+
+
+@pytest.fixture
+async def here(tmp_path: Path) -> AsyncIterator[WebSite]:
+    async with site(tmp_path, hook_targets=["https://ci.example.org"]) as made:
+        yield made
+
+
+async def entries(viewer: Visitor, query: str = "") -> list[tuple[str, str]]:
+    """Follows the links to older pages, and returns who changed which record."""
+    found, query = [], f"?{query}"
+    while query:
+        answer = await viewer.get(f"/-/admin/log{query}")
+        assert answer.status == 200
+        found += _ROW.findall(answer.body.decode())
+        query = unescape("".join(re.findall(r'rel="next" href="([^"]*)"', answer.body.decode())))
+    return found
+
+
+async def test_each_viewer_sees_the_entries_of_rest_and_no_secret(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    boss, ada, eve = [await here.account(name, admin=name == "boss") for name in ("boss", "ada", "eve")]
+    await here.edit({"acme": {"kind": "group", "members": {"ada": "admin", "eve": "write"}}})
+    await here.create("acme/web", about="of the earlier repository")
+    await here.service.names.delete(RepositoryName.parse("acme/web"), by=OPERATOR, key=None)
+    await here.create("acme/web", about="<b>new</b>")
+    await here.create("boss/plans", grants={"ada": "read"})
+    hook = await here.service.hooks.add(Credential.of(ada.token), "ci", "https://ci.example.org/hush", ["acme/web"], None)
+    seen = {}
+    for viewer in (boss, ada, eve):
+        rest = await ask(viewer.app, "GET", "/access/log?limit=256", headers={"Authorization": f"Bearer {viewer.token}"})
+        seen[viewer] = [(each["actor"], each["record"]) for each in reversed(rest.json["changes"])]
+        assert await entries(viewer) == seen[viewer]
+        body = (await viewer.get("/-/admin/log")).body.decode()
+        assert not re.search(f"[0-9a-f]{{64}}|gqt_|hush|<b>|{re.escape(hook.secret)}", body)
+        assert ("earlier repository" in body, "boss/plans" in body) == (viewer is boss,) * 2
+    assert len(seen[boss]) > len(seen[ada]) > len(seen[eve]) > 0
+    for module, name in ((log, "PAGE_ROWS"), (log, "READS_MAX"), (access_log, "VERSIONS_PER_PAGE")):
+        monkeypatch.setattr(module, name, 2)
+    assert {viewer: await entries(viewer) for viewer in seen} == seen
+
+
+async def test_filters_select_by_account_record_text_and_day(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    boss = await here.account("boss", admin=True)
+    await here.edit({"bob": {"kind": "user"}, "acme": {"kind": "group"}})
+    await here.create("acme/web", grants={"bob": "read"}, public=True)
+    today = here.service.access.now.date()
+
+    async def records(query: str) -> list[str]:
+        return sorted(record for _, record in await entries(boss, query))
+
+    assert await records("account=Bob") == ["acme/web", "bob"]
+    assert await records("record=acme") == ["acme", "acme/web"]
+    assert await records("record=acme&account=bob") == await records("q=PUBLIC") == ["acme/web"]
+    assert "grant bob" not in await boss.reads("/-/admin/log?q=public")
+    assert await records(f"from={today - timedelta(1)}&to={today}") == await records("")
+    assert await records(f"from={today + timedelta(1)}") == await records(f"to={today - timedelta(2)}") == []
+    assert "YYYY-MM-DD" in await boss.reads("/-/admin/log?from=yesterday", 400)
+    assert "after the last day" in await boss.reads("/-/admin/log?from=9999-12-31&to=0001-01-01", 400)
+    monkeypatch.setattr(log, "LINES_SHOWN", 1)
+    assert "and 2 more" in await boss.reads("/-/admin/log?record=acme/web")
