@@ -15,6 +15,7 @@ from typing import TypeVar
 
 import msgspec
 
+from node.access import visibility
 from node.access.hooks import PREFIX, Format, Hook, HookName
 from node.access.records import (
     RESERVED,
@@ -219,6 +220,7 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
             raise RecordRefused(f"{name} is reserved: choose another name")
         if not isinstance(wish, dict) or "kind" not in wish:
             raise RecordRefused(f"there is no account or group {name}: check the spelling, or set kind to create one")
+    wish = visibility.completed(wish) if "/" in name else wish
     try:
         after = decode(name, msgspec.json.encode(merged(msgspec.to_builtins(before), wish)))
     except RecursionError as error:
