@@ -32,6 +32,7 @@ from api.request_log import RequestLog
 from api.rest import openapi
 from api.rest.access import AccessRoutes
 from api.rest.hooks import HookRoutes
+from api.rest.last_use import LastUseRoutes
 from api.rest.missing_files import MissingFileRoutes
 from api.rest.names import NameRoutes
 from api.rest.operations.bucket import BucketRoutes
@@ -127,6 +128,7 @@ def create_app(
         OutpostRoutes(service, config).router,
         TransactionRoutes(service).router,
         AccessRoutes(service, config).router,
+        LastUseRoutes(service).router,
         QuotaRoutes(service).router,
         MissingFileRoutes(service).router,
         SearchRoutes(service, web.workers if web else None).router,

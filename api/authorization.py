@@ -91,6 +91,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", "/access/log"): ANYBODY,  # covers only the records that the caller may edit
     ("PATCH", "/access"): ANYBODY,  # rights depend on the records in the request body
     ("POST", "/tokens"): ANYBODY,  # rights depend on the token's holder, which is in the request body
+    ("GET", "/-/last-use"): ANYBODY,  # rights depend on the holder, which is in the query
     ("GET", "/-/quotas/{owner}"): ANYBODY,  # shows only data that the caller may read
     ("GET", "/hooks"): ANYBODY,  # filtered to the caller's own hooks
     ("POST", "/hooks"): ANYBODY,  # rights depend on the repositories in the request body

@@ -6,6 +6,7 @@ from node.membership.upgrade import Upgrade
 from node.outposts.service import OutpostService
 from node.recovery.recoverer import RecoveryService
 from node.service.access.authorizer import Access
+from node.service.access.last_uses import LastUses
 from node.service.admin.access_edits import AccessEdits
 from node.service.admin.access_log import AccessLogReader
 from node.service.admin.hooks import HookService
@@ -41,6 +42,7 @@ class Service:
 
     status: NodeStatus
     access: Access
+    last_uses: LastUses
     routing: NodeRouting
     reads: Reads
     fetches: FetchService

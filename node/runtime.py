@@ -61,6 +61,7 @@ from node.ports.list_index import IndexFolder
 from node.ports.objects import ObjectStore
 from node.ports.system import Clock, Entropy, Signer, StampFile
 from node.ports.transport import Direct, Transport
+from node.ports.uses import UseFile
 from node.protocol.messages import Ping
 from node.protocol.recovery.epochs import MemberState
 from node.recovery.recoverer import RecoveryService
@@ -77,6 +78,7 @@ from node.replica.transfer.file_copies import FileCopies
 from node.replica.transfer.moves import Transfers
 from node.replica.transfer.relay import Relays
 from node.service.access.authorizer import Access
+from node.service.access.last_uses import LastUses
 from node.service.admin.access_edits import AccessEdits
 from node.service.admin.access_log import AccessLogReader
 from node.service.admin.hooks import HookService
@@ -153,6 +155,7 @@ class Adapters:
     nodes: Nodes | None = None
     probe: Probe | None = None
     access_stamp: StampFile | None = None
+    uses: UseFile | None = None
     index_folder: IndexFolder | None = None
     identity: ClusterIdentity | None = None
     show_voucher: ShowVoucher | None = None
@@ -192,6 +195,7 @@ class Runtime:
         self.storage.fence.subscribe(self.membership, restorer, *fenced)
         for follower in peers, self.membership.upgrade, admin.node_list, admin.addresses, admin.outposts, rebalancer:
             self.nodes.subscribe(follower.on_nodes_changed)
+        self.nodes.subscribe(placement.last_uses.on_nodes_changed)
         self.cluster.catalog.subscribe(
             placement.access,
             lambda tags: admin.node_list.on_lists_changed(),
@@ -213,11 +217,13 @@ class Runtime:
         if self.storage.journal.epochs.member_record.state is not MemberState.REJOINING:
             await self.replication.replicas.replay_once()
         peers, spawn, supervisor = self.cluster.peers, self.base.tasks.spawn, self.base.supervisor.run
+        await self.placement.last_uses.resume()
         await peers.outbox.start(self.messages)
         spawn(peers.heartbeats.run())
         spawn(supervisor("the transport monitor", peers.watch_transport))
         spawn(supervisor("the saving of peers' epochs", peers.epochs.run))
         spawn(supervisor("the refresh of access rights", self.service.access.run))
+        spawn(supervisor("the saving of last uses", self.placement.last_uses.run))
         spawn(supervisor("the list of repositories", self.service.names.transitions.run))
         spawn(supervisor("the disk monitor", self.base.disk.watch))
         spawn(supervisor("the journal file monitor", self._watch_journal))
@@ -257,6 +263,7 @@ class Runtime:
             cluster.peers.outbox.stop,
             self.base.tasks.end,
             self.hooks.close,
+            service.last_uses.close,
             cluster.majority.close,
             service.access.close,
             service.fetches.shared.close,
@@ -363,6 +370,7 @@ class Placement:
         env, storage, cluster, activity = base.parts
         replicas, followed = replication.replicas, storage.journal.followed
         self.access = Access(env, storage, cluster, replicas, repairs.read_repair, adapters.access_stamp, adapters.index_folder)
+        self.last_uses = LastUses(self.access, cluster.peers, storage.journal, adapters.uses)
         self.hooks = Sender(env, storage, cluster, replicas, self.access, self.access.changed, adapters.hooks)
         self.copies = IncomingCopies(env, storage, activity, replicas, self.hooks.copy_cursors, base.tasks)
         self.read_replicas = ReadReplicas(env.config, cluster, activity.transfers, replicas, self.copies)
@@ -462,6 +470,7 @@ def _client_service(
     return Service(
         status=health.status,
         access=access,
+        last_uses=placement.last_uses,
         routing=NodeRouting(env, storage.fence, cluster, transfers, replicas, writes.limiter, disk),
         reads=reads,
         fetches=FetchService(storage.store, replicas, repairs.read_repair, git.fetches),
@@ -513,7 +522,7 @@ def _peer_service(
         PeerHeartbeats(
             journal, cluster, transfers, disk, replicas, membership, anti_entropy, placement.access, readiness, host_keys
         ),
-        PeerHistory(config, storage, cluster, replicas, replication.records, anti_entropy, base.tasks),
+        PeerHistory(config, storage, cluster, replicas, replication.records, anti_entropy, placement.last_uses, base.tasks),
         PeerTransfers(config, storage, cluster.nodes, files, disk, replicas, distributor, replication.relays, packing),
         placement.copies,
         DelegatedWrites(env, storage, files, replicas, disk, base.tasks),

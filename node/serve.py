@@ -71,6 +71,7 @@ from node.storage.journal.startup.reopen import Open, reopen_journal
 from node.storage.list_index import SqliteIndexFolder
 from node.storage.node_list import DiskFolder, load_nodes
 from node.storage.reset import reset_if_requested
+from node.storage.uses import SqliteUses
 from node.telemetry.port import MetricsPort
 from node.telemetry.readings import each, of_limiter
 from node.telemetry.scrapes import Scrapes, Source
@@ -189,6 +190,7 @@ async def _live(config: Config, keys: _Keys, journal: SqliteJournal, open_: Open
         hooks=HookEdges(keys.hook_keys, HttpReceivers(), SqliteCursors(config.data_dir)),
         budget=budget,
         access_stamp=AccessStampFile(config.data_dir),
+        uses=SqliteUses(config.data_dir),
         index_folder=SqliteIndexFolder(config.data_dir),
         certificate=keys.certificate,
         host_keys=keys.host_keys,

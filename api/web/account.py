@@ -8,7 +8,7 @@ from api.web import forms, keys, sign_in
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.access.edit import TokenExists
-from node.access.records import tokens_of
+from node.access.records import keys_of, tokens_of
 from node.access.rules import SELF, Right
 from node.protocol.model.names import check_token_name
 from node.service.admin.access_edits import TokenRequest
@@ -29,6 +29,8 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     snapshot, current = access.snapshot, who.name.rpartition("/")[2]
     user, manages = snapshot.user(who.holder), who.may >= Right.ADMIN
     tokens = sorted(tokens_of(snapshot.records.get(who.holder)).items())
+    tokens = [(name, token) for name, token in tokens if manages or name == current]
+    uses = await req.service.last_uses.of({**dict(tokens), **keys_of(user if manages else None)})
     return req.page(
         "account.html",
         "Account",
@@ -38,7 +40,8 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         user=user,
         manages=manages,
         current=current,
-        tokens=[(name, token) for name, token in tokens if manages or name == current],
+        tokens=tokens,
+        uses=uses,
         groups=[(name, snapshot.members(name)[who.holder]) for name in snapshot.groups_of(who.holder)[: forms.ROWS_MAX]],
         MAY=MAY,
         DAYS=DAYS,

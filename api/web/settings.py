@@ -9,7 +9,7 @@ from itertools import islice
 from starlette.responses import Response
 
 from api.problems import shortened
-from api.web import forms, keys, roles
+from api.web import account, forms, keys, roles
 from api.web.admin.hooks import remove as remove_hook
 from api.web.forms import ROWS_MAX, UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
@@ -30,6 +30,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     snapshot, now, refs = access.snapshot, access.now, req.register.refs
     holders = await asyncio.to_thread(lambda: list(islice(roles_of(snapshot, key, now), ROWS_MAX + 1)))
     branches = sorted(islice((ref.removeprefix(HEADS) for ref in refs if ref.startswith(HEADS)), ROWS_MAX + 1))
+    tokens = list(islice(snapshot.repository(key).tokens.items(), ROWS_MAX))
     return req.page(
         "settings.html",
         "Settings",
@@ -42,6 +43,9 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         rules={**ALWAYS, **snapshot.repository(key).protect},
         roles=holders,
         hooks=[each for each in hooks if set(each.hook.repos) & set(patterns_of(forms.record_of(req)))][:ROWS_MAX],
+        tokens=tokens,
+        uses=await req.service.last_uses.of({**dict(tokens), **snapshot.repository(key).keys}),
+        MAY=account.MAY,
         trash_days=_trash_days(req),
         ROWS_MAX=ROWS_MAX,
     )
@@ -131,6 +135,7 @@ _OF_THE_RECORD: dict[str, forms.Change] = {
     "unprotect": _unprotect,
     "visibility": _set_visibility,
     "hook": remove_hook,
+    "revoke": account.CHANGES["revoke"],
     **roles.CHANGES,
     **keys.CHANGES,
 }

@@ -74,6 +74,7 @@ from node.protocol.messages import (
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import quorum
 from node.protocol.recovery.founding import cluster_id
+from node.protocol.use_queries import UseQuery, UseReport
 
 GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, StageFile, Transaction, PushQuery, Download)
 QUICK = (Ping, Query, Transaction)
@@ -267,6 +268,8 @@ class Peers:
     async def request(self, to: NodeId, message: HookCursors, *, timeout_s: float) -> HookCursorPage: ...
     @overload
     async def request(self, to: NodeId, message: Uploads, *, timeout_s: float) -> UploadPage: ...
+    @overload
+    async def request(self, to: NodeId, message: UseQuery, *, timeout_s: float) -> UseReport: ...
     @overload
     async def request(self, to: NodeId, message: SnapshotWanted, *, timeout_s: float) -> SnapshotPage: ...
     @overload

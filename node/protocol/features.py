@@ -36,6 +36,7 @@ class Feature(Enum):
 
     RELEASE_TREES = 4, "releases that cost only what changes"
     PUSH_QUERIES = 4, "recognizing more repeated pushes"
+    LAST_USE = 4, "the last use of tokens and keys on all nodes"
     SHARED_TIME = 4, "taking the time from a peer"
     OWNER_RULES = 4, "protection rules for all repositories of an owner"
     REQUIRED_STATUSES = 4, "protection rules that require statuses"

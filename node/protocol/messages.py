@@ -31,6 +31,7 @@ from node.protocol.recovery.epochs import JournalEpoch, MemberRecord
 from node.protocol.recovery.hash_tree import PREFIXES_MAX, Subtree, check_prefix
 from node.protocol.recovery.incarnations import Incarnations
 from node.protocol.unset import UNSET, Struct, Unset, field
+from node.protocol.use_queries import UseQuery, UseReport
 
 INLINE_PACK_BYTES_MAX = 512 * 1024
 """The size limit for a small pack with its index. A small pack is sent in the prepare and stored in the journal (O1).
@@ -837,6 +838,7 @@ DirectRequest = (
     | AcceptorRecords
     | HookCursors
     | Uploads
+    | UseQuery
 )
 DirectReply = (
     Staged
@@ -856,6 +858,7 @@ DirectReply = (
     | AcceptorPage
     | HookCursorPage
     | UploadPage
+    | UseReport
 )
 Message = TransportRequest | TransportReply | DirectRequest | DirectReply
 

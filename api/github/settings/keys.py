@@ -1,6 +1,7 @@
 """Deploy keys. A key is named after its title. If the title is not a valid name, a name is derived, and both are stored."""
 
 import re
+from collections.abc import Mapping
 from functools import partial
 from itertools import count
 from typing import Annotated
@@ -24,11 +25,11 @@ class _NewKey(Struct):
 
 
 async def index(req: ApiRequest) -> list[Json]:
-    return [_shown(req, *each) for each in req.page_of(sorted(req.settings(req.register).keys.items()))]
+    return await _with_last_use(req, dict(req.page_of(sorted(req.settings(req.register).keys.items()))))
 
 
 async def show(req: ApiRequest) -> Json:
-    return _shown(req, *_named(req, req.snapshot))
+    return (await _with_last_use(req, dict([_named(req, req.snapshot)])))[0]
 
 
 async def create(req: ApiRequest) -> Json:
@@ -69,6 +70,15 @@ def _names(settings: RepositoryRecord) -> set[str]:
 
 def _id(name: str, key: Key) -> int:
     return number_of(f"{name} {key.fingerprint}")
+
+
+async def _with_last_use(req: ApiRequest, keys: Mapping[str, Key]) -> list[Json]:
+    """Omits ``last_used`` if no use is recorded. On GitHub, null means that the key was never used, which no node can know."""
+    uses = await req.service.last_uses.of(keys)
+    return [
+        _shown(req, name, key) | ({"last_used": f"{day}T00:00:00Z"} if (day := uses[name].day) else {})
+        for name, key in keys.items()
+    ]
 
 
 def _shown(req: ApiRequest, name: str, key: Key) -> Json:

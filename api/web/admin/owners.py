@@ -46,6 +46,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     if isinstance(record, User):
         groups = req.paged([(group, snapshot.members(group)[name]) for group in snapshot.groups_of(name)])
         values: dict[str, Any] = {"user": record, "groups": groups, "MAY": account.MAY, "DAYS": account.DAYS}
+        values["uses"] = await req.service.last_uses.of({**record.tokens, **record.keys})
     else:
         values = {"group": record, "filled_by": [each.name for each in req.config.issuers if name in each.filled_groups]}
     return req.page(f"admin_{req.parts['kind']}.html", name, status=typed.status, tab="admin", typed=typed, **values)

@@ -11,6 +11,7 @@ import typer
 
 from node.access.protect import full_pattern
 from node.access.ssh_keys import fingerprint_of_line, public_key
+from node.command.access.last_use import last_use_of, with_last_use
 from node.command.access.records import Record, change, record
 from node.command.access.tokens import Holder, Refs, whose
 from node.command.client import get, refuse
@@ -84,14 +85,17 @@ def add(
 
 
 def show_list(url: NodeUrl, holder: KeyHolder, output: Output) -> None:
-    """List keys, with their fingerprints."""
+    """List keys, with their fingerprints and the day of their last use."""
     found = [
         {"name": name, "fingerprint": fingerprint_of_line(key["key"]), "may": "write", "ends": None, "by": "", **key}
         for name, key in record(url, holder.name).get("keys", {}).items()
     ]
-    rows = [(key["name"], key["fingerprint"], scope_of(key), key["ends"] or "never", key["by"]) for key in found]
+    found = with_last_use(url, holder.name, found, output)
+    rows = [
+        (key["name"], key["fingerprint"], scope_of(key), key["ends"] or "never", last_use_of(key), key["by"]) for key in found
+    ]
     none = f"{holder.name} has no SSH keys; to add one: gitquorum key add ~/.ssh/id_ed25519.pub{holder.option}"
-    output.result(found, table(("key", "fingerprint", "may", "expires", "added by"), rows) if found else none)
+    output.result(found, table(("key", "fingerprint", "may", "expires", "last used", "added by"), rows) if found else none)
 
 
 def remove(

@@ -13,6 +13,7 @@ from typing import Annotated, Any, Literal
 import typer
 
 from node.access.protect import full_pattern
+from node.command.access.last_use import last_use_of, with_last_use
 from node.command.access.records import Record, change, made_by, owner_name, portions, record, records, repository_key
 from node.command.client import NodeSilent, authorization, request
 from node.command.credential_store import CredentialStore
@@ -153,11 +154,12 @@ def end_of(token: Record) -> str:
 
 
 def show_list(url: NodeUrl, holder: TokenHolder, output: Output) -> None:
-    """List tokens. Their secrets are not stored."""
+    """List tokens, with the day of their last use. Their secrets are not stored."""
     tokens = record(url, holder.name).get("tokens", {})
     found = [{"name": name, "may": "write", "ends": None, **token} for name, token in tokens.items()]
-    columns = ("token", "may", "expires", *(("made by",) if "/" in holder.name else ()))
-    rows = [(t["name"], scope_of(t), expiry_of(t) or "never", t.get("by"))[: len(columns)] for t in found]
+    found = with_last_use(url, holder.name, found, output)
+    columns = ("token", "may", "expires", "last used", *(("made by",) if "/" in holder.name else ()))
+    rows = [(t["name"], scope_of(t), expiry_of(t) or "never", last_use_of(t), t.get("by"))[: len(columns)] for t in found]
     output.result(found, table(columns, rows) if found else f"{holder.name} has no tokens")
 
 

@@ -29,6 +29,7 @@ from node.access.rules import CLUSTER, UNDECIDED_EXPIRY, Credential, Decision, R
 from node.access.signed import Form
 from node.access.snapshot import Snapshot
 from node.catalog.repositories import ENABLED_TAG, ENTRY_PREFIX, IN_MEMORY_MAX, LIST_PREFIXES, Entries, Lists, Resolved
+from node.catalog.repository_edits import DAY_MS
 from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
 from node.config import LONG_ACCESS_AGE_S
@@ -50,6 +51,7 @@ from node.replica.replicas import Replicas
 from node.service.access.age import AccessAge
 from node.service.access.issuers import Issuers
 from node.service.access.list_follower import ListFollower
+from node.service.access.recent_uses import RecentUses
 from node.service.routing import current
 
 QUERY_TIMEOUT_S = 1.0
@@ -95,6 +97,7 @@ class Access:
         """The Git tags in which the loaded access records are stored."""
         self.changed = asyncio.Event()
         """Set when ``snapshot`` has changed. The webhooks wait for it, and clear it."""
+        self.uses = RecentUses()
         self._env, self._storage, self._cluster = env, storage, cluster
         self._replicas = replicas
         self._read_repair = read_repair
@@ -283,6 +286,8 @@ class Access:
         """Decides from the local records, without refreshing them."""
         time, latest = self._cached_time()
         decision = rules.decide(self.snapshot, credential, latest, right, on)
+        if (used := credential.key or credential.sha256) and not (decision.who.problem or credential.login):
+            self.uses.note(used, time.best_ms // DAY_MS)
         if decision.answer is Ruling.UNIDENTIFIED and decision.who.problem and (decision.who.ends or decision.who.expires_at):
             if not (who := rules.identify(self.snapshot, credential, time.earliest)).problem:
                 return Decision(Ruling.UNKNOWN, decision.who, UNDECIDED_EXPIRY)

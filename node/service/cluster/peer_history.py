@@ -40,9 +40,11 @@ from node.protocol.model.register import Register
 from node.protocol.recovery.snapshot import PACKS_MAX, Snapshot, is_shorter
 from node.protocol.repack import size_of
 from node.protocol.unset import UNSET, Unset
+from node.protocol.use_queries import UseQuery, UseReport
 from node.replica.parts import ClusterView, Storage
 from node.replica.replicas import Replicas
 from node.replica.transactions.lookup import Records
+from node.service.access.last_uses import LastUses
 
 CATCH_UP_S = 0.5
 """How long a query waits for this node to catch up on a missed handover."""
@@ -67,9 +69,10 @@ class PeerHistory:
         replicas: Replicas,
         records: Records,
         anti_entropy: AntiEntropy,
+        last_uses: LastUses,
         tasks: Tasks,
     ) -> None:
-        self._config, self._storage, self._cluster = config, storage, cluster
+        self._config, self._storage, self._cluster, self._last_uses = config, storage, cluster, last_uses
         self._replicas, self._records, self._anti_entropy, self._tasks = replicas, records, anti_entropy, tasks
         self._being_read = BoundedDict[tuple[NodeId, RepoId], Snapshot](SNAPSHOTS_MAX)
         self._expiries: dict[NodeId, asyncio.TimerHandle] = {}
@@ -86,6 +89,9 @@ class PeerHistory:
     async def transaction(self, txn: TxnId) -> TransactionReport:
         self._replicas.check()
         return TransactionReport(txn, await self._records.report(txn))
+
+    async def uses(self, query: UseQuery) -> UseReport:
+        return await self._last_uses.report(query)
 
     async def push(self, query: PushQuery) -> PushReport:
         return (await self._replicas.get(query.repository)).report(query)

@@ -36,6 +36,7 @@ from node.protocol.messages import (
     Uploads,
 )
 from node.protocol.model.ids import NodeId
+from node.protocol.use_queries import UseQuery
 from node.service.cluster.delegated import DelegatedWrites
 from node.service.cluster.peer_heartbeats import PeerHeartbeats
 from node.service.cluster.peer_history import PeerHistory
@@ -93,6 +94,8 @@ class PeerService:
                 return await self.history.transaction(txn)
             case PushQuery():
                 return await self.history.push(message)
+            case UseQuery():
+                return await self.history.uses(message)
             case Enrol(incarnation, epoch):
                 return await self.rejoins.enrol(sender, incarnation, epoch)
             case AcceptorRecords():

@@ -13,6 +13,7 @@ from typing import Any
 from msgspec.structs import asdict
 
 from node.access.edit import TokenExists, edited
+from node.access.last_use import LastUse
 from node.access.log import RecordChange
 from node.access.records import check_name, encode, tag_of, tokens_of
 from node.access.rules import Credential, Right, Ruling
@@ -149,6 +150,11 @@ class FakeService:
 
     status = reads = directory = inspector = writes = pushes = outcomes = property(lambda self: self)
     names = forks = edits = access_log = repeats = status
+
+    last_uses = status
+
+    async def of(self, credentials):
+        return dict.fromkeys(credentials, LastUse())
 
     async def once(self, arrival, push):
         return await push()

@@ -144,6 +144,7 @@ class Box:
         self.store: Any = DiskObjects(cluster.disks / node, GitLimits(free_bytes_min=0)) if cluster.disks else FakeObjects()
         self.cursors = MemoryCursors()
         self.stamp = MemoryStamp()
+        self.uses = None
         self.index_folder = None
         self.data, self.key = MemoryFolder(), MemoryFolder()
         self._disks = 1
@@ -194,6 +195,7 @@ class Box:
             epochs=epochs,
             hooks=HookEdges(lambda: (KEY,), FakeReceivers(cluster.receiver, self.node), self.cursors),
             access_stamp=self.stamp,
+            uses=self.uses,
             index_folder=self.index_folder,
             certificate=ServerCertificate.of(config),
             bucket=S3Bucket(config) if config.lfs_store else None,

@@ -71,6 +71,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.outpost_reports import OutpostReport
 from node.protocol.recovery.epochs import JournalEpoch, MemberRecord, MemberState
 from node.protocol.recovery.hash_tree import Leaf, Subtree
+from node.protocol.use_queries import UseQuery, UseReport
 
 REPO = RepoId("alice/project")
 
@@ -179,6 +180,8 @@ EVERY_KIND: tuple[Message, ...] = (
     TransactionReport(TxnId("tx-1"), '{"a": 1}'),
     PushQuery(REPO, "push 7c1e", "9d4a"),
     PushReport(True, 7, 3),
+    UseQuery((PACK.sha256,)),
+    UseReport(((PACK.sha256, 20_818),), 20_800),
     Enrolment(True, 2),
     Enrolment(True, 2, EPOCH),
     AcceptorPage(True, (HeldRecord(REPO, VOTERS, BALLOT, Accepted(BALLOT, ORIGIN, CREATION), ORIGIN),), False, 1, ((NODE, 2),)),

@@ -121,6 +121,7 @@ TABLE = {
     ("GET", "/access/log"): ANYBODY,
     ("PATCH", "/access"): ANYBODY,
     ("POST", "/tokens"): ANYBODY,
+    ("GET", "/-/last-use"): ANYBODY,
     ("GET", "/hooks"): ANYBODY,
     ("POST", "/hooks"): ANYBODY,
     ("DELETE", "/hooks/{hook}"): ANYBODY,

@@ -29,6 +29,7 @@ def test_the_openapi_document_lists_exactly_the_public_paths() -> None:
         ("GET", "/repos/{owner}/{repo}/quota"),
         ("GET", "/repos/{owner}/{repo}/missing-files"),
         ("GET", "/-/quotas/{owner}"),
+        ("GET", "/-/last-use"),
         ("GET", "/health"),
         ("GET", "/-/ssh"),
         ("GET", "/-/upgrade"),

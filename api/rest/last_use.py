@@ -1,0 +1,90 @@
+"""``/-/last-use``: when the tokens and keys of an account or a repository were last used."""
+
+from datetime import date
+from typing import Annotated, Literal
+
+from fastapi import Query, Request, Response
+from pydantic import BaseModel, Field
+
+from api.authorization import by
+from api.problems import problem
+from api.rest.answers import answer, link_next
+from api.rest.openapi import READ_PROBLEMS, documented
+from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
+from api.rest.router import RestRouter
+from api.rest.schemas.common import example
+from api.rest.tagged import TaggedRoute
+from node.access.records import keys_of, tokens_of
+from node.access.rules import Credential, Right
+from node.access.ssh_keys import Key
+from node.access.tokens import Token
+from node.facade import Service
+from node.protocol.model.names import RepositoryName, check_owner
+
+Holder = Annotated[
+    str, Query(alias="for", max_length=129, description="An account, or a repository: owner/name.", examples=["alice/project"])
+]
+
+_EXAMPLE = {"name": "ci", "kind": "token", "last_used": "2027-03-17", "unused_after": "2027-03-17"}
+
+
+class CredentialUse(BaseModel):
+    """The last use of a token or key. If both days are equal, its day is known exactly. Days are in UTC."""
+
+    model_config = example(_EXAMPLE)
+    name: str
+    kind: Literal["token", "key"]
+    last_used: date | None = Field(description="The last day with a recorded use. Null does not mean that it was never used.")
+    unused_after: date | None = Field(description="It was not used on any later day. Null if a node's record is unavailable.")
+
+
+class LastUsePage(BaseModel):
+    """Tokens and keys, in the order of their names."""
+
+    model_config = example({"credentials": [_EXAMPLE], "next": "Y2k"})
+    credentials: list[CredentialUse]
+    next: str | None = Field(description="Cursor of the next page; the Link header has it too.")
+
+
+class LastUseRoutes:
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        self.router = RestRouter(tags=["access"], route_class=TaggedRoute)
+        problems = ("bad-name", "no-such-path", "repository-absent", *READ_PROBLEMS)
+        responses = documented({200: LastUsePage}, problems, headers={200: ("Link",)})
+        self.router.add("GET", "/-/last-use", self.show, "listLastUses", responses, query=["for", "cursor", "limit"])
+
+    async def show(self, request: Request, holder: Holder, cursor: Cursor = None, limit: Limit = 100) -> Response:
+        """List when each token and key was last used. The caller must administer the account or repository."""
+        after, name = read_cursor(cursor), await self._administered(by(request), holder)
+        record = self._service.access.snapshot.records.get(name)
+        held: dict[str, Token | Key] = {**tokens_of(record), **keys_of(record)}
+        labels = sorted(label for label in held if label > after)
+        uses = await self._service.last_uses.of({label: held[label] for label in labels[:limit]})
+        shown = [
+            CredentialUse(
+                name=label,
+                kind="token" if isinstance(held[label], Token) else "key",
+                last_used=use.day,
+                unused_after=use.unused_after,
+            )
+            for label, use in uses.items()
+        ]
+        following = write_cursor(shown[-1].name) if len(labels) > limit else None
+        headers = link_next(request, cursor=following, limit=limit, **{"for": holder}) if following else None
+        return answer(LastUsePage(credentials=shown, next=following), headers=headers)
+
+    async def _administered(self, caller: Credential, holder: str) -> str:
+        """Returns the name of the holder's record, if the caller administers the holder."""
+        access = self._service.access
+        await access.try_refresh()  # refresh if possible; without a majority, local records are still useful
+        if "/" not in holder:
+            await access.require(caller, Right.ADMIN, check_owner(holder))
+            if not access.snapshot.user(holder):
+                raise problem("no-such-path", f"There is no account {holder}.")
+            return holder
+        name = await access.resolve(RepositoryName.parse(holder), caller)
+        await access.require(caller, Right.ADMIN, name)
+        if not await self._service.edits.exists(name):
+            raise problem("repository-absent", f"There is no repository {holder}.")
+        return str(name).lower()

@@ -1,0 +1,169 @@
+"""Tells when tokens and keys were last used. Nothing is replicated: each node saves the uses that it has seen to a local file,
+in the background, and a listing asks all nodes.
+
+A node also reports since when its record has no gap. A gap is a crash, a lost or damaged file, a rejoin, or the removal of
+another node, whose record leaves with it. A gap only makes answers less precise (``access/last_use.py``).
+"""
+
+import asyncio
+from collections.abc import Mapping
+from contextlib import suppress
+from hashlib import sha256
+from typing import TypeVar
+
+import structlog
+
+from node.access.last_use import KEPT_DAYS, LastUse, combined, identity_of
+from node.access.ssh_keys import Key
+from node.access.tokens import Token
+from node.catalog.repository_edits import DAY_MS
+from node.peers.peers import Peers
+from node.ports.errors import ListUnreadable, StorageError, TransportError
+from node.ports.journal import Journal
+from node.ports.uses import Coverage, UseFile
+from node.protocol.features import Feature
+from node.protocol.model.ids import NodeId
+from node.protocol.use_queries import UseQuery, UseReport
+from node.service.access.authorizer import Access
+
+SAVE_AFTER_S = 30.0
+"""Uses are collected for this long, and then saved together."""
+QUERY_TIMEOUT_S = 2.0
+"""How long a listing waits for its turn and for the other nodes."""
+QUERIES_MAX = 8
+FORGET_PAGE = 200
+
+Label = TypeVar("Label")
+
+log = structlog.get_logger()
+
+
+class LastUses:
+    """Without a ``file``, and below the cluster level that allows one, uses are kept only in memory."""
+
+    def __init__(self, access: Access, peers: Peers, journal: Journal, file: UseFile | None) -> None:
+        self._access, self._recent, self._peers, self._journal, self._file = access, access.uses, peers, journal, file
+        self._complete_after = 0
+        self._gap_at: float | None = peers.clock.now()
+        """The monotonic time of a gap that has no date yet. Dating it takes a majority of the clocks."""
+        self._cluster_state = self._current_state()
+        self._pruned_on = 0
+        self._failing = False
+        self._querying = asyncio.Semaphore(QUERIES_MAX)
+
+    async def of(self, credentials: Mapping[Label, Token | Key]) -> dict[Label, LastUse]:
+        """Returns the last use of up to ``CREDENTIALS_MAX`` credentials. The caller checks the right to see them."""
+        if not credentials:
+            return {}
+        identities = {label: identity_of(each) for label, each in credentials.items()}
+        query, others = UseQuery(tuple(identities.values())), self._peers.others
+        reports: dict[NodeId, UseReport] = {}
+
+        async def ask(peer: NodeId) -> None:
+            with suppress(TransportError):
+                reports[peer] = await self._peers.request(peer, query, timeout_s=QUERY_TIMEOUT_S)
+
+        if self._allowed:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(QUERY_TIMEOUT_S), self._querying:
+                    await asyncio.gather(*map(ask, others - self._peers.silent))
+        found = combined(query.credentials, [await self.report(query), *map(reports.get, others)], self._today)
+        return {label: found[identity] for label, identity in identities.items()}
+
+    async def report(self, query: UseQuery) -> UseReport:
+        """Returns this node's own record."""
+        unsaved = {each: self._recent.unsaved[each] for each in query.credentials if each in self._recent.unsaved}
+        try:
+            saved = await self._file.days(query.credentials) if self._file else {}
+        except StorageError as error:
+            self._on_failure(error)
+            saved = {}
+        return UseReport(tuple((saved | unsaved).items()), self._coverage())
+
+    def on_nodes_changed(self) -> None:
+        self._coverage()
+
+    def _coverage(self) -> int | None:
+        """Looks for new gaps. Returns the day after which the record is complete, or ``None`` if the time is unknown."""
+        now, state, time = self._peers.clock.now(), self._current_state(), self._access.time
+        if state != self._cluster_state or self._recent.dropped:
+            self._gap_at, self._cluster_state, self._recent.dropped = now, state, False
+        if self._gap_at is not None and time.agreed:
+            self._complete_after, self._gap_at = int(time.latest_ms - 1000 * (now - self._gap_at)) // DAY_MS, None
+        return self._complete_after if self._gap_at is None else None
+
+    # ------------------------------------------------------------ the file
+
+    async def resume(self) -> None:
+        """Continues the record of the previous process, if that process has left no gap."""
+        try:
+            left = await self._file.coverage() if self._file else None
+        except StorageError as error:
+            self._on_failure(error)
+            return
+        if left and (left.boot + 1, left.cluster_state) == (self._journal.epochs.epoch.boot, self._cluster_state):
+            self._complete_after, self._gap_at = left.complete_after, None
+
+    async def run(self) -> None:
+        """Saves new uses until this task is cancelled. After a failure, the next use causes another attempt."""
+        while self._file:
+            await self._recent.pending.wait()
+            await asyncio.sleep(SAVE_AFTER_S)
+            self._recent.pending.clear()
+            self._coverage()
+            if self._allowed:
+                try:
+                    await self._save(self._file)
+                    await self._prune(self._file)
+                except StorageError as error:
+                    self._on_failure(error)
+
+    async def close(self) -> None:
+        """Saves the last uses, and tells the next process that nothing is missing."""
+        if self._file and self._allowed and not (self._access.open or self._journal.gone):
+            day, boot = self._coverage(), self._journal.epochs.epoch.boot
+            try:
+                await self._save(self._file, None if day is None else Coverage(day, boot, self._cluster_state))
+            except StorageError as error:
+                self._on_failure(error)
+
+    async def _save(self, file: UseFile, coverage: Coverage | None = None) -> None:
+        unsaved = self._recent.unsaved
+        await file.save(saving := dict(unsaved), coverage)
+        self._failing = False
+        for credential, day in saving.items():
+            if unsaved[credential] == day:
+                del unsaved[credential]
+
+    async def _prune(self, file: UseFile) -> None:
+        """Once a day, forgets the credentials that no longer exist and have long been unused."""
+        today, after = self._access.time.earliest_ms // DAY_MS, ""
+        if today == self._pruned_on:
+            return
+        while page := await file.unused(today - KEPT_DAYS, after, FORGET_PAGE):
+            snapshot, after = self._access.snapshot, page[-1]
+            if not self._access.known or snapshot.unreadable:
+                return
+            try:
+                revoked = [each for each in page if not (snapshot.token(each) or snapshot.key_holders(each))]
+            except ListUnreadable:
+                return
+            await file.forget(revoked)
+        self._pruned_on = today
+
+    def _on_failure(self, error: StorageError) -> None:
+        if not self._failing:
+            log.warning("last uses not stored", reason=str(error))
+        self._failing, self._gap_at = True, self._peers.clock.now()
+
+    def _current_state(self) -> str:
+        epoch, removed = self._journal.epochs.epoch, sorted(self._peers.nodes.current.having("removed"))
+        return sha256(repr((epoch.journal, epoch.incarnation, removed)).encode()).hexdigest()
+
+    @property
+    def _allowed(self) -> bool:
+        return self._journal.levels.current.allows(Feature.LAST_USE)
+
+    @property
+    def _today(self) -> int:
+        return self._access.time.best_ms // DAY_MS

@@ -1,0 +1,29 @@
+"""Notes in memory which tokens and keys this node has accepted. This is all that a request does to record a use."""
+
+import asyncio
+
+from node.common.bounded_dict import BoundedDict
+
+NOTED_MAX = 20_000
+"""A credential that is evicted from this cache is merely saved again."""
+UNSAVED_MAX = 100_000
+
+
+class RecentUses:
+    def __init__(self) -> None:
+        self.unsaved: dict[str, int] = {}
+        """The day of each use that is not in the file yet."""
+        self.dropped = False
+        """Whether a use was not noted, because too many are unsaved."""
+        self.pending = asyncio.Event()
+        """Set when ``unsaved`` has grown."""
+        self._noted = BoundedDict[str, int](NOTED_MAX)
+
+    def note(self, credential: str, day: int) -> None:
+        if self._noted.get(credential) == day:
+            return
+        if len(self.unsaved) < UNSAVED_MAX or credential in self.unsaved:
+            self._noted[credential] = self.unsaved[credential] = day
+        else:
+            self.dropped = True
+        self.pending.set()
