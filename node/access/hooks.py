@@ -1,4 +1,7 @@
-"""A webhook's record, which stores the hook's URL, its repositories and its creator. The hook reads with its creator's rights.
+"""A webhook's record, which stores the hook's URL and the repositories and owners that it belongs to.
+
+The record has each repository's present name, which changes in the same write as the repository's (``catalog/hook_edits.py``).
+A hook therefore stays with its repository, and its record still fits a cluster in which that repository has another ID.
 
 A URL must match one strict pattern, so that all libraries agree with this module about the URL's host. The URL's path may
 be a secret, so error messages never include the path.
@@ -9,6 +12,7 @@ from typing import Annotated, Literal, NewType
 
 import msgspec
 
+from node.access.ref_patterns import check_limit
 from node.protocol.model.names import NameRefused, check_owner, check_repo_id
 
 HookName = NewType("HookName", str)
@@ -32,6 +36,27 @@ _URL = re.compile(
 _PORTS = {"http": "80", "https": "443"}
 
 
+Milliseconds = Annotated[int, msgspec.Meta(ge=0, lt=10**14)]
+
+
+class Deleted(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """A deleted repository of a hook. The hook reports the deletion, and resumes if the repository leaves the trash."""
+
+    name: str
+    version: Annotated[int, msgspec.Meta(ge=0)]
+    """Tells this deletion from others of the same name. It is the version of the list's ``Transition`` or, if the cluster has
+    no list, the repository's version."""
+    erased_ms: Milliseconds = 0
+    """When the repository was erased, or 0 while it is in the trash."""
+
+    def __post_init__(self) -> None:
+        check_repo_id(self.name)
+
+    @property
+    def key(self) -> str:
+        return f"{self.name}@{self.version}"
+
+
 class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True, tag_field="kind", tag="hook"):
     """One webhook."""
 
@@ -39,8 +64,8 @@ class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
     repos: tuple[str, ...]
     """The repositories that the hook covers, each written like ``acme/web``, ``acme/*`` or ``*``."""
     by: str
-    """The account that created the hook, or ``OPERATOR``. The hook covers only repositories that its creator may read."""
-    since: Annotated[int, msgspec.Meta(ge=0, lt=10**14)]
+    """The account that created or adopted the hook, or ``OPERATOR``."""
+    since: Milliseconds
     """The creation time, in milliseconds since 1970. It distinguishes this hook from an earlier one with the same name."""
     format: Format | None = None
     """The payload format. ``None`` selects gitquorum's own."""
@@ -50,16 +75,40 @@ class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
     """The body's encoding. As on GitHub, empty means ``form``. An empty value is kept, as Terraform expects to read it back."""
     active: bool = True
     """Whether events are sent. The events of an inactive hook are discarded."""
+    owned: bool | None = None
+    """Whether the hook belongs to the repositories and owners in ``repos``. Otherwise it belongs to its creator, and reads with
+    that account's rights. ``None`` marks a hook of an earlier release that has not been migrated yet."""
+    refs: tuple[str, ...] = ()
+    """The patterns of the refs that are reported (``ref_patterns.py``). If it is empty, all refs are."""
+    deleted: Annotated[tuple[Deleted, ...], msgspec.Meta(max_length=2 * PATTERNS_MAX)] = ()
+    """The repositories that have left ``repos`` by their deletion."""
 
     def __post_init__(self) -> None:
         if self.format != "github" and (self.secret or self.content_type != "json"):
             raise ValueError("secret and content_type can be set only if the format is github")
         split_url(self.url)
         check_owner(self.by)
-        if not 1 <= len(self.repos) <= PATTERNS_MAX:
+        if not (self.repos or self.deleted) or len(self.repos) + len(self.trashed) > PATTERNS_MAX:
             raise ValueError(f"a hook must list 1 to {PATTERNS_MAX} repositories or patterns, such as acme/*")
         for pattern in self.repos:
             check_pattern(pattern)
+        check_limit(self.refs, "write")
+
+    @property
+    def trashed(self) -> tuple[str, ...]:
+        """The last names of the hook's repositories in the trash."""
+        return tuple(each.name for each in self.deleted if not each.erased_ms)
+
+    @property
+    def ended(self) -> bool:
+        """Whether all its repositories were erased. The record then stays only until the last event has had time to arrive."""
+        return not (self.repos or self.trashed)
+
+    @property
+    def scopes(self) -> tuple[str, ...]:
+        """The repositories and owners, or ``*``, that one must administer to manage the whole hook. There is at least one."""
+        deleted = [each.name for each in self.deleted] if self.ended else self.trashed
+        return *(pattern.removesuffix("/*") for pattern in self.repos), *(name.partition("/")[0] for name in deleted)
 
     @property
     def target(self) -> str:
@@ -87,7 +136,7 @@ def split_url(url: str) -> tuple[str, str]:
 
 
 def check_pattern(pattern: str) -> str:
-    """Validates a pattern. Returns the repository, owner or ``*`` that the creator must administer. Raises ``NameRefused``."""
+    """Validates a pattern. Returns the repository, owner or ``*`` that it belongs to. Raises ``NameRefused``."""
     try:
         if pattern == ALL:
             return pattern

@@ -302,6 +302,8 @@ def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]
         yield Feature.GITHUB_SETTINGS, "choosing a webhook's secret", record.secret
         yield Feature.GITHUB_SETTINGS, "a form-encoded webhook", record.content_type != "json"
         yield Feature.GITHUB_SETTINGS, "an inactive webhook", not record.active
+        yield Feature.OWNED_HOOKS, "limiting a webhook to refs", record.refs
+        yield Feature.OWNED_HOOKS, "a webhook that belongs to its repositories", record.owned is not None or record.deleted
     for pattern in _ref_patterns_of(record):
         yield Feature.WILDCARDS, f"the pattern {pattern!r}", not is_plain(pattern)
 

@@ -75,8 +75,11 @@ def rights(access: Snapshot, holder: str, on: Name) -> Iterator[tuple[Right, str
         yield Right.ADMIN, "cluster admin"
     if holder in (owner, on):
         yield Right.ADMIN, "owner"
-    if (hook := access.hook(on)) and hook.by == holder:
-        yield Right.ADMIN, "maker"
+    if hook := access.hook(on):
+        if not hook.owned and hook.by == holder:
+            yield Right.ADMIN, "maker"
+        if hook.owned and all(_highest(access, holder, RepoId(scope)) >= Right.ADMIN for scope in hook.scopes):
+            yield Right.ADMIN, "admin of the hook's repositories"
     if role := access.members(owner).get(holder):
         yield RIGHTS[role], f"member of {owner}"
     for name in (holder, *access.groups_of(holder)):

@@ -60,7 +60,12 @@ class Term(StrEnum):
     GRANTEE = "G"
     """The records that name an account or a group in a grant or a protection rule. The text is that account or group."""
     HOOK_PATTERN = "HP"
-    """Webhooks. The text is one of the hook's patterns: ``acme/web``, ``acme/*`` or ``*``."""
+    """Webhooks. The text is one of the hook's patterns: ``acme/web``, ``acme/*`` or ``*``. It may also be the key of a
+    deleted repository."""
+    HOOK_OWNER = "HO"
+    """Webhooks. The text is the owner in one of the hook's patterns, or of one of its repositories in the trash."""
+    HOOK_STATE = "HS"
+    """Webhooks that are ``unmigrated`` or ``unowned``, or that still list an ``erased`` repository. The text is that word."""
     HOOK_MAKER = "HM"
     """Webhooks. The text is the creator."""
     UNREADABLE = "U"
@@ -92,7 +97,12 @@ def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
                 yield Term.PUBLIC, "", name
         case Hook():
             yield from ((Term.HOOK_PATTERN, pattern, name) for pattern in value.repos)
+            yield from ((Term.HOOK_PATTERN, each.key, name) for each in value.deleted)
+            yield from ((Term.HOOK_OWNER, scope.partition("/")[0], name) for scope in value.scopes)
             yield Term.HOOK_MAKER, value.by, name
+            erased = any(each.erased_ms for each in value.deleted)
+            states = {"unmigrated": value.owned is None, "unowned": not value.owned, "erased": erased}
+            yield from ((Term.HOOK_STATE, state, name) for state, holds in states.items() if holds)
 
 
 def subject_text(issuer: str, subject: str) -> str:

@@ -11,10 +11,9 @@ its label is written and ``finished`` is applied (N5).
 import msgspec
 from msgspec.structs import replace
 
-from node.access.hooks import OPERATOR
 from node.access.records import KEYS_TAG, RecordRefused, RepositoryRecord, encode, tag_of
-from node.access.rules import rights
 from node.access.snapshot import Snapshot
+from node.catalog import hook_edits
 from node.catalog.repositories import NO_ENTRY, Entry, Listing, Lists, Transition, entry_tag
 from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.names import RepositoryName
@@ -67,11 +66,7 @@ def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Tr
     _check_free(access.lists, name)
     settings = _carried(_settings(access, before), before, name, keep_access=keep_access)
     after = access.updated({tag_of(name.key): encode(settings or RepositoryRecord())})
-    for hook_name, hook in access.hooks.items():
-        # Update a hook only if its creator has a right on the renamed repository. Otherwise the hook would leak the new name.
-        if before.key in hook.repos and (hook.by == OPERATOR or any(rights(after, hook.by, name.key))):
-            repos = dict.fromkeys(name.key if each == before.key else each for each in hook.repos)
-            tags[tag_of(hook_name)] = encode(replace(hook, repos=tuple(repos)))
+    tags |= hook_edits.tags_of(hook_edits.renamed(after, before.key, name.key, keep_access=keep_access))
     return tags | {tag_of(before.key): None, tag_of(name.key): None if settings is None else encode(settings)}
 
 
@@ -91,6 +86,7 @@ def deleted(access: Snapshot, repository: RepoId, step: Transition) -> Tags:
     else:
         after = replace(before, state="erasing", settings=None)
     tags = listed(access.lists, repository, replace(after, last=step, pending=True))
+    tags |= hook_edits.tags_of(hook_edits.deleted(access, before, step))
     return tags | {tag_of(before.key): None} if before.state == "live" else tags
 
 
@@ -116,7 +112,8 @@ def undeleted(access: Snapshot, repository: RepoId, name: RepositoryName, step: 
         tags[tag_of(name.key)] = encode(replace(settings, keys=keys, tokens=tokens))
         if keys:
             tags[KEYS_TAG] = f"{repository} {step.version}".encode()  # serializes key additions (S3)
-    return tags
+    resumed = hook_edits.undeleted(access.updated({tag_of(name.key): tags[tag_of(name.key)]}), before, name.key)
+    return tags | hook_edits.tags_of(resumed)
 
 
 def finished(lists: Lists, repository: RepoId, step: Transition) -> Tags:

@@ -38,6 +38,7 @@ class Feature(Enum):
     PUSH_QUERIES = 4, "recognizing more repeated pushes"
     LAST_USE = 4, "the last use of tokens and keys on all nodes"
     SHARED_TIME = 4, "taking the time from a peer"
+    OWNED_HOOKS = 4, "webhooks that belong to repositories and owners, or are limited to refs"
     OWNER_RULES = 4, "protection rules for all repositories of an owner"
     REQUIRED_STATUSES = 4, "protection rules that require statuses"
     PARTS = 4, "more than 100 tokens, or 48 KiB of members or grants"
