@@ -1,10 +1,10 @@
 """Who may add, see and remove a hook, and which events a hook may receive."""
 
 import asyncio
-from dataclasses import replace
 from typing import Any
 
 import pytest
+from msgspec import structs
 from structlog.testing import capture_logs
 
 from node.access.edit import MAKER_HOOKS_MAX, HookAbsent, HookExists
@@ -200,7 +200,7 @@ async def test_adding_a_hook_requires_hook_support_on_every_node() -> None:
         await world[C].crash()
         await world.hook("bob/*")  # the crashed node reported its version earlier
         pongs = world[A].runtime.cluster.peers.pongs
-        pongs[C] = replace(pongs[C], version="")
+        pongs[C] = structs.replace(pongs[C], version="")
         with pytest.raises(RecordRefused, match="start or upgrade node-3"):
             await world.hook("bob/*", name="next")
         with pytest.raises(RecordRefused, match="start or upgrade node-3"):

@@ -1,9 +1,9 @@
 """Nodes whose listed addresses are dead find each other again without a majority. The tests run in simulated time."""
 
 from contextlib import asynccontextmanager
-from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
 from node.catalog.node_edits import NodeChangeRefused
 from node.ports.errors import PeerUnreachable
@@ -124,7 +124,7 @@ async def test_a_copy_that_was_left_at_a_former_address_is_never_taken_for_the_n
         old = await net.probe(A, B, cluster[A].runtime.nodes.records[B])
         await net.move({B: 4002})
         await net.update(A, B)
-        net.left_behind[url(3002)], net.probed = replace(old, nodes_version=100), []
+        net.left_behind[url(3002)], net.probed = structs.replace(old, nodes_version=100), []
         await cluster[B].crash()
         await cluster.settle(15)
         assert not net.probed, "a node that has a majority does not look for its peers"

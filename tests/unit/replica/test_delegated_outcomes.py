@@ -4,6 +4,7 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
 from node.protocol.consensus.outcome import DELEGATED, Base, Outcome
 from node.protocol.messages import Delegate, Prepare
@@ -68,7 +69,7 @@ async def test_a_retried_push_can_be_looked_up_by_its_old_or_new_id():
     async with InProcessCluster() as cluster:
         told, delegation = await delegated_and_lost(cluster)
         await cluster.push(A, 3, 2)
-        done = await deliver(cluster, replace(delegation, tries=2))
+        done = await deliver(cluster, structs.replace(delegation, tries=2))
         assert (done.txn, done.position.version) == (f"{told.txn}.2", 5)
         for txn in (done.txn, told.txn):
             record = await ask(cluster, C, replace(told, txn=txn))
