@@ -52,7 +52,7 @@ ROUTES = (
     Route("GET", "/users/{owner}/repos", EVERYBODY, repositories.index),
     Route("GET", "/orgs/{owner}", EVERYBODY, repositories.organization),
     Route("GET", "/orgs/{owner}/repos", EVERYBODY, repositories.index),
-    Route("POST", "/orgs/{owner}/repos", ANYBODY, repositories.create),  # the service checks for admin rights on the owner
+    Route("POST", "/orgs/{owner}/repos", ANYBODY, repositories.create),  # the service checks the right to create
     Route("GET", _ONE, FETCH, repositories.show),
     Route("DELETE", _ONE, ADMIN, repositories.delete),
     Route("POST", _ONE + "/forks", Needs(Right.READ, On.REPOSITORY), repositories.fork),  # the service checks further rights

@@ -13,9 +13,11 @@ from typing import NamedTuple
 from api.github.request import ApiRequest
 from api.problems import problem
 from api.rest.parameters import PAGE_MAX
-from node.access.reach import PUBLIC
+from node.access.reach import Reach
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Right, right_to_record
+from node.access.terms import Term
+from node.access.visibility import VISIBILITIES
 from node.hooks.github import number_of
 from node.ports.errors import HistorySkipped
 from node.protocol.model.change import Request
@@ -28,14 +30,13 @@ COUNTED_MAX = 20_000
 CURSOR_FROM = 1000
 """A page gets a cursor if it ends at or after this offset. Later pages do not query voters about earlier repositories."""
 SCAN_S = 20.0
-VISIBILITIES = ("public", "private", "internal")
 
 
 class Filter(NamedTuple):
     matches: Callable[[RepoId], bool]
     """The filter predicate. Its argument is a repository's name in lower case."""
-    related_to: str | None = None
-    """If set, a match must be public, or be owned by or granted to this holder or one of its groups (``Reach.of``)."""
+    within: Reach | None = None
+    """If set, only these names can match. Otherwise, all names that the caller might read are scanned."""
 
 
 class Selected(NamedTuple):
@@ -59,7 +60,7 @@ def filter_of(req: ApiRequest) -> Filter:
 
     def matches(name: RepoId) -> bool:
         settings, holder = req.snapshot.named(name), req.who.holder
-        is_visible = visibilities <= {"public" if settings.public else "private"}
+        is_visible = visibilities <= {settings.visibility}
         if not is_visible or not (wanted or only_own):
             return is_visible
         owner, groups = name.partition("/")[0], req.snapshot.groups_of(holder)
@@ -68,8 +69,9 @@ def filter_of(req: ApiRequest) -> Filter:
         return (affiliated["owner"] or not only_own) and (not wanted or any(affiliated[each] for each in wanted))
 
     if visibilities - {"private"}:
-        return Filter(matches, PUBLIC)
-    return Filter(matches, req.who.holder if (wanted or only_own) and not req.service.access.open else None)
+        return Filter(matches, Reach.having(req.snapshot, Term.INTERNAL if "internal" in visibilities else Term.PUBLIC))
+    is_related = (wanted or only_own) and not req.service.access.open
+    return Filter(matches, Reach.of(req.snapshot, req.who.holder) if is_related else None)
 
 
 async def select(req: ApiRequest, owner: str, wanted: Filter, window: slice, cursor: str) -> Selected:
@@ -122,19 +124,19 @@ async def _readable(req: ApiRequest, owner: str, wanted: Filter, after: str) -> 
     def may_read(name: RepoId) -> bool:  # checking by name avoids reading the repository list
         return right_to_record(req.snapshot, req.who, name) >= Right.FETCH
 
-    async with aclosing(_names(req, owner, wanted.related_to, after)) as pages:
+    async with aclosing(_names(req, owner, wanted.within, after)) as pages:
         async for page in pages:
             yield [each for name, each in page if wanted.matches(name) and may_read(name)]
 
 
 async def _names(
-    req: ApiRequest, owner: str, related_to: str | None, after: str
+    req: ApiRequest, owner: str, within: Reach | None, after: str
 ) -> AsyncGenerator[list[tuple[RepoId, RepoId]], None]:
     access, directory = req.snapshot, req.service.directory
     unlisted = (
         ACCESS_REPOSITORY.key if req.service.access.open and access.lists.enabled else None
     )  # also hidden in the native API
-    reach = await (directory.reach(access, req.who) if related_to is None else directory.related(access, related_to))
+    reach = within or await directory.reach(access, req.who)
     async with aclosing(directory.names(owner and f"{owner}/", reach, after)) as pages:
         async for page in pages:
             yield [each for each in page if each[1] != unlisted]

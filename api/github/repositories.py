@@ -1,6 +1,7 @@
 """Accounts and repositories."""
 
 from base64 import b64encode
+from contextlib import suppress
 from dataclasses import replace
 from typing import Annotated
 
@@ -16,10 +17,13 @@ from api.github.settings import fixed
 from api.problems import Problem, problem
 from node.access.records import Group, RecordRefused
 from node.access.rules import CLUSTER, Right
+from node.access.visibility import Visibility, patch_for
 from node.config import Config
 from node.hooks import github
-from node.ports.errors import QuotaExceeded
+from node.ports.errors import AccessRefused, QuotaExceeded
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.features import Feature
+from node.protocol.model.ids import OwnerId
 from node.protocol.model.names import RepositoryName, check_owner
 from node.protocol.model.register import Register
 from node.workers.objects.shapes import Json, timestamp
@@ -64,7 +68,9 @@ async def user(req: ApiRequest) -> Response:
 
 
 async def organization(req: ApiRequest) -> Response:
-    return req.answer(organization_of(req, check_owner(req.parts["owner"].lower())))
+    with suppress(AccessRefused):  # an invalid token gets the same answer as none
+        await req.identify()
+    return req.answer(organization_in_detail(req, check_owner(req.parts["owner"].lower())))
 
 
 async def organizations(req: ApiRequest) -> Response:
@@ -117,7 +123,7 @@ async def create(req: ApiRequest) -> Response:
     asked = req.decode_body(_NewRepository)
     name = RepositoryName.new(f"{req.parts.get('owner') or _own_name(req)}/{asked.name}")
     if asked.auto_init:
-        await req.service.access.require(req.by, Right.ADMIN, name.owner_id)
+        await req.service.names.admit_creation(req.by, name)
         await req.service.quotas.check(name.owner_id, README_BYTES)
     new = _created(req, name, await req.service.names.create(name, by=req.by, head=None, key=None))
     try:
@@ -134,14 +140,21 @@ async def create(req: ApiRequest) -> Response:
 
 async def _initialize(new: ApiRequest, name: RepositoryName, asked: _NewRepository) -> None:
     """Writes the settings and the README of a new repository."""
-    public = asked.visibility == "public" if asked.visibility else asked.private is False
-    if (public or asked.description) and not new.service.access.open:
-        patch = {str(name).lower(): {"public": public, "about": asked.description or ""}}
+    visibility = _visibility(new, asked)
+    if (visibility != "private" or asked.description) and not new.service.access.open:
+        patch = {str(name).lower(): {**patch_for(visibility), "about": asked.description or ""}}
         require_committed(new, await new.service.edits.edit(new.by, patch))
         await new.service.access.try_refresh()
     if asked.auto_init:
         body = msgspec.json.encode({"message": "Initial commit", "content": b64encode(f"# {name.name}\n".encode()).decode()})
         await contents.write_file("put_file", replace(new, parts={**new.parts, "path": "README.md"}, body=body))
+
+
+def _visibility(req: ApiRequest, asked: _NewRepository) -> Visibility:
+    """Below the level that has internal repositories, ``internal`` means private, as it does on the nodes of 0.4.0."""
+    if asked.visibility == "internal" and req.service.status.state().levels.allows(Feature.INTERNAL_REPOSITORIES):
+        return "internal"
+    return "public" if asked.visibility == "public" or (not asked.visibility and asked.private is False) else "private"
 
 
 async def fork(req: ApiRequest) -> Response:
@@ -198,6 +211,14 @@ def organization_of(req: ApiRequest, login: str) -> Json:
         **dict.fromkeys(("description", "archived_at")),
         "url": url,
     }
+
+
+def organization_in_detail(req: ApiRequest, login: OwnerId) -> Json:
+    """Adds a group's settings, if the caller has a role in it."""
+    shown, record = organization_of(req, login), req.snapshot.records.get(login)
+    if isinstance(record, Group) and req.may(Right.READ, login):
+        shown["members_can_create_repositories"] = record.writers_create
+    return shown
 
 
 def summary(req: ApiRequest, register: Register) -> Json:

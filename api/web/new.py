@@ -10,7 +10,7 @@ from api.web import forms
 from api.web.forms import NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.access.records import Group, User
-from node.access.rules import CLUSTER, Right
+from node.access.rules import CLUSTER, Creation, Right, Ruling
 from node.ports.errors import RepositoryAbsent
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.features import Feature
@@ -39,7 +39,8 @@ def owners(req: PageRequest) -> list[str]:
     """Returns the owners under which the viewer may create repositories. Cluster admins may also use any other owner."""
     snapshot, me = req.service.access.snapshot, req.who.holder
     own = (me, *snapshot.groups_of(me)) if snapshot.user(me) else ()
-    return [name for name in own if req.may(Right.ADMIN, OwnerId(name))]
+    judge = req.service.access.judge
+    return [name for name in own if judge(req.by, Right.ADMIN, Creation(OwnerId(name))).answer is Ruling.ALLOWED]
 
 
 def may_create(req: PageRequest) -> bool:

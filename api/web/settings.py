@@ -17,9 +17,15 @@ from node.access.hooks import patterns_of
 from node.access.protect import ALWAYS, full_pattern
 from node.access.records import SYSTEM, Protection, RepositoryRecord
 from node.access.rules import Right, roles_of
+from node.access.visibility import VISIBILITIES, Visibility, patch_for
 from node.protocol.model.names import RepositoryName
 
 HEADS = "refs/heads/"
+_READERS = {
+    "public": "Anyone who can reach this server",
+    "internal": "Everyone who has an account",
+    "private": "Only those who are listed under Permissions",
+}
 
 
 async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
@@ -47,6 +53,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         uses=await req.service.last_uses.of({**dict(tokens), **snapshot.repository(key).keys}),
         MAY=account.MAY,
         trash_days=_trash_days(req),
+        readers=_READERS,
         ROWS_MAX=ROWS_MAX,
     )
 
@@ -121,11 +128,11 @@ async def _unprotect(req: PageRequest, fields: Fields) -> None:
 
 
 async def _set_visibility(req: PageRequest, fields: Fields) -> None:
-    public = fields.get("to") == "public"
-    title = f"Make {req.name} {'public' if public else 'private'}"
-    who = "Anyone who can reach this server" if public else "Only those who are listed under Permissions"
-    forms.confirm(req, fields, title, f"{who} can then read its files and history.", opens=public)
-    await forms.edit(req, {"public": public})
+    """Even a change from public to internal needs the token again, because another admin may just have made it private."""
+    to: Visibility = next((each for each in VISIBILITIES if each == fields.get("to")), "private")
+    message = f"{_READERS[to]} can then read its files and history."
+    forms.confirm(req, fields, f"Make {req.name} {to}", message, opens=to != "private")
+    await forms.edit(req, patch_for(to))
 
 
 _OF_THE_REPOSITORY: dict[str, forms.Change] = {"branch": _set_head, "rename": _rename, "delete": _delete}

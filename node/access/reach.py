@@ -11,9 +11,6 @@ from heapq import merge
 from node.access.snapshot import Snapshot
 from node.access.terms import Term
 
-PUBLIC = ""
-"""The holder of an anonymous client, which reaches only the public repositories."""
-
 Names = Callable[[str, str], Iterator[str]]
 """Yields sorted names. They sort after the first argument, and begin with the second."""
 
@@ -29,13 +26,20 @@ class Reach:
 
     @classmethod
     def of(cls, access: Snapshot, holder: str) -> "Reach":
-        """Collects the repositories that are public, or owned by or granted to a holder or its groups. Ignores admin status."""
+        """Collects the repositories that a holder may read by visibility, ownership or a grant. Ignores admin status."""
         holders = (holder, *access.groups_of(holder))
         shared = [partial(access.names, Term.PUBLIC, "")]
         if "/" in holder:
             return cls(frozenset(), (partial(_only, holder), *shared))
+        if access.user(holder):
+            shared.append(partial(access.names, Term.INTERNAL, ""))
         granted = (partial(access.names, Term.GRANTEE, each) for each in holders if each)
         return cls(frozenset(f"{each}/" for each in holders if each), (*granted, *shared))
+
+    @classmethod
+    def having(cls, access: Snapshot, kind: Term) -> "Reach":
+        """Collects the repositories with an index term, such as the public ones."""
+        return cls(frozenset(), (partial(access.names, kind, ""),))
 
     def parts(self, prefix: str, after: str) -> Iterator[tuple[str, bool]]:
         """Yields the set's names and owner prefixes as sorted (text, is_prefix) pairs. Each name that sorts after ``after``

@@ -13,7 +13,7 @@ from shlex import quote
 from typing import NamedTuple
 
 from node.access.hooks import OPERATOR, PREFIX
-from node.access.records import ACCESS_REPOSITORY, RESERVED, SYSTEM, Name, keys_of, tokens_of
+from node.access.records import ACCESS_REPOSITORY, RESERVED, SYSTEM, Group, Name, keys_of, tokens_of
 from node.access.snapshot import Snapshot
 from node.access.ssh_keys import Key
 from node.access.tokens import Token, sha256_of
@@ -28,7 +28,16 @@ CLUSTER = OwnerId("*")
 SELF = OwnerId("-")
 """The target that stands for the caller itself. Every valid credential has all rights on this target."""
 
-Target = Name | RepositoryName
+
+@dataclass(frozen=True, slots=True)
+class Creation:
+    """The target that stands for creating repositories under an owner. The owner's admins have ``ADMIN`` on it, and so do the
+    writers of a group that lets them create."""
+
+    key: OwnerId
+
+
+Target = Name | RepositoryName | Creation
 """The object on which a right is required. A repository is given by its id, or as a name returned by ``Access.resolve``."""
 
 UNDECIDED_EXPIRY = f"{UNDECIDED}, so it accepts and issues no credentials that expire: try again, or use another node"
@@ -87,6 +96,8 @@ def rights(access: Snapshot, holder: str, on: Name) -> Iterator[tuple[Right, str
             yield RIGHTS[role], "granted" if name == holder else f"member of {name}"
     if settings.public:
         yield Right.READ, "public"
+    if settings.internal and user:
+        yield Right.READ, "internal"
 
 
 def _closed(access: Snapshot, holder: str, right: Right, on: Name) -> str:
@@ -299,9 +310,10 @@ class Decision(NamedTuple):
 def decide(access: Snapshot, credential: Credential, now: datetime, right: Right, on: Target = CLUSTER) -> Decision:
     """Decides whether a client has ``right`` on a repository, an account, a group or the cluster.
 
-    Creating a repository requires ``ADMIN`` on the owner, because grants on the name may be left from a deleted repository.
+    Creating a repository requires ``ADMIN`` on ``Creation``, because grants on the name may be left from a deleted repository.
     """
-    key, shown = (on, on) if isinstance(on, str) else (on.key, requested_name(on).key)
+    key, creates = on if isinstance(on, str) else on.key, isinstance(on, Creation)
+    shown = requested_name(on).key if isinstance(on, RepositoryName) else key
     on = access.lists.subject(key) if access.lists.enabled else key
     who = identify(access, credential, now, on, shown)
     if credential.only and who.may > (
@@ -309,6 +321,8 @@ def decide(access: Snapshot, credential: Credential, now: datetime, right: Right
     ):
         who = replace(who, may=most, noun="ticket of")
     has, closed = _highest(access, who.holder, on), _closed(access, who.holder, right, on)
+    if creates and has is Right.WRITE and isinstance(group := access.records.get(on), Group) and group.writers_create:
+        has = Right.ADMIN
     if min(has, who.may) >= right and not closed:
         return Decision(Ruling.ALLOWED, who)
     needs = "this needs an account" if on == SELF else f"this needs {right} on {'the cluster' if on == CLUSTER else shown}"
@@ -380,6 +394,8 @@ def roles_of(access: Snapshot, repository: RepoId, now: datetime) -> Iterator[tu
         yield name, RIGHTS[job.may], f"CI job, by {job.issuer}"
     if settings.public:
         yield "everybody", Right.FETCH, "public"
+    if settings.internal:
+        yield "all", Right.READ, "internal: every account"
 
 
 def _only(refs: tuple[str, ...]) -> str:

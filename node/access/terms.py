@@ -49,6 +49,8 @@ class Term(StrEnum):
     """The cluster admins."""
     PUBLIC = "P"
     """Public repositories."""
+    INTERNAL = "I"
+    """Internal repositories."""
     TOKEN = "T"
     """The holder of a token. The text is the SHA-256 of the secret, so a public key or a name never serves as a password."""
     KEY = "S"
@@ -95,6 +97,8 @@ def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
             yield from ((Term.GRANTEE, grantee, name) for grantee in mentioned(value) | value.grants.keys())
             if value.public:
                 yield Term.PUBLIC, "", name
+            if value.internal:
+                yield Term.INTERNAL, "", name
         case Hook():
             yield from ((Term.HOOK_PATTERN, pattern, name) for pattern in value.repos)
             yield from ((Term.HOOK_PATTERN, each.key, name) for each in value.deleted)

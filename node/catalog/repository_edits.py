@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.access.records import KEYS_TAG, RecordRefused, RepositoryRecord, encode, tag_of
+from node.access.rules import client_of
 from node.access.snapshot import Snapshot
 from node.catalog import hook_edits
 from node.catalog.repositories import NO_ENTRY, Entry, Listing, Lists, Transition, entry_tag
@@ -39,9 +40,12 @@ class Unfinished(Exception):
         self.repository = repository
 
 
-def created(access: Snapshot, name: RepositoryName, listing: Listing, suffix: str, *, reuse: bool = True) -> Tags:
+def created(
+    access: Snapshot, name: RepositoryName, listing: Listing, suffix: str, *, reuse: bool = True, creator: str = ""
+) -> Tags:
     """Adds a new repository with default settings to the list (N1). If an erased repository had the same name and ``reuse``
-    is set, the new repository reuses its id, voters and version. Raises ``NameTaken`` and ``Unfinished``."""
+    is set, the new repository reuses its id, voters and version. The account ``creator``, if given, becomes its admin.
+    Raises ``NameTaken`` and ``Unfinished``."""
     lists, repository = access.lists, name.key
     _check_free(lists, name)
     reuse &= lists.home_id(name.key) == name.key
@@ -52,7 +56,18 @@ def created(access: Snapshot, name: RepositoryName, listing: Listing, suffix: st
         if repository in lists.entries:
             raise NameTaken(name)
         listing = replace(listing, follows=lists.id_of(name.key))
-    return listed(lists, repository, replace(listing, name=str(name))) | {tag_of(name.key): None}
+    settings = encode(RepositoryRecord(grants={creator: "admin"})) if creator else None
+    return listed(lists, repository, replace(listing, name=str(name))) | {tag_of(name.key): settings}
+
+
+def is_free_for(lists: Lists, name: RepositoryName, account: str) -> bool:
+    """Whether a group's writer may take a name. Old clones still push to a name that was used before, so it must be new, unless
+    that account has itself deleted the last repository of this name."""
+    if name.key not in lists.entries:
+        return True
+    before = lists.get(lists.id_of(name.key))
+    deleted = before is not None and before.key == name.key and before.state in ("trash", "erasing", "erased")
+    return bool(deleted and before and before.last and client_of(before.last.by) == account)
 
 
 def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Transition, *, keep_access: bool) -> Tags:

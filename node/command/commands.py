@@ -121,6 +121,7 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
             "Manage groups. A member's role applies to all of the group's repositories.",
             add="access.groups:add",
             list="access.groups:show_list",
+            edit="access.groups:edit",
             set="access.groups:set_member",
             remove="access.groups:remove",
         ),

@@ -112,7 +112,7 @@ def repository(config: Config, key: str, name: str, head: RefName, access: Snaps
         "full_name": name,
         "owner": owner(config, login, access),
         "private": not settings.public,
-        "visibility": "public" if settings.public else "private",
+        "visibility": settings.visibility,
         "archived": settings.archived,
         "description": settings.about or None,
         "ssh_url": f"{config.ssh_url or config.client_url}/{name}.git",

@@ -18,7 +18,8 @@ from api.github.internal import call
 from api.github.repositories import owner_of, summary
 from api.github.request import ApiRequest
 from api.problems import KINDS, problem
-from node.access.reach import PUBLIC
+from node.access.reach import Reach
+from node.access.terms import Term
 from node.hooks.github import number_of
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName, check_owner
@@ -109,7 +110,7 @@ class Query:
         def repositories(first: int, after: str | None = None, privacy: str | None = None, **given: Any) -> Awaitable[Json]:
             if given.get("isFork") is not None:
                 raise problem("invalid-request", "Cannot filter repositories by whether they are forks: omit isFork.")
-            return self._list(login.lower(), [f"is:{privacy.lower()}"] if privacy else [], first, after)
+            return self._list(login.lower(), [f"privacy:{privacy.lower()}"] if privacy else [], first, after)
 
         shown, fields = owner_of(self._req, login), {"repositories": repositories, "team": partial(self._team, login)}
         return _renamed(shown, "__typename:type id:node_id login:login name:name url:html_url") | fields
@@ -132,12 +133,15 @@ class Query:
     async def _list(self, owner: str, qualifiers: list[str], first: int, after: str | None) -> Json:
         def matches(name: RepoId) -> bool:
             settings = self._req.snapshot.named(name)
-            facts = "is:public" if settings.public else "is:private", "archived:true" if settings.archived else "archived:false"
-            return all(word in facts for word in qualifiers if word.startswith(("is:", "archived:")))
+            privacy = "privacy:public" if settings.public else "privacy:private"  # as on GitHub, this includes internal
+            facts = f"is:{settings.visibility}", privacy, "archived:true" if settings.archived else "archived:false"
+            return all(word in facts for word in qualifiers if word.startswith(("is:", "privacy:", "archived:")))
 
         self.spend(PAGE_MAX)
         window = _window(first, after and after.partition(":")[0])
-        wanted = listing.Filter(matches, PUBLIC if "is:public" in qualifiers else None)
+        only_public = "is:public" in qualifiers or "privacy:public" in qualifiers
+        term = Term.INTERNAL if "is:internal" in qualifiers else Term.PUBLIC if only_public else None
+        wanted = listing.Filter(matches, Reach.having(self._req.snapshot, term) if term else None)
         found, total, cursor = await listing.select(self._req, owner, wanted, window, after or "")
         nodes = [self._repository(summary(self._req, each), listed=True) for each in found]
         return _connection(nodes, window.start, total > window.stop, cursor) | {"totalCount": total, "repositoryCount": total}

@@ -26,7 +26,8 @@ async def check(req: ApiRequest) -> None:
 
 
 async def permission(req: ApiRequest) -> Json:
-    account, of_everybody = records.account_in_path(req), Right.READ if req.settings(req.register).public else Right.NONE
+    account = records.account_in_path(req)
+    of_everybody = Right.NONE if req.settings(req.register).visibility == "private" else Right.READ
     user = owner_of(req, account) | role_of((await _rights(req)).get(account, of_everybody))
     return {"permission": user["role_name"], "role_name": user["role_name"], "user": user}
 

@@ -13,6 +13,8 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from api.github.request import ApiRequest, from_terraform
 from api.problems import Problem, problem, shortened
+from node.access.visibility import Visibility
+from node.protocol.features import Feature
 from node.workers.objects.calls import Body
 
 REPOSITORY: Mapping[str, object] = {
@@ -34,7 +36,7 @@ class Settings(Struct):
     name: str | None = None
     description: Annotated[str, Meta(max_length=350)] | UnsetType | None = UNSET
     private: bool | None = None
-    visibility: Literal["public", "private", ""] | None = None
+    visibility: Visibility | Literal[""] | None = None
     default_branch: str | None = None
     archived: bool | None = None
     security_and_analysis: dict[str, object] | None = None
@@ -45,8 +47,11 @@ def repository_settings(req: ApiRequest) -> Settings:
     asked = decode(req, Settings, REPOSITORY, ignored=["auto_init", "topics"] if from_terraform(req.request.headers) else [])
     features = asked.security_and_analysis or {}
     check({"security_and_analysis": [name for name in features if features[name] != {"status": "disabled"}]}, {})
-    if asked.description or asked.archived or asked.visibility == "public" or asked.private is False:
+    if asked.description or asked.archived or asked.visibility in ("public", "internal") or asked.private is False:
         require_access_control(req)
+    level = req.service.status.state().levels.active
+    if asked.visibility == "internal" and (refusal := Feature.INTERNAL_REPOSITORIES.refusal("An internal repository", level)):
+        raise invalid(f"{refusal}.")
     return asked
 
 

@@ -9,6 +9,7 @@ from api.github import repositories
 from api.github.pushes import branch_ref, require_committed
 from api.github.request import ApiRequest
 from api.github.settings import fixed, records
+from node.access.visibility import Visibility, patch_for
 from node.catalog.repository_edits import NameTaken
 from node.protocol.model.names import RepositoryName
 from node.workers.objects.shapes import Json
@@ -21,9 +22,7 @@ class _Topics(Struct):
 async def update(req: ApiRequest) -> Response:
     """Validates the whole request, then writes the name, the default branch and the other settings in three separate steps."""
     asked, settings = fixed.repository_settings(req), req.settings(req.register)
-    public = asked.visibility == "public" if asked.visibility else None if asked.private is None else not asked.private
-    if asked.private is not None and asked.private == public:
-        raise fixed.invalid("The fields private and visibility contradict each other.")
+    visibility = _visibility(asked, settings.visibility)
     head = branch_ref(asked.default_branch) or req.register.head
     if head != req.register.head and head not in req.register.refs:
         raise fixed.invalid(f"Cannot change the default branch: the branch {asked.default_branch} does not exist.")
@@ -33,10 +32,20 @@ async def update(req: ApiRequest) -> Response:
         require_committed(req, await req.service.writes.set_head(await req.target(), head, by=req.by))
         await req.read_repository()
     about = None if asked.description is UNSET else asked.description or ""
-    wanted = {"about": about, "public": public, "archived": asked.archived}
-    if patch := {name: value for name, value in wanted.items() if value not in (None, getattr(settings, name))}:
+    wanted = {"about": about, "archived": asked.archived}
+    patch = {name: value for name, value in wanted.items() if value not in (None, getattr(settings, name))}
+    if visibility != settings.visibility:
+        patch |= patch_for(visibility)
+    if patch:
         await records.edit(req, patch)
     return await repositories.show(req)
+
+
+def _visibility(asked: fixed.Settings, present: Visibility) -> Visibility:
+    """Returns the requested visibility. Beside ``internal``, clients send either value of ``private``."""
+    if asked.visibility in ("public", "private") and asked.private == (asked.visibility == "public"):
+        raise fixed.invalid("The fields private and visibility contradict each other.")
+    return asked.visibility or (present if asked.private is None else "private" if asked.private else "public")
 
 
 async def topics(req: ApiRequest) -> Json:

@@ -7,7 +7,7 @@ from starlette.responses import Response
 
 from api.authorization import ANYBODY, Needs
 from api.github.request import ApiRequest
-from api.github.settings import collaborators, fixed, hooks, keys, protection, repository, teams
+from api.github.settings import collaborators, fixed, hooks, keys, organization, protection, repository, teams
 from api.web.addresses import ADMIN, FETCH
 
 Handler = Callable[[ApiRequest], Awaitable[object]]
@@ -83,6 +83,7 @@ ROUTES: tuple[tuple[str, str, Needs, Handler], ...] = (
     ("POST", _RULE + "/required_signatures", ADMIN, partial(_unsupported, "required signatures")),
     ("DELETE", _RULE + "/required_signatures", ADMIN, partial(_constant, None)),
     ("DELETE", _RULE + "/required_pull_request_reviews", ADMIN, partial(_constant, None)),
+    ("PATCH", "/orgs/{owner}", ANYBODY, organization.update),
     ("GET", "/orgs/{org}/teams", ANYBODY, teams.index),
     ("POST", "/orgs/{org}/teams", ANYBODY, teams.create),
     *(

@@ -53,7 +53,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
 
 
 async def change(req: PageRequest) -> Page | Response:
-    changes = _OF_AN_ACCOUNT if isinstance(await _find(req), User) else roles.CHANGES
+    changes = _OF_AN_ACCOUNT if isinstance(await _find(req), User) else _OF_A_GROUP
     return await forms.submit(req, {"remove": _remove, **changes}, show)
 
 
@@ -116,6 +116,15 @@ async def _unlink(req: PageRequest, fields: Fields) -> None:
     await forms.edit(req, {"links": {issuer: None}})
 
 
+async def _set_creators(req: PageRequest, fields: Fields) -> None:
+    name, writers = req.parts["name"], fields.get("to") == "writers"
+    if writers:
+        message = "A writer becomes an admin of each repository that they create, and can make it public or delete it."
+        forms.confirm(req, fields, f"Let the writers of {name} create repositories", message, opens=True)
+    await forms.edit(req, {"writers_create": writers})
+
+
+_OF_A_GROUP: dict[str, forms.Change] = {"creators": _set_creators, **roles.CHANGES}
 _OF_AN_ACCOUNT: dict[str, forms.Change] = {
     "link": _link,
     "unlink": _unlink,

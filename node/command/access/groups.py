@@ -1,4 +1,4 @@
-"""``gitquorum group add | list | set | remove``: manages groups. A group is a set of accounts, each with a role.
+"""``gitquorum group add | list | edit | set | remove``: manages groups. A group is a set of accounts, each with a role.
 
 A member's role applies to the repositories that the group owns. A name is never reused, so that a new group cannot inherit
 old grants.
@@ -33,7 +33,10 @@ def add(url: NodeUrl, name: Name, output: Output) -> None:
 
 def show_list(url: NodeUrl, output: Output) -> None:
     """List groups and their members."""
-    found = [{"group": name, "members": record["members"]} for name, record in _groups(url).items()]
+    found = [
+        {"group": name, "members": record["members"], "writers_create": record.get("writers_create", False)}
+        for name, record in _groups(url).items()
+    ]
     rows = [(each["group"], ", ".join(f"{name} ({role})" for name, role in each["members"].items())) for each in found]
     output.result(found, table(("group", "members"), rows) if found else "no groups that you may edit")
 
@@ -41,6 +44,26 @@ def show_list(url: NodeUrl, output: Output) -> None:
 def _groups(url: str) -> dict[str, dict[str, Any]]:
     everything = records(url).items()
     return {name: {"members": {}, **record} for name, record in everything if record.get("kind") == "group"}
+
+
+def edit(
+    url: NodeUrl,
+    name: Name,
+    output: Output,
+    *,
+    writers_create: Annotated[
+        bool,
+        typer.Option(
+            "--writers-create/--no-writers-create",
+            help="Whether members with the role write may create repositories. The creator becomes an admin of the new one.",
+        ),
+    ],
+) -> None:
+    """Change a group's settings."""
+    group = owner_name(name)
+    check_kind(url, group, "group")
+    changed = change(url, {group: {"writers_create": writers_create}}, f"{group} is unchanged", check_with=LIST_COMMAND)
+    output.result({"group": group, "writers_create": writers_create, "changed": changed})
 
 
 def set_member(url: NodeUrl, name: Name, account: Account, role: Role, output: Output) -> None:

@@ -34,7 +34,7 @@ def grant(url: NodeUrl, name: RepoName, who: Who, role: Role, output: Output) ->
         output.warning(f"{holder} had no grant on {name}; check the spelling with: {_show_command(name)}")
     if wanted is None:
         for each in _shown(url, name, "/access").get("access", ()):
-            if each["who"] in (holder, "everybody"):
+            if each["who"] in (holder, "everybody", "all"):
                 output.warning(f"{each['who']} still has {each['may']} on {name}: {each['because']}")
     output.result({"repo_id": repository, "who": holder, "role": wanted, "changed": changed})
 
@@ -51,7 +51,12 @@ def edit_command(
     context: typer.Context,
     name: RepoName,
     output: Output,
-    public: Annotated[bool | None, typer.Option("--public/--private", help="Allow or forbid anonymous read access.")] = None,
+    public: Annotated[
+        bool | None, typer.Option("--public/--private", help="Let anyone read, or only those with a role.")
+    ] = None,
+    internal: Annotated[
+        bool, typer.Option("--internal", help="Let every account read, but not guests or other repositories' tokens and keys.")
+    ] = False,
     about: Annotated[str | None, typer.Option(help="Description, up to 350 characters.")] = None,
     default_branch: Annotated[str | None, typer.Option(help="The branch that a clone checks out.", metavar="BRANCH")] = None,
     archived: Annotated[
@@ -85,7 +90,9 @@ def edit_command(
     node: At = None,
 ) -> None:
     """Change a repository's settings. Omitted settings are unchanged."""
-    wanted = {"public": public, "about": about, "archived": archived, "archive_lfs": archive_lfs}
+    if internal and public is not None:
+        raise CommandError("--internal cannot be used with --public or --private", Exit.USAGE)
+    wanted = {"public": public, "internal": internal or None, "about": about, "archived": archived, "archive_lfs": archive_lfs}
     others = any(value is not None for value in (*wanted.values(), default_branch))
     outposts.check_options(outpost, no_outpost, tuned=bool(writes or policy), accept_loss=accept_loss, others=others)
     if outpost is not None:

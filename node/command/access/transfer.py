@@ -27,7 +27,11 @@ from node.protocol.model.names import NameRefused
 FILE_BYTES_MAX = 64 * 1024**2
 VALUE_LENGTH_MAX = 60
 
-CLOSING = (("disabled", True), ("archived", True), ("admin", None), ("public", None))
+CLOSING = (
+    ("disabled", True),
+    ("archived", True),
+    *((flag, None) for flag in ("admin", "public", "internal", "writers_create")),
+)
 """The (field, value) pairs that can only revoke access. Other removals, such as of a rule or an expiry, often widen access."""
 GIVING = ("tokens", "keys", "links", "jobs", "grants", "members")
 """Removing a whole entry from one of these fields can revoke access, but never widen it."""

@@ -8,7 +8,7 @@ from node.access.hooks import OPERATOR, Hook
 from node.access.log import RecordChange
 from node.access.records import Group, Record, RepositoryRecord, User, keys_of, tokens_of
 
-EVERYBODY = "everybody"
+EVERYBODY, ALL_ACCOUNTS = "everybody", "all"
 
 
 class Rights:
@@ -42,15 +42,17 @@ class Rights:
                 given.setdefault(name, []).extend(f"login at {issuer}: {subject}" for issuer, subject in record.links.items())
             if isinstance(record, Hook):
                 given.setdefault(record.by, []).append(f"{name} notifies {record.target} of {' '.join(record.repos)}")
-            if isinstance(record, RepositoryRecord) and record.public:
-                given.setdefault(EVERYBODY, []).append(f"read on {name}")
+            if isinstance(record, RepositoryRecord) and record.visibility != "private":
+                given.setdefault(EVERYBODY if record.public else ALL_ACCOUNTS, []).append(f"read on {name}")
+            if isinstance(record, Group) and record.writers_create:
+                given.setdefault(name, []).append("its writers create repositories")
         for name, record in records.items():
             if isinstance(record, User | Group):
                 user = record if isinstance(record, User) else User()
                 state = "locked out" if user.disabled else "cluster admin" if user.admin else ""
                 kind = "user" if record is user else "group"
                 yield {"account": name, "kind": kind, "state": state, "rights": given.get(name, [])}
-        for name in (OPERATOR, EVERYBODY):
+        for name in (OPERATOR, EVERYBODY, ALL_ACCOUNTS):
             if name in given:
                 yield {"account": name, "kind": "", "state": "", "rights": given[name]}
 

@@ -21,6 +21,8 @@ _ENTRIES = {
 }
 _FLAGS = {
     "public": "public access",
+    "internal": "internal visibility",
+    "writers_create": "writers' right to create repositories",
     "archived": "archived flag",
     "about": "description",
     "topics": "topics",

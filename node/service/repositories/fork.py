@@ -15,7 +15,6 @@ from typing import Any
 
 from node.access.records import SYSTEM
 from node.access.rules import Credential, Right, Who, client_of
-from node.catalog.repositories import Resolved
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.peers.catalog import Catalog
 from node.ports.errors import ReadUnavailable, RepositoryAbsent, RepositoryIncomplete
@@ -95,10 +94,11 @@ class Forks:
         async def admit() -> Who:
             archived = self._access.snapshot.repository(source.key).archived  # no client has WRITE on an archived repository
             await self._access.require(by, Right.ADMIN if archived else Right.WRITE, source)
-            if self._catalog.enabled and not isinstance(name, Resolved):
-                return await self._names.admit_name(by, name)
+            if created is None:
+                return await self._names.admit_creation(by, name)
             return await self._access.require(by, Right.ADMIN, name.key)
 
+        created: Outcome | None = None
         source = await self._access.resolve(source, by)
         async with self._limiter.turn(name.key, client_of((await admit()).name)), AsyncExitStack() as stack:
             await require_local(source.key)

@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
-from node.access.rules import CLUSTER, SELF, Credential, Decision, Right, Ruling, Who, right_to_record
+from node.access.rules import CLUSTER, SELF, Creation, Credential, Decision, Right, Ruling, Who, right_to_record
 from node.access.snapshot import Snapshot
 from node.catalog import repository_edits as naming
 from node.catalog.index import Kind
@@ -78,33 +78,42 @@ class NameService:
         """Creates a repository, or returns REJECTED if it exists. If it was created with the same ``key``, returns the original
         outcome again. Raises ``RecordRefused`` if ``home`` names no region, or if the cluster's level is too low for
         ``object_format``. A repository without an ``object_format`` takes the format of its first push."""
-        admit, source = partial(self.admit_name, by, name), parent.repository if parent else ""
-        await self._access.require(by, Right.ADMIN, name.owner_id)
+        who, source = await self._access.require(by, Right.ADMIN, Creation(name.owner_id)), parent.repository if parent else ""
+        writer = None if (await self._access.decide(by, Right.ADMIN, name.owner_id)).answer is Ruling.ALLOWED else who
+        admit = partial(self.admit_creation if writer else self.admit_name, by, name)
         if home:
             self._cluster.nodes.check_region(home)
         object_format = parent.chosen_format if parent else self._writes.recordable(object_format)
         try:
             await self._writer.prepare()
+            if writer:  # only the list knows which names were used before
+                await self._writer.enable(writer.name)
             if not self._catalog.enabled:
                 with self._writer.unlisted():
                     return await self._edits.create(name, by=by, head=head, key=key, parent=source, object_format=object_format)
             actor = (await admit()).name
             if done := await self._done_before(ChangeKind.CREATE, name, key):
                 return done
-            await self.transitions.change(actor, await self._reservation(name, parent, home), admit)
+            await self.transitions.change(actor, await self._reservation(name, parent, home, writer), admit)
         except (Busy, AccessRefused):
             raise
         except NodeError as error:  # a list entry alone does not create a repository
             return self._failed(OutcomeKind.ABORTED, error)
         found = self._catalog.lists.resolve(name)
+        if writer and self._access.judge(by, Right.ADMIN, found).answer is not Ruling.ALLOWED:
+            taken = Reason.REPOSITORY_EXISTS.sentence(found)
+            return Outcome(OutcomeKind.REJECTED, self._env.entropy.txn_id(), reason=taken, sent=False)
         if parent is None:
             await require_local(found.key)
         outcome = await self._writes.create(found, by=by, head=head, key=key, parent=source, object_format=object_format)
         return replace(outcome, reason=outcome.code.sentence(found)) if outcome.code is Reason.REPOSITORY_EXISTS else outcome
 
-    async def _reservation(self, name: RepositoryName, parent: Register | None, home: str) -> Callable[[Snapshot], Tags]:
+    async def _reservation(
+        self, name: RepositoryName, parent: Register | None, home: str, writer: Who | None
+    ) -> Callable[[Snapshot], Tags]:
         """Returns the edit that reserves the name. A fork is placed on its parent's nodes. If the name was used before, the new
-        repository is placed on the old repository's nodes, because those nodes store the earlier idempotency keys."""
+        repository is placed on the old repository's nodes, because those nodes store the earlier idempotency keys.
+        ``writer`` is the caller, if it is not an admin of the owner. The same write makes it the repository's admin."""
         catalog = self._catalog
         if not catalog.complete and catalog.get(name.key) is None:
             await self._writer.adopt(name.key)
@@ -117,12 +126,16 @@ class NameService:
         def reserve(access: Snapshot) -> Tags:
             if access.lists.holder(name.key):
                 return {}
+            if writer and not naming.is_free_for(access.lists, name, writer.holder):
+                reason = f"the name {name} was used before: choose another one, or ask an admin of {name.owner_id} to create it"
+                raise AccessRefused(Decision(Ruling.FORBIDDEN, writer, reason))
             placed_by = catalog.placement_id(parent.repository if parent else catalog.id_of(name.key))
             voters = catalog.founders if not catalog.complete else parent.voters if parent else catalog.place(placed_by, home)
             listing = Listing(
                 voters.nodes, placed_by=placed_by if parent or name.key in access.lists.entries else "", home=home
             )
-            return naming.created(access, name, listing, self._env.entropy.txn_id()[-8:], reuse=reuse)
+            suffix, creator = self._env.entropy.txn_id()[-8:], writer.holder if writer else ""
+            return naming.created(access, name, listing, suffix, reuse=reuse, creator=creator)
 
         return reserve
 
@@ -237,6 +250,10 @@ class NameService:
     async def admit_name(self, by: Credential, name: RepositoryName) -> Who:
         """Requires admin rights on the name's owner. Rights on an earlier repository with the same name do not count."""
         return await self._access.require(by, Right.ADMIN, name.key if name.key == ACCESS_REPOSITORY.key else name.owner_id)
+
+    async def admit_creation(self, by: Credential, name: RepositoryName) -> Who:
+        """Like ``admit_name``, but also admits the writers of a group that lets them create repositories."""
+        return await self._access.require(by, Right.ADMIN, Creation(name.owner_id))
 
     async def _admit_trash(self, by: Credential, repository: RepoId) -> Who:
         """Requires admin rights on the account that owns a trashed repository. Rights on the repository alone do not count."""

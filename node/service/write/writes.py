@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 
 from node.access.records import RecordRefused
-from node.access.rules import Credential, Right, Who, client_of
+from node.access.rules import Creation, Credential, Right, Who, client_of
 from node.catalog.repositories import folder_of
 from node.common.batcher import Batcher
 from node.common.concurrency_limiter import ConcurrencyLimiter
@@ -98,7 +98,7 @@ class Writes:
         """Creates a repository, or returns REJECTED if it exists. For the meaning of ``after``, see ``Submitted``."""
 
         async def admit() -> Who:
-            await self._access.require(by, Right.ADMIN, name.owner_id)
+            await self._access.require(by, Right.ADMIN, Creation(name.owner_id))
             return await self._access.require(by, Right.ADMIN, name.key)
 
         return await self._alone(ChangeKind.CREATE, name, (await admit()).name, admit, key, head, after, parent, object_format)

@@ -13,6 +13,7 @@ LEFT_OUT_AS = {
     "about": "description",
     "topics": "topics",
     "public": "public access",
+    "internal": "internal visibility",
     "archived": "archived flag",
     "archive_lfs": "large files in archives",
     "quota_bytes": "quota",

@@ -11,6 +11,7 @@ _VALUES = {
     "about": ("A project", "説明"),
     "topics": (["git"], ["a", "b"]),
     "public": (True,),
+    "internal": (True,),
     "archive_lfs": (True,),
     "grants": ({"ada": "write"},),
     "protect": ({"refs/heads/stable": {}},),
@@ -63,6 +64,9 @@ def set_setting(s, name, key, value):
     settings[key], s.model.live[name].set_at[key] = value, time.time()
     if value is None:
         del settings[key]
+    if other := "internal" if key == "public" else "public" if key == "internal" and value else "":
+        settings.pop(other, None)
+        s.model.live[name].set_at[other] = time.time()
     time.sleep(0.1)
 
 

@@ -14,6 +14,7 @@ RECORDS = {
     "bob": User(),
     "team": Group(members={"ada": "read"}),
     "ada/a": RepositoryRecord(public=True),
+    "ada-2/c": RepositoryRecord(internal=True),
     "ada0/b": RepositoryRecord(grants={"bob": "read"}),
     "ada-2/a-b": RepositoryRecord(grants={"team": "write"}),
     "bob/b": RepositoryRecord(public=True, grants={"ada": "read", "team": "read"}),

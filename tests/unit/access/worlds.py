@@ -34,12 +34,13 @@ _repositories = {
     name: st.fixed_dictionaries(
         {
             "public": st.booleans(),
+            "internal": st.booleans(),
             "archived": st.booleans(),
             "grants": st.dictionaries(st.sampled_from(ACCOUNTS + GROUPS), _roles),
             "tokens": st.just(tokens(name, "read", "write")),
             "jobs": st.dictionaries(st.sampled_from("ab"), _jobs),
         }
-    )
+    ).map(lambda record: record | {"internal": record["internal"] and not record["public"]})
     for name in REPOSITORIES
 }
 worlds: st.SearchStrategy[World] = st.fixed_dictionaries({}, optional={**_accounts, **_groups, **_repositories})
@@ -60,7 +61,7 @@ def role(world: World, account: str, repository: str) -> str:
         if record.get("kind") == "group" and account in record["members"]:
             found.append(settings["grants"].get(name, "none"))
     found.append(settings["grants"].get(account, "none"))
-    found.append("read" if settings["public"] else "none")
+    found.append("read" if settings["public"] or (settings.get("internal") and account in world) else "none")
     return max(found, key=ROLES.index)
 
 

@@ -80,6 +80,7 @@ async def test_every_setting_can_be_changed_and_read_back(tmp_path, monkeypatch)
         await check_collaborators(ada, bob)
         await check_teams(here, root, ada, eve)
         await check_protection(here, ada, bob, eve)
+        await ada.shows("OrganizationFull", "PATCH", "/api/v3/orgs/acme", {"members_can_create_repositories": True})
         log = json.dumps((await root("GET", "/access/log?limit=256")).json)
         assert all(f'"{account}/all"' in log for account in ("ada", "root", "eve"))
     assert not [each[:2] for each in unused]
@@ -94,7 +95,7 @@ async def check_refusals(here, ada):
         ({"allow_squash_merge": False}, "set allow_squash_merge to true"),
         ({"homepage": "https://example.org"}, "omit homepage"),
         ({"security_and_analysis": {"secret_scanning": {"status": "enabled"}}}, "omit security_and_analysis"),
-        ({"visibility": "internal"}, "internal"),
+        ({"visibility": "secret"}, "secret"),
         ({"visibility": "public", "private": True}, "contradict"),
         ({"default_branch": "absent", "name": "shop"}, "does not exist"),
         ({"name": "taken", "default_branch": "next"}, "is in use"),
@@ -203,7 +204,7 @@ async def check_hooks(here, ada, root):
     await ada.shows("Hook", "PATCH", path, {"active": False, "config": {"content_type": "json"}})
     await here.commit(WEB, {"a": "3"})
     version = int((await ada("GET", REPOSITORY)).headers["x-gitquorum-version"])
-    await until(lambda: sender._marks.of(f"{name}@{stored.since}", WEB).taken >= version, every_s=0.01)
+    await until(lambda: sender._cursors.of(f"{name}@{stored.since}", WEB).taken >= version, every_s=0.01)
     await ada("PATCH", path, made | {"config": {"secret": "********"}})
     tip = await here.commit(WEB, {"a": "4"})
     assert [each.id for each in (await event("first sécret")).commits] == [tip]

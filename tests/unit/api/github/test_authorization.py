@@ -23,6 +23,7 @@ ROWS = (
     (ANYBODY, "POST", "/graphql"),
     (ANYBODY, "GET", "/user /user/repos /user/orgs"),
     (ANYBODY, "POST", "/user/repos /orgs/{owner}/repos"),
+    (ANYBODY, "PATCH", "/orgs/{owner}"),
     (EVERYBODY, "GET", "/users/{owner} /users/{owner}/orgs /users/{owner}/repos /orgs/{owner} /orgs/{owner}/repos"),
     (READERS, "GET", "~ ~/contents ~/contents/{path} ~/readme ~/readme/{path} ~/branches ~/branches/{ref} ~/tags"),
     (READERS, "GET", "~/commits ~/commits/{rev} ~/compare/{rev}"),

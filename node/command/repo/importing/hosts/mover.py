@@ -1,12 +1,14 @@
 """Imports one listed repository with its settings, and later compares it with its source.
 
 A repository becomes public only if an anonymous client can clone its source. An update never makes an existing repository
-public, because the repository may contain commits that the source lacks, or an admin may have made it private.
+public, because the repository may contain commits that the source lacks, or an admin may have made it private. No import makes
+a repository internal, because other people have accounts here than at the source.
 """
 
 import threading
 from dataclasses import replace
 
+from node.access.visibility import Visibility
 from node.command.client import get, refuse
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.importing.hosts.api import SourceApi
@@ -39,33 +41,39 @@ class Mover:
         if found.ok and (present := found.body["repo_id"]).lower() != move.name.lower():
             move.refuse(f"it is a former name of {present}")
             return
-        job, was_public = replace(self._wanted, source=move.source, name=move.name), False
+        job = replace(self._wanted, source=move.source, name=move.name)
+        was = self._present_visibility(move) if self._with_settings and found.ok else "private"
         if self._with_settings:
-            was_public = found.ok and self._is_public(move)
-            public = self._visibility(move, exists=found.ok, was_public=was_public)
+            public = self._visibility(move, exists=found.ok, was=was)
             job = replace(job, about=_about(move), public=public, archived=move.hosted.archived)
         move.report = report = import_repository(self._url, job, _Named(self._output, move.name, self._stopping))
         changed = report.written or report.deleted or report.uploaded or not found.ok
         move.result = "unchanged" if not changed else "imported" if report.created else "updated"
         move.notes += [*(f"left out: {line}" for line in report.left_out), *report.warnings]
-        if was_public and job.public is False:
+        if was != "private" and job.public is False:
             move.notes.append("it is now private, because its source requires a sign-in")
-        if self._with_settings and job.public is None and not was_public:
-            move.notes.append(f"it stays private; to make it public like its source: gitquorum repo edit {move.name} --public")
+        if self._with_settings and move.hosted.visibility == "internal":
+            if was != "internal":
+                move.notes.append(f"to make it internal like its source: gitquorum repo edit {move.name} --internal")
+        elif self._with_settings and job.public is None and was != "public":
+            move.notes.append(f"it stays {was}; to make it public like its source: gitquorum repo edit {move.name} --public")
         if report.problem:
             move.result, move.problem, move.code = "differs", report.problem, Exit.FAILED
 
-    def _is_public(self, move: Move) -> bool:
+    def _present_visibility(self, move: Move) -> Visibility:
         answer = get(self._url, f"{path_of(repository_name(move.name))}/access")
         roles = answer.require("the repository exists already, and its settings cannot be read")["access"]
-        return any(role["who"] == "everybody" for role in roles)
+        readers = {role["who"] for role in roles}
+        return "public" if "everybody" in readers else "internal" if "all" in readers else "private"
 
-    def _visibility(self, move: Move, *, exists: bool, was_public: bool) -> bool | None:
+    def _visibility(self, move: Move, *, exists: bool, was: Visibility) -> bool | None:
         """Returns whether the repository must be public, or ``None`` to leave its visibility as it is."""
         if move.hosted.may_be_public and self._api.allows_anonymous_clone(move.source):
             return None if exists and self._wanted.update else True
-        if was_public and not self._wanted.update:
-            raise CommandError("the existing repository is public, but its source is private; use --update to make it private")
+        if was == move.hosted.visibility == "internal":
+            return None
+        if was != "private" and not self._wanted.update:
+            raise CommandError(f"the existing repository is {was}, but its source is private; use --update to make it private")
         return False
 
     def compare(self, move: Move) -> None:
