@@ -4,7 +4,7 @@ from typing import Literal
 
 from starlette.responses import Response
 
-from api.web import forms, keys, sign_in
+from api.web import forms, keys, paging, sign_in
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.access.edit import TokenExists
@@ -28,9 +28,9 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     who = req.who = await access.require(req.by, Right.FETCH, SELF)
     snapshot, current = access.snapshot, who.name.rpartition("/")[2]
     user, manages = snapshot.user(who.holder), who.may >= Right.ADMIN
-    tokens = sorted(tokens_of(snapshot.records.get(who.holder)).items())
-    tokens = [(name, token) for name, token in tokens if manages or name == current]
-    uses = await req.service.last_uses.of({**dict(tokens), **keys_of(user if manages else None)})
+    held = tokens_of(snapshot.records.get(who.holder))
+    tokens = paging.entries(req, "tokens", held if manages else {name: held[name] for name in (current,) if name in held})
+    uses = await req.service.last_uses.of({**dict(tokens.rows), **keys_of(user if manages else None)})
     return req.page(
         "account.html",
         "Account",

@@ -16,6 +16,7 @@ from api.problems import Problem, problem, shortened
 from api.rest.outcomes import note
 from api.server.middleware import noted
 from api.web.page_request import Page, PageRequest
+from api.web.paging import position
 from node.access.records import RecordRefused, RepositoryRecord
 from node.access.rules import Credential, Ruling
 from node.membership.upgrade import UpgradeRefused
@@ -81,7 +82,7 @@ async def submit(
         raise problem("invalid-request", "The form data is invalid. Reload the page and try again.")
     try:
         with refusals(req, at):
-            return await changes[what](req, fields) or redirect(f"{_address(req)}?done={what}#{what}")
+            return await changes[what](req, fields) or redirect(f"{_address(req)}{position(req, done=what)}#{what}")
     except Unconfirmed as question:
         return question.page
     except NotDone as why:
@@ -151,7 +152,8 @@ def confirm(req: PageRequest, fields: Fields, title: str, message: str, *, opens
             typed = SubmittedForm(fields, why)
     kept = {name: value for name, value in fields.items() if name not in ("account", "token", "sure")}
     tab = "settings" if req.found else req.request.scope["path"].split("/")[2]  # such as "account" or "admin"
-    values: dict[str, Any] = {"message": message, "opens": opens, "kept": kept, "back": _address(req), "typed": typed}
+    back = _address(req) + position(req)
+    values: dict[str, Any] = {"message": message, "opens": opens, "kept": kept, "back": back, "typed": typed}
     raise Unconfirmed(req.page("question.html", title, status=typed.status, tab=tab, **values))
 
 

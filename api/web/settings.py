@@ -9,7 +9,7 @@ from itertools import islice
 from starlette.responses import Response
 
 from api.problems import shortened
-from api.web import account, forms, keys, roles
+from api.web import account, forms, keys, paging, roles
 from api.web.admin.hooks import remove as remove_hook
 from api.web.forms import ROWS_MAX, UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
@@ -36,7 +36,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     snapshot, now, refs = access.snapshot, access.now, req.register.refs
     holders = await asyncio.to_thread(lambda: list(islice(roles_of(snapshot, key, now), ROWS_MAX + 1)))
     branches = sorted(islice((ref.removeprefix(HEADS) for ref in refs if ref.startswith(HEADS)), ROWS_MAX + 1))
-    tokens = list(islice(snapshot.repository(key).tokens.items(), ROWS_MAX))
+    tokens = paging.entries(req, "tokens", snapshot.repository(key).tokens)
     return req.page(
         "settings.html",
         "Settings",
@@ -49,8 +49,9 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         rules={**ALWAYS, **snapshot.repository(key).protect},
         roles=holders,
         hooks=[each for each in hooks if set(each.hook.repos) & set(patterns_of(forms.record_of(req)))][:ROWS_MAX],
+        grants=paging.entries(req, "grants", snapshot.repository(key).grants),
         tokens=tokens,
-        uses=await req.service.last_uses.of({**dict(tokens), **snapshot.repository(key).keys}),
+        uses=await req.service.last_uses.of({**dict(tokens.rows), **snapshot.repository(key).keys}),
         MAY=account.MAY,
         trash_days=_trash_days(req),
         readers=_READERS,

@@ -4,17 +4,22 @@ A group's admins manage its members. Everything else needs a cluster admin.
 """
 
 import asyncio
+from itertools import chain, islice
 from typing import Any
 
 from starlette.responses import Response
 
-from api.web import account, forms, roles
+from api.web import account, forms, paging, roles
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import NotFound, Page, PageRequest
 from node.access.records import Group, User
 from node.access.rules import Right
+from node.access.terms import Term
 from node.protocol.model.ids import OwnerId
 from node.protocol.model.names import check_owner, check_token_name
+
+EXAMINED_MAX = 10_000
+"""One page of the list examines at most this many names. Only a list that is no longer shows its length."""
 
 _KINDS: dict[str, type[User | Group]] = {"account": User, "group": Group}
 
@@ -30,11 +35,19 @@ _FLAGS = {
 async def index(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     """Lists the accounts or groups that the viewer administers. The query parameter ``q`` filters them by name."""
     await req.service.access.try_refresh()
-    snapshot, kind, wanted = req.service.access.snapshot, _KINDS[req.parts["kind"]], req.query("q").strip().lower()
-    names = snapshot.records if req.is_admin else [n for n in snapshot.groups_of(req.who.holder) if _manages(req, n)]
-    found = await asyncio.to_thread(lambda: sorted(n for n in names if wanted in n and isinstance(snapshot.records[n], kind)))
-    values: dict[str, Any] = {"typed": typed, "names": req.paged(found), "wanted": wanted, "snapshot": snapshot}
-    return req.page("admin_owners.html", f"{req.parts['kind'].title()}s", status=typed.status, tab="admin", **values)
+    snapshot, noun, wanted = req.service.access.snapshot, req.parts["kind"], req.query("q").strip().lower()
+    start = paging.start_of(req, "names")
+    if req.is_admin:
+        kind = "user" if noun == "account" else noun
+        names = chain([start] if start else [], snapshot.names(Term.KIND, kind, start))
+    else:
+        names = chain(name for name in snapshot.groups_of(req.who.holder) if name >= start and _manages(req, name))
+    examined = await asyncio.to_thread(list, islice(names, EXAMINED_MAX + 1))
+    found, rest = [name for name in examined[:EXAMINED_MAX] if wanted in name], "".join(examined[EXAMINED_MAX:])
+    rows = ((name, record) for name in found if isinstance(record := snapshot.record(name), _KINDS[noun]))
+    values: dict[str, Any] = {"names": paging.listed(req, "names", rows, rest), "count": None if start or rest else len(found)}
+    title = f"{noun.title()}s"
+    return req.page("admin_owners.html", title, status=typed.status, tab="admin", typed=typed, wanted=wanted, **values)
 
 
 async def add(req: PageRequest) -> Page | Response:
@@ -46,9 +59,11 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     if isinstance(record, User):
         groups = req.paged([(group, snapshot.members(group)[name]) for group in snapshot.groups_of(name)])
         values: dict[str, Any] = {"user": record, "groups": groups, "MAY": account.MAY, "DAYS": account.DAYS}
-        values["uses"] = await req.service.last_uses.of({**record.tokens, **record.keys})
+        values["tokens"] = tokens = paging.entries(req, "tokens", record.tokens)
+        values["uses"] = await req.service.last_uses.of({**dict(tokens.rows), **record.keys})
     else:
         values = {"group": record, "filled_by": [each.name for each in req.config.issuers if name in each.filled_groups]}
+        values["members"] = paging.entries(req, "members", record.members)
     return req.page(f"admin_{req.parts['kind']}.html", name, status=typed.status, tab="admin", typed=typed, **values)
 
 

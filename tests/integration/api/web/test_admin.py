@@ -9,10 +9,13 @@ from typing import Any, NamedTuple
 import pytest
 
 from api.web import page_request
+from api.web.admin import owners
 from node.access.records import Removed
 from node.config import Issuer
+from node.service.admin.access_edits import TokenRequest
 from tests.support.asgi import Answer
 from tests.support.in_process.patience import _wait_for_records  # noqa: F401
+from tests.support.in_process.runtime import OPERATOR
 from tests.support.in_process.site import Visitor, WebSite, site, words
 
 ACCOUNTS, GROUPS, HOOKS, SETTINGS = "/-/admin/accounts", "/-/admin/groups", "/-/admin/webhooks", "/ada/web/settings"
@@ -152,9 +155,32 @@ async def test_long_lists_are_paged(here: WebSite, monkeypatch: pytest.MonkeyPat
         await confirm(boss, HOOKS, {**HOOK, "name": name, "repos": "acme/*"})
     for path, query in ((ACCOUNTS, "?q=item"), (ACME, ""), (SETTINGS, ""), (HOOKS, "")):
         first = (await boss.get(path + query)).body.decode()
-        second = (await boss.get(path + unescape(re.findall(r'rel="next" href="([^"]*)"', first)[0]))).body.decode()
+        second = (await boss.get(path + unescape(re.findall(r'rel="next" href="([^"#]*)', first)[0]))).body.decode()
         listed = [sorted({*re.findall(r'(?:value="|accounts/)(item\d)', page)}) for page in (first, second)]
         assert (listed, 'rel="next"' in second) == ([["item1", "item2"], ["item3"]], False), path
+
+
+async def test_a_list_can_begin_at_any_name_and_a_form_returns_there(
+    here: WebSite, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(owners, "EXAMINED_MAX", 100)
+    boss, roles = await here.account("boss", admin=True), {f"item{number:03}": "read" for number in range(120)}
+    await here.edit({name: {"kind": "user"} for name in roles})
+    await here.edit({"acme": {"kind": "group", "members": roles}, "ada/web": {"grants": roles}})
+    for number in range(3):
+        await here.service.edits.create_token(OPERATOR, TokenRequest("ada/web", f"Job{number}", "read", None, False))
+    for page, name in ((ACME, "members"), (SETTINGS, "grants"), (ACCOUNTS, "names")):
+        for start, first in (("", 0), ("item050", 50), ("ITEM1", 100), ("%25%20%00/%C3%BC", 0), ("z", 120)):
+            shown = re.findall(r'(?:value="|accounts/)(item\d+)', (await boss.get(f"{page}?{name}_from={start}")).body.decode())
+            assert shown[:40] == [*roles][first:][:40], (page, start)
+            assert len(shown) <= page_request.PAGE_ROWS
+    assert re.findall(r"Job\d(?= read ·)", await boss.reads(f"{SETTINGS}?tokens_from=Job1")) == ["Job1", "Job2"]
+    assert "No matches so far" in await boss.reads(f"{ACCOUNTS}?q=119")
+    assert "item119" in await boss.reads(f"{ACCOUNTS}?q=119&names_from=item090")
+    address, fields = f"{ACME}?members_from=item100", {"do": "withdraw", "name": "item100"}
+    for answer in (await boss.get(address), await boss.post(address, fields)):
+        assert f'action="{address}#withdraw"' in answer.body.decode()
+    assert (await boss.post(address, {**fields, "sure": "1"})).headers["location"] == f"{address}&done=withdraw#withdraw"
 
 
 async def test_an_open_cluster_has_no_administration_pages(tmp_path: Path) -> None:
