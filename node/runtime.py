@@ -83,6 +83,7 @@ from node.service.admin.access_edits import AccessEdits
 from node.service.admin.access_log import AccessLogReader
 from node.service.admin.hooks import HookService
 from node.service.admin.lists import ListWriter
+from node.service.admin.part_removal import PartRemoval
 from node.service.admin.sign_ins import SignIns
 from node.service.cluster.delegated import DelegatedWrites
 from node.service.cluster.nodes import NodeService
@@ -225,6 +226,7 @@ class Runtime:
         spawn(supervisor("the refresh of access rights", self.service.access.run))
         spawn(supervisor("the saving of last uses", self.placement.last_uses.run))
         spawn(supervisor("the list of repositories", self.service.names.transitions.run))
+        spawn(supervisor("the removal of dropped entries", self.admin.part_removal.run))
         spawn(supervisor("the disk monitor", self.base.disk.watch))
         spawn(supervisor("the journal file monitor", self._watch_journal))
         spawn(supervisor("read repair", self.repairs.read_repair.run))
@@ -427,7 +429,9 @@ class Administration:
         config, replicas, access, reads, writes = env.config, replication.replicas, placement.access, git.reads, git.writes
         self.writer = writer = ListWriter(env, storage, cluster, access, reads, writes, git.pushes)
         issuers = [issuer.name for issuer in config.issuers]
-        self.edits = AccessEdits(access, reads, writes, writer, issuers, placement.hooks.exchange, storage.journal.levels)
+        hooks, levels = placement.hooks.exchange, storage.journal.levels
+        self.edits = AccessEdits(access, reads, writes, writer, issuers, hooks, levels, base.tasks)
+        self.part_removal = PartRemoval(config.me, cluster, access, writer)
         self.names = NameService(env, cluster, access, reads, writes, self.edits, writer, git.quotas)
         distributor, relays = replication.distributor, replication.relays
         self.carrier = Carrier(env, storage.store, activity.files, replicas, distributor, relays, writes, git.pushes)

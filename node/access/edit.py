@@ -10,14 +10,16 @@ contents. The caller stores the result only if the records still match the snaps
 """
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TypeVar
 
 import msgspec
 
-from node.access import visibility
+from node.access import parts, visibility
+from node.access.entries import Entries, Field
 from node.access.hooks import PREFIX, Format, Hook, HookName
 from node.access.records import (
+    RECORD_BYTES_MAX,
     RESERVED,
     Group,
     Job,
@@ -28,23 +30,34 @@ from node.access.records import (
     RepositoryRecord,
     User,
     check_name,
+    collections_of,
     decode,
     encode,
     fingerprints_of,
     keys_of,
     mentioned,
     quota_of,
+    size_of,
     subjects_of,
     tag_of,
     tokens_of,
+    with_fields,
 )
 from node.access.rules import Credential, Right
 from node.access.snapshot import Snapshot
 from node.access.ssh_keys import Key, public_key
+from node.protocol.features import Feature
+from node.protocol.model.ids import RefName
 
-RECORD_BYTES_MAX = 48 * 1024
-"""With this limit, a record always fits into a prepare message."""
-TOKENS_MAX = KEYS_MAX = 100
+KEYS_MAX = 100
+ENTRIES_MAX: Mapping[Field, tuple[int, str]] = {
+    "members": (50_000, "remove some, or add another group and grant it the same roles"),
+    "grants": (50_000, "grant roles to groups instead"),
+    "tokens": (10_000, "revoke unused ones, or give jobs shorter lifetimes"),
+}
+"""How many entries a field may have, and what to do beyond that. An export holds a whole record in memory."""
+CHANGED_ENTRIES_MAX = 20_000
+"""Each changed entry of a part is a ref update, and a write may have only 25,000 of those."""
 CHANGED_MAX = 500
 CHANGED_BYTES_MAX = 256 * 1024
 """Limits the total size of the records changed by one request, because all nodes read those records at the same moment."""
@@ -86,7 +99,7 @@ class KeyTaken(RecordRefused):
 
 
 def edited(access: Snapshot, patch: Mapping[str, object]) -> Changed:
-    """Returns the records that ``patch`` changes, omitting those that stay the same.
+    """Returns the records that ``patch`` changes, omitting those that stay the same. ``storable`` prepares them for writing.
 
     Raises:
         RecordRefused, NameRefused: nothing may be changed; the message says what to do.
@@ -110,6 +123,16 @@ def edited(access: Snapshot, patch: Mapping[str, object]) -> Changed:
             changed[name] = after
     _check(access, changed)
     return changed
+
+
+def storable(changed: Changed, level: int, new_id: Callable[[], str]) -> dict[RefName, bytes | None]:
+    """Returns the tags to write, after moving long fields to parts if the cluster level allows. Raises ``RecordRefused``."""
+    if Feature.PARTS.allowed_at(level):
+        changed = {name: record and parts.split(record, new_id) for name, record in changed.items()}
+    tags = parts.tags_of(changed)
+    if len(tags) > CHANGED_ENTRIES_MAX:
+        raise RecordRefused(f"the change writes over {CHANGED_ENTRIES_MAX} members, grants and tokens: use several requests")
+    return tags
 
 
 def new_hook(
@@ -175,7 +198,7 @@ def right_for(access: Snapshot, by: Credential, patch: Mapping[str, object]) -> 
 def needs_cluster_admin(access: Snapshot, changed: Changed) -> bool:
     """Whether the change needs a cluster admin. Only a cluster admin may add or remove accounts and groups, change account
     flags or quotas, link logins, add externally generated tokens, or write a hook (which could name any creator)."""
-    return any(_needs_cluster_admin(access.records.get(name), after) for name, after in changed.items())
+    return any(_needs_cluster_admin(*parts.excerpts(access.record(name), after)) for name, after in changed.items())
 
 
 def _needs_cluster_admin(before: Record | None, after: Record | None) -> bool:
@@ -221,33 +244,66 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
         if not isinstance(wish, dict) or "kind" not in wish:
             raise RecordRefused(f"there is no account or group {name}: check the spelling, or set kind to create one")
     wish = visibility.completed(wish) if "/" in name else wish
+    fields = wish if isinstance(wish, dict) else {}
+    if "parts" in fields:
+        raise RecordRefused(f"{name}: the field parts cannot be set: change members, grants or tokens instead")
+    named = {field: [*value] for field, value in fields.items() if isinstance(value, dict)}
+    labels = [label for field in ("tokens", "keys", "jobs", "links") for label in named.get(field, ())]  # they must all differ
+    known = before and parts.excerpt(before, {**named, "tokens": labels})
     try:
-        after = decode(name, msgspec.json.encode(merged(msgspec.to_builtins(before), wish)))
+        after = decode(name, msgspec.json.encode(merged(msgspec.to_builtins(known), wish)))
     except RecursionError as error:
         raise RecordRefused(f"the settings of {name} are nested too deeply") from error
     if before is not None and type(after) is not type(before):
         raise RecordRefused(f"{name} exists already as a different kind (account or group): choose another name")
-    return after
+    patched = collections_of(after)
+    kept = {
+        field: entries.changed({key: patched[field].get(key) for key in named.get(field, ())})
+        for field, entries in collections_of(before).items()
+        if isinstance(entries, Entries) and fields.get(field, {}) is not None
+    }
+    return with_fields(after, kept)
 
 
 def _check(access: Snapshot, changed: Changed) -> None:
     """Checks the constraints that involve several records. Removals are not checked, so that a right can always be revoked."""
     _check_hooks(access, changed)
     _check_keys(access, changed)
-    secrets = Counter(token.sha256 for record in changed.values() for token in tokens_of(record).values())
-    for name, after in changed.items():
-        before = access.records.get(name)
-        _check_size(name, after)
+    excerpts = {name: parts.excerpts(access.record(name), after) for name, after in changed.items()}
+    secrets = Counter(token.sha256 for _, after in excerpts.values() for token in tokens_of(after).values())
+    for name, (before, after) in excerpts.items():
+        _check_size(name, access.record(name), changed[name])
         for label, token in tokens_of(after).items():
-            held = access.token(token.sha256)
-            if token != tokens_of(before).get(label) and (secrets[token.sha256] > 1 or (held and held.holder not in changed)):
+            if token == tokens_of(before).get(label):
+                continue
+            if secrets[token.sha256] > 1 or _is_held_elsewhere(access, changed, token.sha256, (name, label)):
                 raise RecordRefused(f"the token {name}/{label} has the same secret as another token: create a new one")
         if isinstance(after, User):
             _check_links(access, changed, name, subjects_of(after) - subjects_of(before))
-        kinds, words = ((User,), "account") if isinstance(after, Group) else ((User, Group), "account or group")
-        for other in sorted(mentioned(after) - mentioned(before)):
-            if not isinstance(changed[other] if other in changed else access.record(other), kinds):
-                raise RecordRefused(f"{name} cannot refer to {other}, because there is no such {words}: check the spelling")
+        _check_mentions(access, changed, name, before, after)
+
+
+def _is_held_elsewhere(access: Snapshot, changed: Changed, sha256: str, place: tuple[str, str]) -> bool:
+    """Whether another token has this secret after the change. Undeleting cannot check all tokens of a part, so those count."""
+    if (held := access.token(sha256)) is None:
+        return access.is_in_trash(sha256)
+    kept = tokens_of(changed[held.holder]).get(held.name) if held.holder in changed else held.token
+    return (held.holder, held.name) != place and kept is not None and kept.sha256 == sha256
+
+
+def _check_mentions(access: Snapshot, changed: Changed, name: str, before: Record | None, after: Record | None) -> None:
+    """Checks that new members are accounts, and that other new names are accounts or groups."""
+    members = collections_of(after).get("members", {}).keys() - collections_of(before).get("members", {}).keys()
+    for other in sorted(members | (mentioned(after) - mentioned(before))):
+        record = changed[other] if other in changed else access.record(other)
+        if isinstance(record, Group) and other in members:
+            raise RecordRefused(
+                f"{other} is a group, and groups cannot be nested: add its members to {name}, or grant {other} roles of its own"
+            )
+        if not isinstance(record, User | Group):
+            words = "account" if other in members else "account or group"
+            advice = "it was removed" if isinstance(record, Removed) else "check the spelling"
+            raise RecordRefused(f"{name} cannot refer to {other}, because there is no such {words}: {advice}")
 
 
 def _check_hooks(access: Snapshot, changed: Changed) -> None:
@@ -291,10 +347,14 @@ def _check_links(access: Snapshot, changed: Changed, name: str, subjects: set[tu
                 raise LoginTaken(f"{other} has this login already; to unlink it, run gitquorum user unlink {other} {issuer}")
 
 
-def _check_size(name: str, record: Record | None) -> None:
-    if isinstance(record, User):
-        record = msgspec.structs.replace(record, disabled=True)  # reserve space for the flag, so that disabling never fails
-    if record is not None and len(encode(record)) > RECORD_BYTES_MAX:
-        raise RecordRefused(f"{name} has more than {RECORD_BYTES_MAX} bytes of settings: grant roles to groups instead")
-    if len(tokens_of(record)) > TOKENS_MAX:
-        raise RecordRefused(f"{name} has {TOKENS_MAX} tokens already: revoke an unused one")
+def _check_size(name: str, before: Record | None, after: Record | None) -> None:
+    if after is None:
+        return
+    for field, entries in collections_of(after).items():
+        most, advice = ENTRIES_MAX[field]
+        if len(entries) > max(most, len(collections_of(before).get(field, ()))):
+            raise RecordRefused(f"{name} can have at most {most} {field}: {advice}")
+    if size_of(with_fields(after, {field: {} for field in collections_of(after)})) > RECORD_BYTES_MAX:
+        raise RecordRefused(
+            f"{name} has more than {RECORD_BYTES_MAX} bytes of settings: remove unused keys, CI jobs or protection rules"
+        )

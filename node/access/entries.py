@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from heapq import merge
-from typing import Annotated, Any, Literal, Protocol, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
@@ -15,6 +15,7 @@ Field = Literal["members", "grants", "tokens"]
 Value = TypeVar("Value")
 
 PART_PREFIX = "refs/tags/part/"
+DROPPED_PREFIX = f"{PART_PREFIX}dropped/"
 PAGE = 200
 """How many keys an iteration reads at a time."""
 
@@ -33,6 +34,21 @@ class Part(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     count: Annotated[int, msgspec.Meta(ge=0)] = 0
     revision: int = 0
     """Increases whenever entries change, so that the record's compare-and-set also covers its entries."""
+
+
+class PartEntry(NamedTuple):
+    """The content of an entry's tag."""
+
+    of: Field
+    part: str
+    key: str
+    value: Role | Token
+
+
+class Dropped(NamedTuple):
+    """The content of a ``dropped_tag``."""
+
+    part: str
 
 
 class Source(Protocol):
@@ -124,6 +140,20 @@ def decode_value(of: Field, blob: bytes) -> Any:
 def entry_tag(of: Field, part: str, key: str) -> RefName:
     """Returns an entry's tag. Git forbids ``~`` in a ref, and dots in some places, so both are escaped."""
     return RefName(f"{PART_PREFIX}{of}/{part}/{key.replace('.', '%2E').replace('~', '%7E')}")
+
+
+def decode_part_tag(tag: RefName, blob: bytes) -> PartEntry | Dropped:
+    """Decodes a tag below ``PART_PREFIX``. Raises ``ValueError``."""
+    if tag.startswith(DROPPED_PREFIX):
+        return Dropped(tag.removeprefix(DROPPED_PREFIX))
+    if (entry := entry_of(tag)) is None or entry_tag(*entry) != tag:
+        raise ValueError("this tag is not an entry of a part")
+    return PartEntry(*entry, decode_value(entry[0], blob))
+
+
+def dropped_tag(part: str) -> RefName:
+    """Returns the tag that exists while the entries of a part that nothing names any longer are being removed."""
+    return RefName(DROPPED_PREFIX + part)
 
 
 def entry_of(tag: str) -> tuple[Field, str, str] | None:

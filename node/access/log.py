@@ -1,17 +1,34 @@
 """Describes a change to ``gitquorum/access`` by listing the old and the new version of each changed record.
 
-The caller reads the changes from that repository's history, and the old records from its packs.
+The caller reads the changes from that repository's history, and the old records from its packs. Of the entries in a part
+(``parts.py``), both versions have only those that the change touched.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from node.access.entries import decode_value, entry_of
 from node.access.hooks import Hook
-from node.access.records import NAME_LISTS, Group, Name, Record, RecordRefused, RepositoryRecord, decode, name_of, protect_of
+from node.access.records import (
+    NAME_LISTS,
+    Group,
+    Name,
+    Record,
+    RecordRefused,
+    RepositoryRecord,
+    decode,
+    name_of,
+    parts_of,
+    protect_of,
+    with_fields,
+)
 from node.catalog.repositories import LIST_PREFIXES
-from node.protocol.model.change import Change, RefUpdate
-from node.protocol.model.ids import ZERO_OID, NodeId, Oid
+from node.protocol.model.change import Change, RefUpdate, Request
+from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName
 from node.protocol.model.names import NameRefused
+
+Touched = Mapping[str, Mapping[str, Oid]]
+"""The blobs of some entries, by the ID of their part and by their key."""
 
 
 class RecordChange(NamedTuple):
@@ -42,15 +59,42 @@ def blobs_of(change: Change) -> set[Oid]:
 
 def changes_of(change: Change, blobs: Mapping[Oid, bytes]) -> Iterator[RecordChange]:
     for request in change.requests:
+        old, new = touched_by(request)
         for update in request.updates:
             try:
                 name = name_of(update.ref)
             except NameRefused:
-                continue  # this tag is not a record: it is ``KEYS_TAG``, or belongs to the catalog (``Lists``)
-            (before, one), (after, other) = (_read(name, oid, blobs) for oid in (update.old, update.new))
+                continue  # this tag is not a record: it is ``KEYS_TAG``, or belongs to a part or to the catalog
+            (before, one), (after, other) = _read(name, update.old, old, blobs), _read(name, update.new, new, blobs)
             yield RecordChange(
                 change.position.version, request.at_ms, request.actor, request.node, name, before, after, one or other
             )
+
+
+def touched_by(request: Request) -> tuple[Touched, Touched]:
+    """Returns the entries that a request changes, as they were before it and after it."""
+    updates = request.updates
+    return by_part((each.ref, each.old) for each in updates), by_part((each.ref, each.new) for each in updates)
+
+
+def by_part(tags: Iterable[tuple[RefName, Oid]]) -> Touched:
+    found: dict[str, dict[str, Oid]] = {}
+    for tag, oid in tags:
+        if oid != ZERO_OID and (entry := entry_of(tag)):
+            found.setdefault(entry[1], {})[entry[2]] = oid
+    return found
+
+
+def with_entries(record: Record, touched: Touched, blobs: Mapping[Oid, bytes]) -> Record:
+    """Adds the touched entries of its parts to a decoded record. Raises ``RecordRefused`` if one is missing or unreadable."""
+    try:
+        fields = {
+            field: {key: decode_value(field, blobs.get(oid, b"")) for key, oid in touched.get(part.id, {}).items()}
+            for field, part in parts_of(record).items()
+        }
+        return with_fields(record, fields)
+    except ValueError as error:
+        raise RecordRefused(str(error)) from error
 
 
 def holder_of(actor: str) -> str:
@@ -62,6 +106,8 @@ def concerns(change: RecordChange, account: str) -> bool:
     """Whether the change was made by this account, or modifies this account's record or grants."""
     if change.name == account or holder_of(change.actor) == account:
         return True
+    if change.after and parts_of(change.before).keys() - {"tokens", *parts_of(change.after)}:
+        return True  # all members or grants were removed at once, and the account may have been among them
     return _given(change.before, account) != _given(change.after, account)
 
 
@@ -86,12 +132,12 @@ def _listed(record: Record | None, account: str) -> list[tuple[str, str]]:
     ]
 
 
-def _read(name: Name, oid: Oid, blobs: Mapping[Oid, bytes]) -> tuple[Record | None, str]:
+def _read(name: Name, oid: Oid, touched: Touched, blobs: Mapping[Oid, bytes]) -> tuple[Record | None, str]:
     if oid == ZERO_OID:
         return None, ""
     if oid not in blobs:
         return None, f"the record {oid} is missing on this node"
     try:
-        return decode(name, blobs[oid]), ""
+        return with_entries(decode(name, blobs[oid]), touched, blobs), ""
     except RecordRefused:
         return None, f"the record {oid} cannot be read by this version"

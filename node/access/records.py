@@ -346,10 +346,12 @@ def with_fields(record: Some, fields: Mapping[Any, object]) -> Some:
 
 
 def for_logs(record: Record, *, hashes: bool = False) -> dict[str, Any]:
-    """Returns the record as JSON for logs. Secrets and a hook's URL path are omitted. Token hashes are included on request."""
+    """Returns the record as JSON for logs. Secrets and a hook's URL path are omitted. Token hashes are included on request.
+    A record from history has only the changed entries of its parts, so ``total`` says how many entries each part has."""
     if isinstance(record, Hook):
         return {**as_json(record, hashes=False), "url": record.target}
-    return as_json(record, hashes=hashes)
+    totals = {field: part.count for field, part in parts_of(record).items()}
+    return as_json(record, hashes=hashes) | ({"total": totals} if totals else {})
 
 
 def as_json(record: Record, *, hashes: bool) -> dict[str, Any]:

@@ -11,11 +11,17 @@ A snapshot never changes, so a reader can keep using an old snapshot while the n
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from datetime import datetime
+from heapq import merge
+from itertools import groupby, takewhile
+from operator import attrgetter
 from typing import Any, NamedTuple, Protocol, Self, TypeVar
 
+from node.access import parts
+from node.access.entries import Entries, PartEntry, dropped_tag, inline
 from node.access.hooks import PREFIX, Hook
-from node.access.records import KEYS_TAG, Group, Record, RepositoryRecord, User, tag_of, tokens_of
-from node.access.terms import Stored, Term, Value, prefix_of, subject_text, target_of
+from node.access.records import KEYS_TAG, Group, Record, RepositoryRecord, Some, User, tag_of, tokens_of
+from node.access.terms import IN_PARTS, Stored, Term, in_part_text, prefix_of, subject_text, target_of
 from node.access.tokens import Token
 from node.catalog.index import Changes, FrozenIndex
 from node.catalog.repositories import LIST_PREFIXES, Lists
@@ -34,10 +40,11 @@ ABSENT_MAX = 10_000
 FIRST_PAGE, PAGE = 8, 512
 """A search first reads few terms, because most have one match."""
 
+_NAME = attrgetter("name")
 _NOTHING_SET = RepositoryRecord()
 _UNREADABLE = RepositoryRecord(archived=True)
 """The settings used if a record is unreadable. The rules are unknown, so the repository is private and refuses pushes."""
-_CREDENTIALS = (Term.TOKEN, Term.KEY, Term.SUBJECT)
+_CREDENTIALS = (Term.TOKEN, Term.TOKEN_ENTRY, Term.KEY, Term.SUBJECT)
 
 _decoded = Recent[tuple[RefName, bytes], Stored](CACHED_BYTES_MAX)
 """Shared by all snapshots, so that a new version need not decode the unchanged records again."""
@@ -58,8 +65,8 @@ class Found(NamedTuple):
     name: str
     """The name in the term, which is normally that of a record."""
     tag: RefName
-    value: Value | None
-    """The tag's content. It is ``None`` only in a search for ``Term.UNREADABLE``."""
+    value: Record | None
+    """The tag's record. It is ``None`` only in a search for unreadable tags, or for the tags of parts."""
 
 
 class Blobs(Protocol):
@@ -70,13 +77,32 @@ class Blobs(Protocol):
     def changed(self, changes: Mapping[RefName, bytes | None]) -> Self: ...
 
 
+class _Parts:
+    """The entries of parts in one snapshot. Cached records refer to this, so it must not refer to the snapshot in turn: such a
+    cycle would keep outdated snapshots in memory."""
+
+    def __init__(self, blobs: Blobs, index: FrozenIndex) -> None:
+        self._blobs, self._index = blobs, index
+        self._cache = Recent[RefName, tuple[bytes | None]](ABSENT_MAX)
+
+    def entry(self, tag: RefName) -> bytes | None:
+        return (self._cache.get(tag) or self._cache.put(tag, (self._blobs.get(tag),)))[0]
+
+    def entry_keys(self, part: str, after: str, limit: int) -> list[str]:
+        prefix = prefix_of(Term.ENTRY, part)
+        terms = self._index.terms(f"{prefix}{after.partition(' ')[0]}!", f"{prefix}\x7f", limit)
+        return [target_of(term)[0] for term in terms]
+
+
 class _Caches:
     """The lookups in one snapshot. Misses have a cache of their own, so that asking for unknown names evicts no record."""
 
-    __slots__ = ("absent", "found", "stored")
+    __slots__ = ("absent", "bound", "found", "parts", "stored")
 
     def __init__(self) -> None:
         self.stored = Recent[RefName, Stored](CACHED_BYTES_MAX)
+        self.parts: _Parts | None = None
+        self.bound = Recent[RefName, Record](CACHED_BYTES_MAX)
         self.found = Recent[tuple[Term, str], tuple[Found, ...]](CACHED_BYTES_MAX)
         self.absent = Recent[RefName | tuple[Term, str], bool](ABSENT_MAX)
 
@@ -117,25 +143,54 @@ class Snapshot:
         size = ENTRY_BYTES + len(blob)
         return caches.stored.put(tag, _decoded.get((tag, blob)) or _decoded.put((tag, blob), Stored(tag, blob), size), size)
 
-    def value(self, tag: RefName) -> Value | None:
-        """Returns a tag's content, or ``None`` if the tag is absent or unreadable."""
+    def value(self, tag: RefName) -> Record | None:
+        """Returns a tag's record, or ``None`` if the tag is absent, unreadable or not a record."""
         stored = self.stored(tag)
-        return None if stored is None else stored.value
+        return None if stored is None else self._record_in(stored)
+
+    def _record_in(self, stored: Stored) -> Record | None:
+        if not getattr(record := stored.record, "parts", None) or record is None:
+            return record
+        cache = self._caches.bound
+        return cache.get(stored.tag) or cache.put(stored.tag, self.bound(record), ENTRY_BYTES + len(stored.blob))
+
+    def bound(self, record: Some) -> Some:
+        """Makes the parts of a decoded record readable. Records that the snapshot returns are bound already."""
+        self._caches.parts = source = self._caches.parts or _Parts(self.blobs, self.index)
+        return parts.bound(record, source)
 
     def find(self, kind: Term, text: str = "", after: str = "", start: str = "") -> Iterator[Found]:
         """Yields the matches in the order of their names, reading the index page by page. Only names that sort after ``after``
         and begin with ``start`` match. A name occurs once for each tag that has the term."""
+        found = self._matches(kind, text, after, start)
+        if kind not in IN_PARTS or not (more := self._through_parts(kind, text, after, start)):
+            return found
+        return (next(same) for _, same in groupby(merge(found, more, key=_NAME), key=_NAME))
+
+    def _matches(self, kind: Term, text: str, after: str = "", start: str = "") -> Iterator[Found]:
         for term in self._terms(kind, text, after, start):
             name, tag = target_of(term)
             if (stored := self.stored(tag)) is not None and term in stored.terms:
-                yield Found(name, tag, stored.value)
+                yield Found(name, tag, self._record_in(stored))
+
+    def _through_parts(self, kind: Term, text: str, after: str, start: str) -> list[Found]:
+        """Returns the records that match because of an entry in one of their parts. This costs a lookup for each such part."""
+        holders, reached = [], ""
+        while entry := next(self._matches(Term.IN_PART, in_part_text(kind, text), reached), None):
+            holders.append(self.holder_of(reached := entry.name))
+        return sorted((each for each in holders if each and each.name > after and each.name.startswith(start)), key=_NAME)
+
+    def holder_of(self, part: str) -> Found | None:
+        """Returns the record that names the part with this ID."""
+        return next(iter(self.find_all(Term.PART, part)), None)
 
     def find_all(self, kind: Term, text: str = "") -> Sequence[Found]:
         """Like ``find``, but cached. It is meant for the terms that have few matches, and that many requests look up."""
         caches, key = self._caches, (kind, text)
         if (found := caches.found.get(key)) is not None or caches.absent.get(key):
             return found or ()
-        if found := tuple(self.find(kind, text)):
+        found = tuple(self.find(kind, text))
+        if found:
             caches.found.put(key, found, sum(ENTRY_BYTES + len(each.blob) for f in found if (each := self.stored(f.tag))))
         elif kind not in _CREDENTIALS:  # anybody can invent any number of credentials
             caches.absent.put(key, True, 1 + len(text) // ENTRY_BYTES)
@@ -143,10 +198,9 @@ class Snapshot:
 
     def names(self, kind: Term, text: str = "", after: str = "", start: str = "") -> Iterator[str]:
         """Like ``find``, but yields each name once, and reads no record. These unchecked names must grant nothing."""
-        previous = None
-        for term in self._terms(kind, text, after, start):
-            if (name := term.split(" ", 2)[1]) != previous:
-                yield (previous := name)
+        names = (term.split(" ", 2)[1] for term in self._terms(kind, text, after, start))
+        more = self._through_parts(kind, text, after, start) if kind in IN_PARTS else ()
+        return (name for name, _ in groupby(merge(names, map(_NAME, more)) if more else names))
 
     def _terms(self, kind: Term, text: str, after: str, start: str) -> Iterator[str]:
         prefix, limit = prefix_of(kind, text), FIRST_PAGE
@@ -165,7 +219,7 @@ class Snapshot:
     def record(self, name: str) -> Record | None:
         """Returns the record with this name, or ``None`` if it is absent or unreadable."""
         stored = self.stored(tag_of(name))
-        return stored.value if stored is not None and stored.name == name and isinstance(stored.value, Record) else None
+        return self._record_in(stored) if stored is not None and stored.name == name else None
 
     def user(self, name: str) -> User | None:
         record = self.record(name)
@@ -194,15 +248,42 @@ class Snapshot:
             return _NOTHING_SET
         if stored.value is None:
             return _UNREADABLE
-        return stored.value if isinstance(stored.value, RepositoryRecord) and stored.name == name else _NOTHING_SET
+        record = self._record_in(stored)
+        return record if isinstance(record, RepositoryRecord) and stored.name == name else _NOTHING_SET
 
     def token(self, sha256: str) -> HeldToken | None:
         """Returns the token whose secret has this hash."""
         for found in self.find_all(Term.TOKEN, sha256):
-            for name, token in tokens_of(found.value).items():
+            for name, token in inline(tokens_of(found.value)).items():
                 if token.sha256 == sha256:
                     return HeldToken(found.name, name, token)
+        for found in self.find_all(Term.TOKEN_ENTRY, sha256):
+            if (holder := self.holder_of(found.name)) and (entry := self._entry(found)) and isinstance(entry.value, Token):
+                return HeldToken(holder.name, entry.key, entry.value)
         return None
+
+    def is_in_trash(self, sha256: str) -> bool:
+        """Whether a token with this hash is in a part that has no record, but was not dropped."""
+        ids = (found.name for found in self.find_all(Term.TOKEN_ENTRY, sha256))
+        return any(self.holder_of(part) is None and self.stored(dropped_tag(part)) is None for part in ids)
+
+    def expired_tokens(self, holder: str, now: datetime) -> Iterator[str]:
+        """Yields the names of a holder's tokens whose lifetime in minutes is over."""
+        tokens = tokens_of(self.record(holder))
+        if not isinstance(tokens, Entries):
+            return (name for name, token in tokens.items() if token.expires_at and token.ended(now))
+        due = takewhile(lambda found: int(found.name) <= now.timestamp(), self.find(Term.EXPIRY, tokens.part.id))
+        return (entry.key for entry in map(self._entry, due) if entry and tokens[entry.key].ended(now))
+
+    def admins_in(self, roles: Mapping[str, str]) -> Iterator[str]:
+        """Yields, in order, the names that have the role ``admin`` among the members or the grants of a record."""
+        if isinstance(roles, Entries):
+            return (found.name for found in self.find(Term.ADMIN_ENTRY, roles.part.id))
+        return (name for name, role in sorted(roles.items()) if role == "admin")
+
+    def _entry(self, found: Found) -> PartEntry | None:
+        stored = self.stored(found.tag)
+        return stored.value if stored and isinstance(stored.value, PartEntry) else None
 
     def key_holders(self, fingerprint: str) -> Sequence[str]:
         """Returns the records that contain an SSH key. A valid key is in exactly one record (S3)."""

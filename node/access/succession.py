@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 from typing import NamedTuple
 
 from node.access.logins import CLOCKS_S
-from node.access.records import Job, Record, RepositoryRecord, User, keys_of, tokens_of
+from node.access.records import Job, Record, RepositoryRecord, User, keys_of, parts_of, tokens_of
 from node.access.ssh_keys import Key
 from node.access.tokens import Token
 
@@ -44,8 +44,18 @@ def held(record: Record | None, label: str) -> Held | None:
     return next((each for each in _all(record) if each.label == label), None)
 
 
+def is_untouched(label: str, before: Record | None, after: Record | None) -> bool:
+    """Whether the label may be that of a token in a part. History shows such a token only in the changes that touch it."""
+    return "tokens" in parts_of(before) and not held(before, label) and not held(after, label)
+
+
+def keeps_part(before: Record | None, after: Record | None) -> bool:
+    """Whether a change keeps the untouched tokens. Otherwise it has revoked all of them at once."""
+    return "tokens" in parts_of(after) and parts_of(after)["tokens"].id == parts_of(before)["tokens"].id
+
+
 def expired(credential: Held, before: Record | None, after: Record | None, at: datetime) -> Token | None:
-    """Returns the token if this change removed it only because it had expired. Creating a token purges all expired tokens.
+    """Returns the token if this change removed it only because it had expired. Creating a token purges expired tokens.
 
     The purge uses the cluster's clock, but history records one node's clock, so some skew is allowed. Any other removal is
     deliberate and counts as a revocation, even if the token had expired."""

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from enum import StrEnum, unique
 from hashlib import sha256
 
+from node.access.entries import PART_PREFIX, Dropped, PartEntry, decode_part_tag
 from node.access.hooks import Hook
 from node.access.records import (
     Group,
@@ -23,14 +24,16 @@ from node.access.records import (
     fingerprints_of,
     mentioned,
     name_of,
+    parts_of,
     subjects_of,
     tag_of,
     tokens_of,
 )
+from node.access.tokens import Token
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import NameRefused
 
-Value = Record
+Value = Record | PartEntry | Dropped
 """The decoded content of a tag."""
 
 _TAGS = "refs/tags/"
@@ -70,19 +73,46 @@ class Term(StrEnum):
     """Webhooks that are ``unmigrated`` or ``unowned``, or that still list an ``erased`` repository. The text is that word."""
     HOOK_MAKER = "HM"
     """Webhooks. The text is the creator."""
+    PART = "Q"
+    """The record that names a part (``parts.py``). The text is the part's ID."""
+    ENTRY = "E"
+    """The entries of a part, named by their keys. The text is the part's ID."""
+    ADMIN_ENTRY = "EA"
+    """Like ``ENTRY``, but only the members and grants with the role ``admin``."""
+    EXPIRY = "EX"
+    """Like ``ENTRY``, but only the tokens with a lifetime in minutes, named by the second in which they expire."""
+    TOKEN_ENTRY = "ET"
+    """An entry that is a token, named by its part's ID. The text is that of ``TOKEN``."""
+    IN_PART = "EP"
+    """The entries that would give their record a term of a kind in ``IN_PARTS``, named by their part's ID. The text is that
+    term's kind and text. ``Snapshot.find`` includes these records."""
+    DROPPED = "D"
+    """The parts whose entries are to be removed, named by their IDs."""
     UNREADABLE = "U"
     """The tags that cannot be decoded. Their name is the tag."""
 
 
+IN_PARTS = frozenset({Term.MEMBER, Term.GRANTEE})
+
+
 def value_of(tag: RefName, blob: bytes) -> tuple[str, Value]:
     """Returns the name of the record that a tag belongs to, and its content. Raises ``NameRefused`` or ``RecordRefused``."""
+    if tag.startswith(PART_PREFIX):
+        try:
+            return tag, decode_part_tag(tag, blob)
+        except ValueError as error:
+            raise RecordRefused(f"{tag}: {error}") from error
     name = name_of(tag)
     return name, decode(name, blob)
 
 
 def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
     """Yields the (kind, text, name) of each term. The text is arbitrary. The name must not contain a space."""
+    if isinstance(value, PartEntry | Dropped):
+        yield from _terms_in_part(value)
+        return
     yield Term.RECORD, "", name
+    yield from ((Term.PART, part.id, name) for part in parts_of(value).values())
     if not isinstance(value, RepositoryRecord):
         yield Term.KIND, str(value.__struct_config__.tag), name
     yield from ((Term.TOKEN, token.sha256, name) for token in tokens_of(value).values())
@@ -109,6 +139,25 @@ def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
             yield from ((Term.HOOK_STATE, state, name) for state, holds in states.items() if holds)
 
 
+def _terms_in_part(entry: PartEntry | Dropped) -> Iterator[tuple[Term, str, str]]:
+    if isinstance(entry, Dropped):
+        yield Term.DROPPED, "", entry.part
+        return
+    yield Term.ENTRY, entry.part, entry.key
+    if isinstance(token := entry.value, Token):
+        yield Term.TOKEN_ENTRY, token.sha256, entry.part
+        if token.expires_at:
+            yield Term.EXPIRY, entry.part, f"{max(0, int(token.expires_at.timestamp())):012}"
+        return
+    yield Term.IN_PART, in_part_text(Term.MEMBER if entry.of == "members" else Term.GRANTEE, entry.key), entry.part
+    if entry.value == "admin":
+        yield Term.ADMIN_ENTRY, entry.part, entry.key
+
+
+def in_part_text(kind: Term, text: str) -> str:
+    return f"{kind}:{text}"
+
+
 def subject_text(issuer: str, subject: str) -> str:
     return f"{issuer} {subject}"
 
@@ -127,6 +176,10 @@ class Stored:
             self.name, self.value = value_of(tag, blob)
         except (NameRefused, RecordRefused) as error:
             self.problem = str(error)
+
+    @property
+    def record(self) -> Record | None:
+        return self.value if isinstance(self.value, Record) else None
 
     @property
     def terms(self) -> frozenset[str]:

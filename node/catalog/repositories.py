@@ -15,6 +15,7 @@ from typing import Any, Literal, Protocol, Self
 import msgspec
 from msgspec.structs import replace
 
+from node.access.entries import PART_PREFIX
 from node.access.records import ACCESS_REPOSITORY, KEYS_TAG, RepositoryRecord
 from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, RefName, RepoId
@@ -300,7 +301,7 @@ def folder_of(name: RepositoryName) -> str:
 
 def is_right(tag: str) -> bool:
     """Whether a tag in ``gitquorum/access`` stores an access record: an account, a group, a hook or repository settings."""
-    return tag != KEYS_TAG and not tag.startswith(LIST_PREFIXES)
+    return tag != KEYS_TAG and not tag.startswith((*LIST_PREFIXES, PART_PREFIX))
 
 
 def entry_tag(key: str) -> RefName:

@@ -11,7 +11,9 @@ its label is written and ``finished`` is applied (N5).
 import msgspec
 from msgspec.structs import replace
 
-from node.access.records import KEYS_TAG, RecordRefused, RepositoryRecord, encode, tag_of
+from node.access import parts
+from node.access.entries import inline
+from node.access.records import KEYS_TAG, RecordRefused, RepositoryRecord, encode, stored, tag_of
 from node.access.rules import client_of
 from node.access.snapshot import Snapshot
 from node.catalog import hook_edits
@@ -96,8 +98,8 @@ def deleted(access: Snapshot, repository: RepoId, step: Transition) -> Tags:
         )
     before = replace(before, outposts=tuple(replace(each, state="removing") for each in before.outposts))
     if step.action == "trashed":
-        until_ms = step.at_ms + access.lists.trash_days * DAY_MS
-        after = replace(before, state="trash", settings=_settings(access, before), until_ms=until_ms)
+        until_ms, settings = step.at_ms + access.lists.trash_days * DAY_MS, _settings(access, before)
+        after = replace(before, state="trash", settings=settings and stored(settings), until_ms=until_ms)
     else:
         after = replace(before, state="erasing", settings=None)
     tags = listed(access.lists, repository, replace(after, last=step, pending=True))
@@ -121,9 +123,10 @@ def undeleted(access: Snapshot, repository: RepoId, name: RepositoryName, step: 
     _check_free(access.lists, name)
     after = replace(before, name=str(name), state="live", settings=None, until_ms=0, last=step, pending=True)
     tags = listed(access.lists, repository, after) | {tag_of(name.key): None}
-    if settings := _carried(before.settings, before, name, keep_access=False):
+    if settings := _carried(before.settings and access.bound(before.settings), before, name, keep_access=False):
         keys = {label: key for label, key in settings.keys.items() if not access.key_holders(key.fingerprint)}
-        tokens = {label: token for label, token in settings.tokens.items() if not access.token(token.sha256)}
+        taken = [label for label, token in inline(settings.tokens).items() if access.token(token.sha256)]
+        tokens = parts.changed(settings.tokens, dict.fromkeys(taken))  # the secrets in a part stay reserved in the trash
         tags[tag_of(name.key)] = encode(replace(settings, keys=keys, tokens=tokens))
         if keys:
             tags[KEYS_TAG] = f"{repository} {step.version}".encode()  # serializes key additions (S3)
@@ -143,8 +146,8 @@ def finished(lists: Lists, repository: RepoId, step: Transition) -> Tags:
 
 def listed(lists: Lists, repository: RepoId, listing: Listing) -> Tags:
     """Stores a listing. If the repository is live, this also maps its name to its id."""
-    stored = replace(listing, name="") if listing.name == repository else listing
-    entries = {repository: replace(_next(lists, repository), listing=stored)}
+    short = replace(listing, name="") if listing.name == repository else listing
+    entries = {repository: replace(_next(lists, repository), listing=short)}
     if listing.state == "live":
         named = entries.get(listing.key) or _next(lists, listing.key)
         entries[listing.key] = replace(named, leads_to="" if listing.key == repository else repository)

@@ -9,9 +9,13 @@ from contextlib import aclosing
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+from node.access.log import Touched, touched_by, with_entries
+from node.access.parts import excerpt
 from node.access.records import ACCESS_REPOSITORY, Record, RecordRefused, decode, name_of, tag_of
 from node.access.rules import Credential
-from node.access.succession import Held, expired, held, successor
+from node.access.snapshot import Snapshot
+from node.access.succession import Held, expired, held, is_untouched, keeps_part, successor
+from node.access.tokens import Token
 from node.config import Config
 from node.outposts.ref_history import PAGE_MAX, Admission, history_page
 from node.peers.peers import Peers
@@ -48,12 +52,15 @@ class Credentials:
         credential: Held | None = None
         async with aclosing(self._changes(tag_of(recorded), admission)) as changes:
             async for before, after, at in changes:
+                credential = credential or held(before, label)
+                if credential and (present := _present(snapshot, holder, credential)):
+                    return Credential(actor=f"{holder}/{present}")
+                if is_untouched(credential.label if credential else label, before, after):
+                    if keeps_part(before, after):
+                        continue
+                    return Credential(flaw=f"{admission.actor} was revoked")
                 if credential is None:
-                    credential = held(before, label)
-                    if credential is None:
-                        break
-                if present := credential.within(snapshot.records.get(holder)):
-                    return Credential(actor=f"{holder}/{present.label}")
+                    break
                 if ended := expired(credential, before, after, at):
                     return Credential(actor=f"{holder}/{label}", expired=ended)
                 if (credential := successor(credential, before, after)) is None:
@@ -71,8 +78,10 @@ class Credentials:
                 if (update := next((each for each in request.updates if each.ref == tag), None)) is None:
                     continue
                 moved = _renamed(request, update) or update
+                old, new = touched_by(request)
                 try:
-                    before, after = await self._read(register, tag, update.old), await self._read(register, tag, moved.new)
+                    before = await self._read(register, tag, update.old, old)
+                    after = await self._read(register, tag, moved.new, new)
                 except RecordRefused:  # the record was damaged, and an admin has since replaced it
                     return
                 yield _RecordChange(before, after, datetime.fromtimestamp(request.at_ms / 1000, UTC))
@@ -87,12 +96,22 @@ class Credentials:
             low, high = (middle, high) if entry.change.requests[0].at_ms <= at_ms else (low, middle - 1)
         return low
 
-    async def _read(self, register: Register, tag: RefName, oid: Oid) -> Record | None:
+    async def _read(self, register: Register, tag: RefName, oid: Oid, touched: Touched) -> Record | None:
         """Raises ``RecordRefused`` for a record that is lost or damaged."""
         if oid == ZERO_OID:
             return None
-        blobs = await (await self._replicas.get(ACCESS_REPOSITORY.key)).read_blobs(register, {oid})
-        return decode(name_of(tag), blobs.get(oid, b""))
+        wanted = {oid, *(each for entries in touched.values() for each in entries.values())}
+        blobs = await (await self._replicas.get(ACCESS_REPOSITORY.key)).read_blobs(register, wanted)
+        return with_entries(decode(name_of(tag), blobs.get(oid, b"")), touched, blobs)
+
+
+def _present(access: Snapshot, holder: str, credential: Held) -> str:
+    """Returns the label that the credential has now, or an empty string if the holder no longer has the credential."""
+    if isinstance(credential.value, Token):
+        token = access.token(credential.value.sha256)
+        return token.name if token and token.holder == holder else ""
+    found = (record := access.record(holder)) and credential.within(excerpt(record, {}))
+    return found.label if found else ""
 
 
 def _renamed(request: Request, update: RefUpdate) -> RefUpdate | None:

@@ -4,8 +4,9 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from node.access.edit import CHANGED_MAX
+from node.access.edit import CHANGED_MAX, ENTRIES_MAX
 from node.access.log import holder_of
+from node.access.records import RECORD_BYTES_MAX
 from node.command.client import NodeSilent, get, get_pages
 from node.command.output import CommandError, Exit
 from node.command.repo.repositories import each_listed, parsed_name, repository_name
@@ -15,6 +16,8 @@ from node.protocol.model.names import check_owner
 
 PAGE = 1000
 REQUEST_BYTES_MAX = 48 * 1024
+PIECE_BYTES_MAX = 60 * 1024
+"""A longer patch of one record is split, and so no longer atomic."""
 TOUCHED_BYTES_MAX = 128 * 1024
 
 Record = dict[str, Any]
@@ -55,20 +58,54 @@ def record(url: str, name: str) -> Record:
 
 def portions(patch: Record, existing: Mapping[str, Record]) -> Iterator[Record]:
     """Splits a patch into consecutive requests, each of which is atomic. Every request stays within a node's limits: a body of
-    64 KiB, 500 records, and 256 KiB of changed records."""
+    64 KiB, 500 records, and 256 KiB of changed records. A long list of members, grants or tokens takes several requests."""
     portion: Record = {}
     asked = touched = 0
-    for name, each in patch.items():
-        length, size = len(json.dumps({name: each}).encode()), len(json.dumps(existing.get(name, {})).encode())
-        if portion and (
-            asked + length > REQUEST_BYTES_MAX or touched + size > TOUCHED_BYTES_MAX or len(portion) >= CHANGED_MAX
-        ):
-            yield portion
-            portion, asked, touched = {}, 0, 0
-        portion[name] = each
-        asked, touched = asked + length, touched + size
+    for name, whole in patch.items():
+        size = min(_length(existing.get(name, {})), RECORD_BYTES_MAX)
+        for number, each in enumerate(_pieces(whole)):
+            length = _length({name: each})
+            is_full = asked + length > REQUEST_BYTES_MAX or touched + size > TOUCHED_BYTES_MAX or len(portion) >= CHANGED_MAX
+            if portion and (is_full or number):
+                yield portion
+                portion, asked, touched = {}, 0, 0
+            portion[name], size = each, RECORD_BYTES_MAX if number else size
+            asked, touched = asked + length, touched + size
     if portion:
         yield portion
+
+
+def _pieces(patch: Record | None) -> Iterator[Record | None]:
+    """Splits one record's patch into requests. The first has all other settings, and removals precede other entries."""
+    if patch is None or _length(patch) <= PIECE_BYTES_MAX:
+        yield patch
+        return
+    long = {field: patch[field] for field in ENTRIES_MAX if isinstance(patch.get(field), dict)}
+    piece = {field: value for field, value in patch.items() if field not in long}
+    length = _length(piece)
+    entries = [(field, key, value) for field, each in long.items() for key, value in each.items()]
+    for field, key, value in sorted(entries, key=lambda entry: entry[2] is not None):
+        if length + (more := _length({key: value})) > REQUEST_BYTES_MAX and piece:
+            yield piece
+            piece, length = {}, 0
+        piece.setdefault(field, {})[key] = value
+        length += more
+    yield piece
+
+
+def is_begun(present: Record, wanted: Record) -> bool:
+    """Whether a record is exactly what some, but not all, of the requests that create ``wanted`` leave behind."""
+    written: Record = {}
+    for piece in list(_pieces(wanted))[:-1]:
+        for field, value in (piece or {}).items():
+            written[field] = written[field] | value if field in written else value
+        if written == present:
+            return True
+    return False
+
+
+def _length(value: object) -> int:
+    return len(json.dumps(value).encode())
 
 
 def made_by(url: str, who: str) -> tuple[list[Record], list[str]]:

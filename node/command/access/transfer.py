@@ -5,16 +5,19 @@ only those differences, so it does not overwrite concurrent changes to other set
 """
 
 import json
+import secrets
 from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
-from node.access.edit import edited
+from node.access.edit import edited, storable
 from node.access.hooks import PREFIX
-from node.access.records import RecordRefused, decode, encode, tag_of
+from node.access.parts import ID_BYTES, split, tags_of
+from node.access.records import RecordRefused, decode, encode
 from node.access.snapshot import Snapshot
 from node.command.access.records import Record, change, portions, records
 from node.command.client import get
@@ -22,6 +25,7 @@ from node.command.options import Apply, NodeUrl
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import each_listed
 from node.common.text.files import InvalidFile, read_json
+from node.protocol.levels import HIGHEST
 from node.protocol.model.names import NameRefused
 
 FILE_BYTES_MAX = 64 * 1024**2
@@ -142,13 +146,15 @@ def _revocations(patch: Record) -> Record:
 
 def _dry_run_steps(steps: list[Record], before: dict[str, Record]) -> None:
     """Tries the steps on a local copy, validating them as a node would. This way a bad file cannot stop an import halfway."""
-    copy = Snapshot().updated({tag_of(name): json.dumps(each).encode() for name, each in before.items()})
+    new_id = partial(secrets.token_hex, ID_BYTES)
+    copy = Snapshot().updated(
+        tags_of({name: split(decode(name, json.dumps(each).encode()), new_id) for name, each in before.items()})
+    )
     for step in steps:
         try:
-            changed = edited(copy, step)
+            copy = copy.updated(storable(edited(copy, step), HIGHEST, new_id))
         except (RecordRefused, NameRefused) as error:
             raise CommandError(f"nothing was changed: {error}", Exit.USAGE) from error
-        copy = copy.updated({tag_of(name): None if each is None else encode(each) for name, each in changed.items()})
 
 
 def as_stored(found: dict[str, Record]) -> dict[str, Record]:

@@ -6,7 +6,7 @@ from typing import Any
 
 from node.access.hooks import OPERATOR, Hook
 from node.access.log import RecordChange
-from node.access.records import Group, Record, RepositoryRecord, User, keys_of, tokens_of
+from node.access.records import Group, Record, RepositoryRecord, User, collections_of, keys_of, parts_of, tokens_of, with_fields
 
 EVERYBODY, ALL_ACCOUNTS = "everybody", "all"
 
@@ -18,6 +18,8 @@ class Rights:
         self._records: dict[str, tuple[int, Record | None]] = {}
         self._made_ms: dict[str, int] = {}
         """The creation time of each token, by its hash."""
+        self._parts: dict[str, dict[str, tuple[int, Any]]] = {}
+        """The version and the value of each entry, by the ID of its part and by its key. A removed entry has no value."""
 
     def apply(self, changes: Iterable[RecordChange]) -> None:
         for change in changes:
@@ -26,6 +28,11 @@ class Rights:
             version, _ = self._records.get(change.name, (0, None))
             if change.version >= version:
                 self._records[change.name] = change.version, change.after
+            for field, part in parts_of(change.after).items():
+                entries, after = self._parts.setdefault(part.id, {}), collections_of(change.after)[field]
+                for key in (*collections_of(change.before).get(field, ()), *after):
+                    if change.version >= entries.get(key, (0, None))[0]:
+                        entries[key] = change.version, after.get(key)
             for token in tokens_of(change.after).values():
                 self._made_ms[token.sha256] = min(change.at_ms, self._made_ms.get(token.sha256, change.at_ms))
 
@@ -77,4 +84,11 @@ class Rights:
                 yield {**job_of, "ends": None, "made_by": job.by}
 
     def _now(self) -> Mapping[str, Record]:
-        return {name: record for name, (_, record) in sorted(self._records.items()) if record is not None}
+        return {name: self._whole(record) for name, (_, record) in sorted(self._records.items()) if record is not None}
+
+    def _whole(self, record: Record) -> Record:
+        fields = {
+            field: {key: value for key, (_, value) in sorted(self._parts[part.id].items()) if value is not None}
+            for field, part in parts_of(record).items()
+        }
+        return with_fields(record, fields)

@@ -16,10 +16,11 @@ from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
 
 from node.access.hooks import PREFIX
+from node.access.log import by_part
 from node.access.records import ACCESS_REPOSITORY, name_of
 from node.access.ssh_keys import fingerprint_of_line
 from node.catalog.repositories import is_right
-from node.command.access.records import Record, change, records
+from node.command.access.records import Record, change, is_begun, records
 from node.command.access.transfer import as_stored, difference, possible_of, steps_of
 from node.command.backup.folder import Backup, Folder
 from node.command.backup.identity import Identity, Relation, is_from
@@ -73,10 +74,12 @@ class Rights:
         living = [name for name, record in self._present.items() if record.get("kind") in ("user", "group")]
         certain = {name: record for name, record in self._wanted.items() if name not in self._unsure}
         self.protections = Protections(source.url, certain, self._present, living if self._same or trust_names else ())
+        self._begun = {name for name, record in self._present.items() if is_begun(record, self._wanted.get(name, {}))}
+        """The long records of which an earlier restore attempt wrote only the first pieces."""
         self._own = {
             name: record
             for name, record in self._present.items()
-            if record != self._wanted.get(name) and not self.protections.wrote(name)
+            if record != self._wanted.get(name) and not self.protections.wrote(name) and name not in self._begun
         }
         """The cluster's access records, except those that an earlier restore attempt wrote."""
 
@@ -104,7 +107,7 @@ class Rights:
         if not self.is_new or other:
             own = "accounts" if not self.is_new else f"repositories ({other})"
             return f"this cluster has {own} of its own, so no accounts or rights were restored"
-        named = self._named()
+        named = self._named() - self._begun
         patch = {
             name: record
             for name, record in self._wanted.items()
@@ -219,8 +222,14 @@ def saved_records(folder: Folder, backup: Backup) -> dict[str, Record]:
         return {}
     register = value_of(folder, backup, ACCESS_REPOSITORY.key)
     oids = {name_of(tag): str(ref.oid) for tag, ref in register.refs.items() if is_right(tag)}
+    entries = by_part((tag, ref.oid) for tag, ref in register.refs.items())
     with objects_of(folder, register) as objects:
-        return dict(zip(oids, map(json.loads, objects.blobs(list(oids.values()))), strict=True))
+        saved = dict(zip(oids, map(json.loads, objects.blobs(list(oids.values()))), strict=True))
+        for record in saved.values():
+            for field, part in record.pop("parts", {}).items():
+                keys = entries.get(part["id"], {})
+                record[field] = dict(zip(keys, map(json.loads, objects.blobs([*map(str, keys.values())])), strict=True))
+    return saved
 
 
 def _is_same(source: Source, backup: Backup) -> bool:

@@ -4,12 +4,11 @@ values, so concurrent edits never overwrite each other. The edit that loses a ra
 import asyncio
 import secrets
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import AsyncExitStack
-from dataclasses import dataclass, field
-from datetime import datetime, timedelta
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AsyncExitStack, contextmanager
+from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Literal
+from math import inf
 from weakref import WeakValueDictionary
 
 import structlog
@@ -18,20 +17,25 @@ from node.access.edit import (
     Changed,
     KeyTaken,
     LoginTaken,
-    TokenExists,
     check_issuers,
     edited,
     needs_cluster_admin,
     new_keys,
     right_for,
     stamped,
+    storable,
 )
 from node.access.hooks import Hook
-from node.access.records import KEYS_TAG, Name, RecordRefused, check_level, check_name, encode, tag_of, tokens_of
+from node.access.new_tokens import PURGED_MAX, new_token, with_tokens
+from node.access.new_tokens import TokenRequest as TokenRequest
+from node.access.parts import ID_BYTES
+from node.access.records import KEYS_TAG, Name, RecordRefused, check_level, check_name, tag_of, tokens_of
 from node.access.rules import CLUSTER, Credential, Right, Ruling, Target, Who, client_of, right_of
 from node.access.snapshot import Snapshot
 from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
 from node.catalog.repository_edits import DAY_MS, Tags, touched
+from node.common.combiner import Combiner
+from node.common.tasks import Tasks
 from node.hooks.exchange import Exchange
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadUnavailable, RepositoryAbsent
 from node.ports.levels import LevelStore
@@ -49,6 +53,11 @@ TRIES = 20
 """The maximum number of attempts per edit. Each node serializes its own edits, so only other nodes cause retries."""
 WAITING_MAX = 16
 """How many edits one client may queue on this node. The limit stops a client from delaying its own revocation."""
+WAITING_TOKENS_MAX = 1000
+"""How many requests for tokens one client may queue on this node. They count toward ``WAITING_MAX`` only while they are being
+written, as one edit for each write, so they delay a revocation no longer than other edits do."""
+TOKEN_WRITES_MAX = 8
+"""For how many holders at once one client's tokens are written. The rest of ``WAITING_MAX`` is left for its other edits."""
 FORGET_S = 2.0
 """How long the reply to a deletion waits for the repository's access record to be removed."""
 
@@ -56,29 +65,10 @@ Patch = Mapping[str, object]
 Check = Callable[[Snapshot], object]
 Needed = Mapping[Name, Right]
 """The rights that an edit requires. There is always at least one."""
+_TokenQueue = tuple[Credential, Name, str]
+"""The credential, the holder and the client of the requests for tokens that can share a write."""
 
 log = structlog.get_logger()
-
-
-@dataclass(frozen=True, slots=True)
-class TokenRequest:
-    """A request for a new token."""
-
-    holder: str
-    """The account or repository that the token belongs to."""
-    name: str
-    may: Literal["read", "write", "all"] | None
-    """The scope. If ``None``, a rotated token keeps its scope, and a new token gets ``write``."""
-    days: int | None
-    """The lifetime in days, or ``None`` if the token does not expire."""
-    rotate: bool
-    """Whether to replace the existing token of this name. The old token keeps working for another day."""
-    minutes: int | None = None
-    """The lifetime in minutes, which overrides ``days``."""
-    refs: tuple[str, ...] | None = None
-    """The only refs that the token may write. If ``None``, a rotated token keeps its refs, and a new token is unrestricted."""
-    default_lifetime: bool = False
-    """Whether ``days`` was left at its default. Such a request may not replace a token whose lifetime is in minutes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +94,7 @@ class AccessEdits:
         issuers: Sequence[str],
         hooks: Exchange,
         levels: LevelStore,
+        tasks: Tasks,
     ) -> None:
         self._hooks = hooks
         self._levels = levels
@@ -114,6 +105,9 @@ class AccessEdits:
         self._issuers = issuers
         self._turns: WeakValueDictionary[Name, asyncio.Lock] = WeakValueDictionary()
         self._waiting: Counter[str] = Counter()
+        self._waiting_tokens: Counter[str] = Counter()
+        self._token_writes: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
+        self._combiner = Combiner(self._create_waiting, PURGED_MAX, tasks)
 
     async def edit(self, by: Credential, patch: Patch, expect: Check | None = None) -> Outcome | None:
         """Changes accounts, groups and rights (``access/edit.py``). Returns ``None`` if the patch changes nothing.
@@ -150,27 +144,57 @@ class AccessEdits:
         return await self.change(by, needed, wished)
 
     async def create_token(self, by: Credential, wish: TokenRequest) -> NewToken:
-        """Raises the same errors as ``edit``, and also ``TokenExists``."""
-        secret, holder = new_secret(secrets.token_bytes(RANDOM_BYTES)), check_name(await self.present_name(by, wish.holder))
-        made: list[Token] = []
+        """Creates a token. Waiting requests with the same credential and holder share one write, unless they rotate a token.
+        Raises the same errors as ``edit``, and also ``TokenExists``."""
+        holder = check_name(await self.present_name(by, wish.holder))
+        wish = replace(wish, holder=holder)
+        if wish.rotate:
+            (made,) = await self._create_tokens(by, holder, [wish])
+            if isinstance(made, Exception):
+                raise made
+            return made
+        client = await self._client(by, {holder: Right.ADMIN})
+        with _counted(self._waiting_tokens, client, WAITING_TOKENS_MAX, "requests for tokens"):
+            return await self._combiner.submit((by, holder, client), wish)
+
+    async def _create_waiting(self, key: _TokenQueue, wishes: Sequence[TokenRequest]) -> list[NewToken | Exception]:
+        by, holder, client = key
+        async with self._token_writes.setdefault(client, asyncio.Semaphore(TOKEN_WRITES_MAX)):
+            return await self._create_tokens(by, holder, wishes)
+
+    async def _create_tokens(self, by: Credential, holder: Name, wishes: Sequence[TokenRequest]) -> list[NewToken | Exception]:
+        made = [new_secret(secrets.token_bytes(RANDOM_BYTES)) for _ in wishes]
+        results: dict[int, Token | Exception] = {}
 
         def wished(access: Snapshot, who: Who) -> Changed:
             time = self._access.time
-            tokens, now = tokens_of(access.records.get(holder)), time.earliest
-            old = tokens.get(wish.name)
-            if old is not None and not wish.rotate and not old.ended(now):
-                raise TokenExists(f"{holder} has a token {wish.name} already: choose another name, or replace the token")
-            made[:] = [_new_token(wish, secret, old if wish.rotate else None, who, now)]
-            if made[0].ended(time.latest) or (wish.rotate and time.doubt_ms >= DAY_MS):  # a replaced token lasts a day
-                raise undecided()
-            # If each CI job gets its own token, expired tokens would soon fill the record.
-            expired = {name: None for name, token in tokens.items() if token.expires_at and token.ended(now)}
-            new = added(wish.name, made[0], None if wish.name in expired else old, now)
-            return edited(access, {holder: {"tokens": expired | new}})
+            tokens, now = tokens_of(access.record(holder)), time.earliest
+            new: dict[str, Token] = {}
+            patches: dict[int, Patch] = {}
+            for number, wish in enumerate(wishes):
+                old = new.get(wish.name) or tokens.get(wish.name)
+                try:
+                    results[number] = token = new_token(wish, sha256_of(made[number]), old, who.name, now)
+                except RecordRefused as error:
+                    results[number] = error
+                    continue
+                if token.ended(time.latest) or (wish.rotate and time.doubt_ms >= DAY_MS):  # a replaced token lasts a day
+                    results[number] = undecided()
+                    continue
+                new[wish.name] = token
+                patches[number] = added(wish.name, token, None if old and old.expires_at and old.ended(now) else old, now)
+            changed, refused = with_tokens(access, holder, [*patches.values()], now, self._levels.current.active)
+            results.update((number, refused[position]) for position, number in enumerate(patches) if position in refused)
+            return changed
+
+        def result_of(number: int) -> NewToken | Exception:
+            if isinstance(token := results[number], Exception):
+                return token
+            assert outcome is not None, "a new secret is always a change"
+            return NewToken(made[number], f"{holder}/{wishes[number].name}", token, outcome)
 
         outcome = await self.change(by, {holder: Right.ADMIN}, wished)
-        assert outcome is not None, "a new secret is always a change"
-        return NewToken(secret, f"{holder}/{wish.name}", made[0], outcome)
+        return [result_of(number) for number in range(len(wishes))]
 
     async def create(
         self,
@@ -243,21 +267,17 @@ class AccessEdits:
     async def change(self, by: Credential, needed: Needed, wished: Callable[[Snapshot, Who], Changed]) -> Outcome | None:
         """Authorize and write an edit. Edits of one record are serialized. Only authorized clients may queue edits, and only a
         few each. Otherwise a client could block its own revocation by keeping the record busy."""
-        client = ""
-        for name, right in sorted(needed.items()):
-            client = client_of((await self._access.require(by, right, self._target(name))).name)
-        if by.operator is None and self._waiting[client] >= WAITING_MAX:
-            raise Busy(f"{client} already has {WAITING_MAX} pending changes to access rights: try again in a moment")
-        self._waiting[client] += 1
-        try:
+        client = await self._client(by, needed)
+        with _counted(self._waiting, client, inf if by.operator else WAITING_MAX, "changes to access rights"):
             async with AsyncExitStack() as stack:
                 for name in sorted(needed):
                     await stack.enter_async_context(self._turns.setdefault(name, asyncio.Lock()))
                 return await self._change_now(by, needed, wished)
-        finally:
-            self._waiting[client] -= 1
-            if not self._waiting[client]:
-                del self._waiting[client]
+
+    async def _client(self, by: Credential, needed: Needed) -> str:
+        """Requires every right in ``needed``, and returns the client whose limits apply. Raises ``AccessRefused``."""
+        who, *_ = [await self._access.require(by, right, self._target(name)) for name, right in sorted(needed.items())]
+        return client_of(who.name)
 
     async def _change_now(self, by: Credential, needed: Needed, wished: Callable[[Snapshot, Who], Changed]) -> Outcome | None:
         for _ in range(TRIES):
@@ -297,7 +317,7 @@ class AccessEdits:
             for name, right in needed.items():
                 await self._access.require(by, right, self._target(name))
 
-        tags: Tags = {tag_of(name): None if record is None else encode(record) for name, record in changed.items()}
+        tags = storable(changed, self._levels.current.active, partial(secrets.token_hex, ID_BYTES))
         return await self._writer.write(self._judge_all(by, needed).name, admit, tags | guards, old)
 
     def _target(self, name: Name) -> Target:
@@ -323,17 +343,15 @@ class AccessEdits:
         return decision.who
 
 
-def _new_token(wish: TokenRequest, secret: str, replaced: Token | None, maker: Who, now: datetime) -> Token:
-    """Raises ``RecordRefused``."""
-    ends, expires_at = None if wish.days is None else now.date() + timedelta(days=wish.days), None
-    if wish.minutes is not None:
-        expires_at = now.replace(microsecond=0) + timedelta(minutes=wish.minutes)
-        ends = expires_at.date()
-    elif replaced and replaced.expires_at and wish.default_lifetime:
-        raise RecordRefused(f"the token {wish.name} has a lifetime in minutes: specify minutes or days for the new token")
-    may = wish.may or (replaced.may if replaced else "write")
-    refs = replaced.refs if replaced and wish.refs is None and may != "read" else wish.refs or ()
+@contextmanager
+def _counted(waiting: Counter[str], client: str, most: float, what: str) -> Iterator[None]:
+    """Counts one of a client's waiting requests. Raises ``Busy`` if the client has too many."""
+    if waiting[client] >= most:
+        raise Busy(f"{client} already has {most} pending {what}: try again in a moment")
+    waiting[client] += 1
     try:
-        return Token(sha256_of(secret), may, ends, maker.name, expires_at, refs)
-    except ValueError as error:
-        raise RecordRefused(str(error)) from error
+        yield
+    finally:
+        waiting[client] -= 1
+        if not waiting[client]:
+            del waiting[client]

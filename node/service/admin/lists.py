@@ -20,6 +20,7 @@ import structlog
 from node.access.packs import packed
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.access.snapshot import Snapshot
+from node.catalog.dropped_parts import dropped_by
 from node.catalog.nodes import NODES_KEY, encode_nodes
 from node.catalog.repositories import COMPLETE, ENABLED, TRASH_DAYS, Listing, Lists, cluster_tag
 from node.catalog.repository_edits import Tags, listed
@@ -93,6 +94,8 @@ class ListWriter:
 
     async def write(self, actor: str, admit: Admit, tags: Tags, old: Mapping[RefName, Ref]) -> Outcome:
         """Write ``tags`` atomically. The outcome is REJECTED if a tag's current value differs from the value in ``old``."""
+        if (refs := self._access.refs) is old or all(refs.get(tag) == old.get(tag) for tag in tags):  # otherwise it is rejected
+            tags = tags | dropped_by(self._access.stored, tags)
         pack, oids = packed([content for content in tags.values() if content is not None])
         commands = [
             Command(tag, old[tag].oid if tag in old else ZERO_OID, ZERO_OID if content is None else oids[content])

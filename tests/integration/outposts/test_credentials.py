@@ -6,6 +6,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from node.access import parts
 from node.access.rules import Credential, Login
 from node.access.ssh_keys import fingerprint_of_line
 from node.ports.objects import EMPTY_PACK
@@ -53,9 +54,15 @@ async def arrived(w):
 
 
 @pytest.mark.parametrize(
-    "stamped", [pytest.param(True, id="level 3"), pytest.param(False, id="level 2", marks=[pytest.mark.slow, pytest.mark.long])]
+    ("stamped", "inline"),
+    [
+        pytest.param(True, 100, id="level 3"),
+        pytest.param(True, 1, id="tokens in parts"),
+        pytest.param(False, 100, id="level 2", marks=[pytest.mark.slow, pytest.mark.long]),
+    ],
 )
-async def test_the_cleanup_of_an_expired_token_is_not_a_revocation(tmp_path, stamped):
+async def test_the_cleanup_of_an_expired_token_is_not_a_revocation(tmp_path, monkeypatch, stamped, inline):
+    monkeypatch.setattr(parts, "INLINE_MAX", inline)
     async with world(tmp_path) as w:
         await w.add_outpost()
         await w.site.edit({"eve": {"kind": "user"}, "acme": {"members": {"eve": "write"}}})
@@ -73,6 +80,7 @@ async def test_the_cleanup_of_an_expired_token_is_not_a_revocation(tmp_path, sta
             "revoked-after-rotation": await token(w, "leaked", "bob"),
             "removed-key": await key(w, "stolen", ends=today),
             "removed-account": await token(w, "job", "eve", minutes=1),
+            "removed-account-too": await token(w, "other-job", "eve", minutes=1),
             "protected": await token(w, "protected", minutes=1),
         }
         with w.paused():

@@ -4,9 +4,8 @@ from typing import Any
 
 import pytest
 
-from node.access import edit
 from node.access.edit import edited, merged, needs_cluster_admin, stamped
-from node.access.records import Group, RecordRefused, Removed, RepositoryRecord, User, encode, tag_of
+from node.access.records import RECORD_BYTES_MAX, Group, RecordRefused, Removed, RepositoryRecord, User, encode, tag_of
 from node.access.tokens import sha256_of
 from node.protocol.model.names import NameRefused
 from tests.support.values.access import access, group, tokens, user
@@ -97,11 +96,12 @@ def test_unchanged_records_are_left_out_of_an_edit() -> None:
         ({"acme/api": {"grants": {"carol": "read"}}}, "acme/api cannot refer to carol"),
         ({"acme/web": {"grants": {"bob": "write", "qa": "read"}}, "qa": None}, "acme/web cannot refer to qa"),
         ({"acme/web": {"protect": {"HEAD": {"push": ["qa", "write"]}}}}, "acme/web cannot refer to qa"),
-        ({"acme": {"members": {"acme": "read"}}}, "acme cannot refer to acme, because there is no such account:"),
+        ({"acme": {"members": {"acme": "read"}}}, "acme is a group, and groups cannot be nested"),
         ({"bob": None, "acme/api": {"grants": {"bob": "read"}}}, "acme/api cannot refer to bob"),
         ({"bob": {"tokens": {"x": {"sha256": sha256_of("ada-all")}}}}, "the token bob/x has the same secret as another token"),
         ({"bob": {"tokens": {"x": {"sha256": HASH}, "y": {"sha256": HASH}}}}, "has the same secret as another token"),
-        ({"bob": {"tokens": {str(n): {"sha256": f"{n:064x}"} for n in range(98)}}}, "bob has 100 tokens already"),
+        ({"acme": {"members": {"carol": "read"}}}, "there is no such account: it was removed"),
+        ({"acme": {"parts": {"members": {"id": "0" * 24}}}}, "the field parts cannot be set"),
         (
             {"acme/web": {"protect": {f"refs/heads/{n}{'x' * 900}": {} for n in range(60)}}},
             "acme/web has more than 49152 bytes",
@@ -129,17 +129,17 @@ def test_a_deeply_nested_patch_is_refused_with_a_clear_error() -> None:
 
 
 def test_an_account_can_be_disabled_even_if_its_record_is_full() -> None:
-    by, most = "x" * edit.RECORD_BYTES_MAX, None
+    by, most = "x" * RECORD_BYTES_MAX, None
     while most is None:
         try:
-            most = edited(WORLD, {"bob": {"keys": {"big": {"key": KEY, "by": by}}}})["bob"]
+            most = edited(WORLD, {"bob": {"tokens": None, "keys": {"big": {"key": KEY, "by": by}}}})["bob"]
         except RecordRefused:
             by = by[1:]
     assert isinstance(most, User)
     full = WORLD.updated({tag_of("bob"): encode(most)})
     disabled = edited(full, {"bob": {"disabled": True}})["bob"]
     assert disabled is not None
-    assert len(encode(disabled)) == edit.RECORD_BYTES_MAX
+    assert len(encode(disabled)) == RECORD_BYTES_MAX
 
 
 def test_two_records_that_share_a_secret_can_still_be_disabled() -> None:

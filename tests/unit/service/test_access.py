@@ -12,7 +12,7 @@ import jwt
 import pytest
 from structlog.testing import capture_logs
 
-from node.access import operators
+from node.access import operators, parts
 from node.access.records import ACCESS_REPOSITORY, RecordRefused, User
 from node.access.rules import CLUSTER, Credential, Right, Ruling
 from node.config import Issuer
@@ -23,7 +23,6 @@ from node.protocol.model.ids import OwnerId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 from node.service.access.authorizer import FOLLOW_SHARE
-from node.service.admin import access_edits
 from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
@@ -380,7 +379,7 @@ async def test_a_node_keeps_running_if_its_access_records_are_set_aside() -> Non
 async def test_an_unreadable_record_raises_an_alarm_until_it_is_removed() -> None:
     async with closed() as cluster:
         with pytest.MonkeyPatch.context() as newer:
-            newer.setattr(access_edits, "encode", lambda record: b'{"kind": "robot"}')
+            newer.setattr(parts, "encode", lambda record: b'{"kind": "robot"}')
             await edit(cluster, ADA)
         await asyncio.sleep(3)
         assert "alarm on gitquorum/access: the record refs/tags/owner/ada" in cluster[B].service.status.state().problem

@@ -1,0 +1,41 @@
+"""Removes the entries of dropped parts in the background (``catalog/dropped_parts.py``). One responsive node does this."""
+
+import asyncio
+
+import structlog
+
+from node.access.records import ACCESS_REPOSITORY, SYSTEM
+from node.catalog.dropped_parts import next_removal
+from node.ports.errors import NodeError
+from node.protocol.model.ids import NodeId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import preferred
+from node.replica.parts import ClusterView
+from node.service.access.authorizer import Access
+from node.service.admin.lists import ListWriter
+
+IDLE_S = 30.0
+PAUSE_S = 0.5
+"""The pause between two writes, which leaves most of the time to clients' edits."""
+
+log = structlog.get_logger()
+
+
+class PartRemoval:
+    def __init__(self, me: NodeId, cluster: ClusterView, access: Access, writer: ListWriter) -> None:
+        self._me, self._peers, self._access, self._writer = me, cluster.peers, access, writer
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        while True:
+            await asyncio.sleep(IDLE_S)
+            try:
+                while next_removal(self._access.stored) and self._is_responsible():
+                    await self._writer.change(SYSTEM, next_removal)
+                    await asyncio.sleep(PAUSE_S)
+            except NodeError as error:
+                log.info("dropped entries not removed yet", reason=str(error))
+
+    def _is_responsible(self) -> bool:
+        alive = {self._me, *self._peers.others} - self._peers.suspected
+        return preferred(ACCESS_REPOSITORY.key, VoterSet.of(alive), alive) == self._me
