@@ -310,7 +310,16 @@ class Snapshot:
     @property
     def unreadable(self) -> Mapping[RefName, str]:
         """Maps each unreadable tag (damaged, or from a newer version) to the reason. Such tags grant no rights."""
-        return _View(self._problem, lambda: (found.tag for found in self.find(Term.UNREADABLE)))
+        return _View(self._problem, self._unreadable_tags)
+
+    def _unreadable_tags(self) -> Iterator[RefName]:
+        """Every refusal asks whether there are any, so the usual answer is cached."""
+        absent, key, tag = self._caches.absent, (Term.UNREADABLE, ""), None
+        if not absent.get(key):
+            for _, tag, _ in self.find(Term.UNREADABLE):
+                yield tag
+            if tag is None:
+                absent.put(key, True)
 
     def _problem(self, tag: RefName) -> str | None:
         stored = self.stored(tag)

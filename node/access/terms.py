@@ -202,6 +202,12 @@ def prefix_of(kind: Term, text: str) -> str:
     return f"{kind}:{text} "
 
 
+def unreadable_term(tag: RefName) -> str:
+    """Returns the only term of an unreadable tag."""
+    (term,) = Stored(tag, b"").terms
+    return term
+
+
 def target_of(term: str) -> tuple[str, RefName]:
     """Returns the name and the tag that a term leads to."""
     name, _, short = term.partition(" ")[2].partition(" ")

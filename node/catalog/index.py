@@ -4,7 +4,8 @@ An index is a sorted set of *terms*. Each entry contributes a few terms, which d
 letter for its kind, a sort text, and the entry's key (omitted if it equals the text). A space separates the text from the key,
 because a space sorts before every character allowed in a name.
 
-For a short list, all terms are in memory. For a long list, the terms are in a file (N7), and only recent changes are in memory.
+If the list is on disk, the terms are in a file (N7), together with those of ``access/terms.py``, and only recent changes are in
+memory.
 """
 
 from bisect import bisect_left, bisect_right
@@ -98,7 +99,7 @@ class Index:
             if len(page) < limit:
                 break
             after = page[-1]
-        return sorted(added + saved)[:limit]
+        return sorted({*added, *saved})[:limit]  # a thread may see a term in both layers while it is being saved
 
     def _between(self, after: str, before: str, limit: int) -> list[tuple[str, RepoId]]:
         parts = (term[1:].partition(" ") for term in self.terms(after, before, limit))
@@ -121,6 +122,35 @@ class FrozenIndex:
         merged = Index()
         merged.update({term: True for term, present in ((saved.unsaved if saved else {}) | changes).items() if present})
         return FrozenIndex(merged)
+
+
+class IndexVersion:
+    """The terms that a changing ``Index`` had at one version. It refers only to later versions, so it is freed with the last
+    snapshot that needs it. Any thread may read it."""
+
+    def __init__(self, index: Index) -> None:
+        self._index = index
+        self._later: tuple[Changes, IndexVersion] | None = None
+        """The changes that lead back from the next version to this one, and that version."""
+
+    def updated(self, changes: Changes) -> "IndexVersion":
+        """Changes the index, and returns its new version. Each change must reverse the present state of its term."""
+        if not changes:
+            return self
+        later = IndexVersion(self._index)
+        self._later = {term: not present for term, present in changes.items()}, later
+        self._index.update(changes)
+        return later
+
+    def terms(self, after: str, before: str, limit: int) -> list[str]:
+        while True:
+            newest, undone = self, Changes()
+            while newest._later is not None:
+                back, newest = newest._later
+                undone = {term: present for term, present in back.items() if after < term < before} | undone
+            found = (FrozenIndex(self._index, undone) if undone else self._index).terms(after, before, limit)
+            if newest._later is None:  # otherwise the index has changed while this thread was reading it
+                return found
 
 
 def changes_between(before: Mapping[RepoId, Entry | None], after: Mapping[RepoId, Entry | None]) -> Changes:

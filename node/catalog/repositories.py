@@ -27,8 +27,11 @@ from node.protocol.model.table import Table
 
 ENTRY_PREFIX, CLUSTER_PREFIX = LIST_PREFIXES = "refs/tags/list/", "refs/tags/cluster/"
 
+ON_DISK_AFTER, ON_DISK_BEFORE = "refs/tags/cluster0", "refs/tags0"
+"""The tags of names and rights sort between these bounds. In ASCII, "0" follows "/"."""
+
 IN_MEMORY_MAX = 5000
-"""The list is kept on disk if ``gitquorum/access`` has more than ``IN_MEMORY_MAX`` refs (N7)."""
+"""At level 3, names and rights are kept on disk only if ``gitquorum/access`` has more refs than this (N7)."""
 
 ENABLED = "lists/enabled"
 """A cluster record with the founding members' ids. Once it exists, each repository is listed before it is created (N1)."""
@@ -280,8 +283,17 @@ decode_entry = msgspec.json.Decoder(Entry).decode
 
 
 def belongs_on_disk(level: int, refs: int) -> bool:
-    """Whether the list should be kept on disk, given the active level and the number of refs in ``gitquorum/access``."""
-    return Feature.LIST_ON_DISK.allowed_at(level) and refs > IN_MEMORY_MAX
+    """Whether names and rights belong on disk, given the active level and the number of refs in ``gitquorum/access``."""
+    return Feature.RECORDS_ON_DISK.allowed_at(level) or is_long_list(level, refs)
+
+
+def is_long_list(level: int, length: int) -> bool:
+    return Feature.LIST_ON_DISK.allowed_at(level) and length > IN_MEMORY_MAX
+
+
+def stays_on_disk(tag: str) -> bool:
+    """Whether a node that keeps names and rights on disk reads this tag of ``gitquorum/access`` on demand."""
+    return ON_DISK_AFTER < tag < ON_DISK_BEFORE
 
 
 def has_other_end(name: RepositoryName) -> bool:

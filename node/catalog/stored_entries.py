@@ -56,5 +56,4 @@ class StoredEntries(Mapping[str, Entry]):
         yield from (key for key, entry in self._edits.items() if entry is not None)
 
     def __len__(self) -> int:
-        more = sum((entry is not None) - (entry_tag(key) in self._refs) for key, entry in self._edits.items())
-        return len(self._refs) - len(self._refs.resident) + more
+        return sum(1 for _ in self)

@@ -1,4 +1,4 @@
-"""Index files keep a long repository list on disk instead of in memory (N7). All data in these files is redundant."""
+"""Index files keep names and rights on disk instead of in memory (N7). All data in these files is redundant."""
 
 from collections.abc import Mapping, Sequence
 from typing import Protocol
@@ -9,7 +9,7 @@ from node.protocol.model.refs import Ref, RefTable
 
 
 class IndexFile(Protocol):
-    """The index terms and entry blobs of one version of the repository list. Every method may raise ``ListUnreadable``.
+    """The index terms and the blobs of one version of ``gitquorum/access``. Every method may raise ``ListUnreadable``.
 
     ``terms`` and ``blob`` block briefly, and may be called on the event loop: each reads a few adjacent pages of a local file.
     """

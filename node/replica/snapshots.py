@@ -13,7 +13,7 @@ import structlog
 from msgspec import structs
 
 from node.access.records import ACCESS_REPOSITORY
-from node.catalog.repositories import ENTRY_PREFIX, belongs_on_disk
+from node.catalog.repositories import belongs_on_disk, stays_on_disk
 from node.peers.peers import Peers
 from node.ports.errors import NodeError, PackRefused, TransportError
 from node.ports.journal import Journal
@@ -90,7 +90,7 @@ async def snapshot_pages(peers: Peers, here: Register, holder: NodeId) -> AsyncG
 async def _received(
     journal: Journal, peers: Peers, here: Register, holder: NodeId
 ) -> tuple[list[SnapshotPage], IncomingList | None]:
-    """Fetches all pages. For a long repository list, the tags are moved from the pages to disk to save memory (N7)."""
+    """Fetches all pages. The tags of names and rights are moved from the pages to disk to save memory (N7)."""
     pages: list[SnapshotPage] = []
     incoming, refs, stripped = None, 0, 0
     async with aclosing(snapshot_pages(peers, here, holder)) as arriving:
@@ -111,10 +111,10 @@ async def _received(
 
 async def _without_list(page: SnapshotPage, incoming: IncomingList) -> SnapshotPage:
     try:
-        await incoming.add([row for row in page.refs if row[0].startswith(ENTRY_PREFIX)])
+        await incoming.add([row for row in page.refs if stays_on_disk(row[0])])
     except ValueError as error:
         raise HistoryRefused(f"a snapshot has a bad ref: {error}") from error
-    return structs.replace(page, refs=tuple(row for row in page.refs if not row[0].startswith(ENTRY_PREFIX)))
+    return structs.replace(page, refs=tuple(row for row in page.refs if not stays_on_disk(row[0])))
 
 
 async def _proved(

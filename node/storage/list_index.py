@@ -1,4 +1,4 @@
-"""Stores the index of a long list of repositories in ``data_dir/.list``. Implements ``ports/list_index.py`` on SQLite.
+"""Stores the index of names and rights in ``data_dir/.list``. Implements ``ports/list_index.py`` on SQLite.
 
 The file is derived from the journal and the packs, so it may be deleted at any time, and a save is not synced. The write-ahead
 log keeps the file consistent after a power cut. Each build gets a new file name, because requests may still read the old file.
@@ -20,8 +20,9 @@ from node.protocol.model.ids import Digest, Oid, Position
 from node.storage.journal.errors import is_full, primary_code
 
 FOLDER = ".list"
-FORMAT = 2
-"""Increase this whenever the tables or the terms in ``catalog/index.py`` change. A file in another format is rebuilt."""
+FORMAT = 3
+"""Increase this whenever the tables or the terms (``catalog/index.py``, ``access/terms.py``) change. A file in another
+format is rebuilt."""
 OPEN_MAX = 2
 """Two index files stay open: the current file and the previous file."""
 CHECK_PAGE = 10_000

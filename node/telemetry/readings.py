@@ -74,7 +74,7 @@ def of_peers(counts: Report, peers: Peers) -> Iterator[Reading]:
 
 
 def of_trouble(alarms: Alarms, access: Access, ssh: SshState, traces: Traces) -> Iterator[Reading]:
-    yield Reading("alarms", len(alarms) + len(access.snapshot.unreadable) + bool(ssh.problem))
+    yield Reading("alarms", len(alarms) + len(access.unreadable) + bool(ssh.problem))
     yield Reading("fault_timestamp_seconds", logs.TALLY.fault_at)
     yield Reading("dropped_total", logs.TALLY.dropped, ("log lines",))
     yield Reading("dropped_total", traces.dropped, ("traces",))

@@ -31,7 +31,7 @@ from typing import Literal, TypeVar
 import msgspec
 
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
-from node.catalog.repositories import belongs_on_disk
+from node.catalog.repositories import is_long_list
 from node.command.disk_map import DiskMap
 from node.command.output import CommandError, Exit
 from node.protocol.levels import HIGHEST, LOWEST
@@ -270,7 +270,7 @@ class Folder:
 
     def add(self, backup: Backup, level: int = LOWEST) -> int:
         """Syncs the backup's files to disk, and then publishes the backup. Returns the backup's number."""
-        if belongs_on_disk(level, len(backup.repositories)):
+        if is_long_list(level, len(backup.repositories)):
             tables = self._put_table(backup.repositories), self._put_table(backup.names)
             backup = replace(backup, repositories={}, names={}, tables=tables)
         else:

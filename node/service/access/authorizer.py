@@ -1,4 +1,4 @@
-"""Makes this node's access decisions: follows ``gitquorum/access``, and keeps its records in memory.
+"""Makes this node's access decisions: follows ``gitquorum/access``, and keeps a snapshot of its records.
 
 A decision needs no other node, except in two cases:
 
@@ -12,7 +12,7 @@ It does the same if a credential's end lies between the earliest and the latest 
 """
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
@@ -28,13 +28,13 @@ from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import CLUSTER, UNDECIDED_EXPIRY, Credential, Decision, Right, Ruling, Target, Who
 from node.access.signed import Form
 from node.access.snapshot import Snapshot
-from node.catalog.repositories import ENABLED_TAG, ENTRY_PREFIX, IN_MEMORY_MAX, LIST_PREFIXES, Entries, Lists, Resolved
+from node.catalog.repositories import CLUSTER_PREFIX, ENABLED_TAG, ENTRY_PREFIX, IN_MEMORY_MAX, LIST_PREFIXES, Resolved
 from node.catalog.repository_edits import DAY_MS
 from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
 from node.config import LONG_ACCESS_AGE_S
 from node.maintenance.repair.read_repair import ReadRepair
-from node.ports.errors import AccessRefused, NodeError, ReadUnavailable
+from node.ports.errors import AccessRefused, ListUnreadable, NodeError, ReadUnavailable
 from node.ports.list_index import IndexFolder
 from node.ports.system import StampFile
 from node.protocol.messages import Pong
@@ -68,6 +68,9 @@ NOW_S = 0.05
 
 RECORDS_INLINE_MAX = 1000
 """Larger batches of records, as at startup, are parsed in a thread."""
+
+UNREADABLE_MAX = 1000
+"""No more unreadable records than this are logged, and counted as alarms."""
 
 SHARED_MAX, SHARED_BYTES_MAX = 4096, 512
 """Limits for the cache of small list entries. The cache saves git calls, because most new repositories have the same entry."""
@@ -109,6 +112,8 @@ class Access:
         self._loaded = 0, 0
         """The incarnation in which the records were read, and their version."""
         self._unread: frozenset[RefName] = frozenset()
+        self.unreadable: Sequence[RefName] = ()
+        """The first tags that ``snapshot`` cannot read, for alarms."""
         self._started_at = env.clock.now()
         self._age = AccessAge(env, stamp)
         self._queried_at = float("-inf")
@@ -121,7 +126,7 @@ class Access:
         self._catalog = cluster.catalog
         self._follower = ListFollower(env, storage, replicas, index_folder, self.load) if index_folder else None
         self._on_disk = False
-        """Whether the list of repositories is kept on disk instead of in memory (N7)."""
+        """Whether names and rights are kept on disk instead of in memory (N7)."""
 
     async def close(self) -> None:
         await self._tasks.end()
@@ -313,7 +318,7 @@ class Access:
     @property
     def problem(self) -> str:
         """The problem to report in /health, or an empty string."""
-        if unreadable := self.snapshot.unreadable:
+        if unreadable := self.unreadable:
             return f"alarm on {ACCESS_REPOSITORY}: the record {min(unreadable)} cannot be read: repair it, or upgrade this node"
         return "" if self.known else "this node cannot confirm access rights with its peers"
 
@@ -341,6 +346,11 @@ class Access:
         """The version of the loaded records. It is 0 if they were loaded before a rejoin, which may have replaced history."""
         incarnation, version = self._loaded
         return version if incarnation == self._storage.journal.identity.incarnation else 0
+
+    @property
+    def _incomplete(self) -> bool:
+        """Whether this node has lost the blob of a record."""
+        return bool(self._unread) or (self._on_disk and self._follower is not None and self._follower.incomplete)
 
     async def run(self) -> None:
         """Keep the access records up to date until this task is cancelled."""
@@ -380,7 +390,7 @@ class Access:
         if not pong.access:
             return
         (version, age_s), replica = pong.access, self._replicas.peek(ACCESS_REPOSITORY.key)
-        usable = replica is not None and not (replica.votes or replica.aside or self._unread or self._storage.fence.refusal)
+        usable = replica is not None and not (replica.votes or replica.aside or self._incomplete or self._storage.fence.refusal)
         if usable and 0 < version <= self._version:
             self._age.adopt(version, age_s, self._cluster.peers.heartbeats.asked_at(peer))
 
@@ -453,7 +463,7 @@ class Access:
         async with self._applying:
             refs, version = register.refs, register.position.version
             follower = self._follower if refs.resident is not refs else None
-            again = self._unread or (follower and (follower.damaged or not self._on_disk))
+            again = self._incomplete or (follower and (follower.damaged or not self._on_disk))
             if version < self._version + (not again):
                 return
             stored, changed = self._changes(register)
@@ -466,7 +476,8 @@ class Access:
             followed = await follower.follow(register, continuous=incarnation == self._loaded[0]) if follower else None
             # There must be no await from here on, so that names and rights change together (N4).
             if followed:
-                stored, read = _with_entries(stored, followed.entries), {**read, **followed.changed}
+                stored = Snapshot(followed.blobs, followed.terms, replace(stored.lists, entries=followed.entries))
+                read = {**read, **followed.changed}
             if stored is not self.stored:
                 self.stored, self.snapshot = stored, Snapshot(lists=stored.lists) if self.open else stored
                 self.changed.set()
@@ -476,25 +487,31 @@ class Access:
             self.refs, self._loaded, self._on_disk = refs, (incarnation, version), bool(followed)
             listed = [tag for tag in read if tag.startswith(LIST_PREFIXES)]
             self._catalog.advance(stored.lists, version, listed, followed.index if followed else None)
-            for tag, reason in self.snapshot.unreadable.items():
-                if tag in changed:
-                    log.error("access record not readable", tag=tag, reason=reason)
+            self._note_unreadable(read)
             if self._unread:
                 self._storage.damage_signs.add(register, f"records are missing: {min(self._unread)}")
             for tag, blob in islice(read.items(), SHARED_MAX):
                 if blob and len(blob) <= SHARED_BYTES_MAX and tag.startswith(ENTRY_PREFIX):
                     self.shared[refs[tag].oid] = tag, blob
 
+    def _note_unreadable(self, changed: Container[RefName]) -> None:
+        with suppress(ListUnreadable):  # the damage is reported where it is found
+            found = dict(islice(self.snapshot.unreadable.items(), UNREADABLE_MAX))
+            for tag, reason in found.items():
+                if tag in changed:
+                    log.error("access record not readable", tag=tag, reason=reason)
+            self.unreadable = list(found)
+
     def _changes(self, register: Register) -> tuple[Snapshot, set[RefName]]:
-        """Returns the snapshot to update and the tags to load into it. If the repository list is on disk, its tags are skipped.
+        """Returns the snapshot to update and the tags to load into it. If names and rights are on disk, their tags are skipped.
         Raises ``ReadUnavailable`` if a long list is about to move to disk, to avoid loading that list into memory."""
-        refs, before = register.refs, self.refs.resident if self._on_disk else self.refs
+        refs = register.refs
         if self._follower is not None and refs.resident is not refs:
-            changed = {tag for tag in refs.resident.keys_changed_since(before) if not tag.startswith(ENTRY_PREFIX)}
-            return self.stored, changed | self._unread
+            changed = refs.resident.keys_changed_since(self.refs.resident) | self._unread
+            return self.stored, {tag for tag in changed if tag.startswith(CLUSTER_PREFIX)}
+        stored, before = (Snapshot(), EMPTY) if self._on_disk else (self.stored, self.refs)
         if self._follower is not None and self._follower.move_if_due(register) and len(refs) > len(before) + IN_MEMORY_MAX:
             raise ReadUnavailable("this node is moving the list of repositories to disk; try again, or ask another node")
-        stored = _with_entries(self.stored, Lists().entries) if self._on_disk else self.stored
         return stored, refs.keys_changed_since(before) | self._unread
 
     async def _updated(self, stored: Snapshot, register: Register, read: Mapping[RefName, bytes | None]) -> Snapshot:
@@ -513,7 +530,3 @@ class Access:
 def undecided() -> AccessRefused:
     """Returns the refusal to issue a credential while the clocks cannot decide."""
     return AccessRefused(Decision(Ruling.UNKNOWN, rules.ANONYMOUS, UNDECIDED_EXPIRY))
-
-
-def _with_entries(snapshot: Snapshot, entries: Entries) -> Snapshot:
-    return replace(snapshot, lists=replace(snapshot.lists, entries=entries))

@@ -1,27 +1,34 @@
-"""Keeps the on-disk index of a long repository list in sync with ``gitquorum/access`` (N7). It is called by ``authorizer.py``.
+"""Keeps the on-disk index of names and rights in sync with ``gitquorum/access`` (N7). It is called by ``authorizer.py``.
 
 The index file records its position in history. There are three ways to update it to a newer register, cheapest first:
 
 1. While the node runs, the changed tags are found by comparing the two registers' refs.
 2. After a restart, they are found in the history between the two positions.
-3. Otherwise a new file is built from all tags. This also migrates an in-memory list, and repairs a damaged file. A build
-   changes no replicated data, so it simply starts over after a crash.
+3. Otherwise a new file is built from all tags. This also migrates from memory or from an older format, and repairs a damaged
+   file. A build changes no replicated data, so it simply starts over after a crash.
 
 Changes take effect in memory and are saved a moment later, so they never wait for the file.
+
+If the packs have lost a record's blob, it is stored as an empty blob, which is unreadable, and read again with each update.
 """
 
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
+from functools import cache
 from itertools import islice
+from typing import TypeVar, TypeVarTuple
 
 import msgspec
 import structlog
 
 from node.access.records import ACCESS_REPOSITORY
-from node.catalog.index import Index, changes_between, terms_of
-from node.catalog.repositories import Entry, belongs_on_disk, decode_entry, key_of
+from node.access.snapshot import Blobs, Snapshot, term_changes
+from node.access.stored_blobs import StoredBlobs
+from node.access.terms import Term, unreadable_term
+from node.catalog.index import Changes, FrozenIndex, Index, IndexVersion, changes_between
+from node.catalog.repositories import Entry, belongs_on_disk, decode_entry, is_right, key_of, stays_on_disk
 from node.catalog.stored_entries import StoredEntries
 from node.common.tasks import Tasks
 from node.ports.errors import HistorySkipped, JournalDamaged, ListUnreadable, NodeError
@@ -42,6 +49,8 @@ CHANGES_MAX = 20_000
 """The index file may lag by this many changes or tags. Beyond that it is rebuilt, as catching up would need more memory."""
 HISTORY_PAGE = 128
 BUILD_PAGE = 10_000
+INLINE_MAX = 1000
+"""More tags than this are read and decoded in a thread."""
 BUILD_WAIT_S = 10.0
 """Requests wait for an index build until it has run this long. After that they are refused, so clients try another node."""
 BEING_BUILT = "its index is being built; try again, or ask another node"
@@ -51,15 +60,20 @@ DECODED_MAX = 4096
 Moves = dict[RefName, tuple[Oid | None, Oid | None]]
 """The old and the new object ID of each tag that has changed."""
 
+Arguments = TypeVarTuple("Arguments")
+Result = TypeVar("Result")
+
 log = structlog.get_logger()
 
 
 @dataclass(frozen=True, slots=True)
 class Followed:
-    """One version of the repository list. ``changed`` maps each tag that differs from the previous version to its blob."""
+    """One version of names and rights. ``changed`` maps each tag that differs from the previous version to its blob."""
 
     entries: StoredEntries
     index: Index
+    blobs: Blobs
+    terms: FrozenIndex
     changed: Mapping[RefName, bytes | None]
 
 
@@ -68,6 +82,9 @@ class _IndexedList:
 
     def __init__(self, file: IndexFile) -> None:
         self.file, self.index, self.position = file, Index(file), file.position
+        self.version = IndexVersion(self.index)
+        self.unread: set[RefName] | None = None
+        """The records to read again. After a start these are all unreadable ones, and later those whose blobs are lost."""
         self.register: Register | None = None
         """The register at ``position``, if it was seen in this process."""
         self.unsaved: dict[Oid, bytes] = {}
@@ -79,17 +96,23 @@ class _IndexedList:
         return self.lacks_blob or self.file.damaged
 
     def blob(self, oid: Oid) -> bytes | None:
-        return self.unsaved.get(oid) or self.file.blob(oid)
+        blob = self.unsaved.get(oid)
+        return self.file.blob(oid) if blob is None else blob
+
+    def needed_blob(self, oid: Oid) -> bytes:
+        """Raises ``ListUnreadable``."""
+        if (blob := self.blob(oid)) is None:
+            self.lacks_blob = True
+            raise ListUnreadable("its index is damaged, and is being built again")
+        return blob
 
     def entry(self, oid: Oid) -> Entry:
         """Raises ``ListUnreadable``."""
         if (entry := self._decoded.get(oid)) is None:
-            if (blob := self.blob(oid)) is None:
-                self.lacks_blob = True
-                raise ListUnreadable("its index is damaged, and is being built again")
+            blob = self.needed_blob(oid)
             if len(self._decoded) >= DECODED_MAX:
                 self._decoded = {}
-            entry = self._decoded[oid] = _decoded(oid, blob)
+            entry = self._decoded[oid] = _decoded(blob)
         return entry
 
 
@@ -121,8 +144,13 @@ class ListFollower:
         """Whether the index is damaged. If so, ``follow`` must be called again, even if the register is unchanged."""
         return self._list is not None and self._list.damaged
 
+    @property
+    def incomplete(self) -> bool:
+        """Whether the blob of a record is lost. If so, each call of ``follow`` looks for it again."""
+        return self._list is not None and bool(self._list.unread)
+
     async def follow(self, register: Register, *, continuous: bool) -> Followed:
-        """Returns the repository list in ``register``. ``continuous`` must be false on the first call after the node rejoins.
+        """Returns the names and rights in ``register``. ``continuous`` must be false on the first call after the node rejoins.
 
         Raises:
             NodeError: the list cannot be read now.
@@ -132,16 +160,18 @@ class ListFollower:
             self._list, self._opened = self._list or (_IndexedList(file) if file else None), True
         if self._building is not None and not self._building.done():
             await self._build_once(register, BUILD_WAIT_S)
-        known = self._list
-        moves = None if known is None or known.damaged else await self._moves(known, register, continuous)
-        if moves is None:
-            await self._build_once(register, BUILD_WAIT_S)
-            known = self._list
-            if known is None or known.position != register.position:
-                raise ListUnreadable(BEING_BUILT)
-        assert known is not None
         self._checking = self._checking or self._tasks.spawn(self._check_regularly())
-        return await self._advance(known, register, moves or {})
+        if (known := self._list) is not None and not known.damaged:
+            try:
+                if (moves := await self._moves(known, register, continuous)) is not None:
+                    return await self._advance(known, register, moves)
+            except ListUnreadable:
+                if not self.damaged:
+                    raise
+        await self._build_once(register, BUILD_WAIT_S)
+        if (known := self._list) is None or known.position != register.position:
+            raise ListUnreadable(BEING_BUILT)
+        return await self._advance(known, register, {})
 
     async def _build_once(self, register: Register, limit_s: float | None = None) -> None:
         """Builds a new index file for ``register``, or waits for the running build. The wait ends when the build has run for
@@ -158,11 +188,12 @@ class ListFollower:
     # ------------------------------------------------------------ moving to disk
 
     def move_if_due(self, register: Register) -> bool:
-        """Starts moving the repository list from memory to disk if it has grown too long. Returns whether a move is running."""
+        """Starts moving names and rights from memory to disk if they belong there. Returns whether a move is running."""
         refs, level = register.refs, self._storage.journal.levels.current.active
         if self._moving is not None and not self._moving.done():
             return True
-        if refs.resident is not refs or not belongs_on_disk(level, len(refs)) or self._env.clock.now() < self._move_at:
+        due = register.exists and refs.resident is refs and belongs_on_disk(level, len(refs))
+        if not due or self._env.clock.now() < self._move_at:
             return False
         self._moving = self._tasks.spawn(self._move(register))
         return True
@@ -176,10 +207,12 @@ class ListFollower:
             until = clock.now() + QUIET_WAIT_S
             while (replica := await self._replicas.get(ACCESS_REPOSITORY.key)).is_in_use and clock.now() < until:  # noqa: ASYNC110
                 await asyncio.sleep(QUIET_POLL_S)
-            if not replica.aside:  # if the replica is being repaired, the repair reloads it
-                replica = await self._replicas.reload(
-                    ACCESS_REPOSITORY.key, "the list of repositories is moving to disk; try again"
-                )
+            if replica.aside:  # the repair reloads the replica
+                self._move_at = clock.now() + QUIET_WAIT_S
+                return
+            replica = await self._replicas.reload(
+                ACCESS_REPOSITORY.key, "the list of repositories is moving to disk; try again"
+            )
             if (refs := replica.register.refs).resident is refs:
                 raise ListUnreadable("the list is still in memory after the reload")
             await self._load()
@@ -195,7 +228,9 @@ class ListFollower:
             return {}
         if continuous and (before := known.register) is not None:
             try:
-                tags = [tag for tag in register.refs.keys_changed_since(before.refs) if key_of(tag)]
+                tags = [tag for tag in register.refs.keys_changed_since(before.refs) if _is_indexed(tag)]
+                if len(tags) > CHANGES_MAX:
+                    return None
                 return {tag: (_oid(before.refs.get(tag)), _oid(register.refs.get(tag))) for tag in tags}
             except ListUnreadable:
                 pass  # fall back to the history, which does not need the damaged row (it may have been overwritten by now)
@@ -214,37 +249,44 @@ class ListFollower:
             for change in (entry.change for entry in entries):
                 if change.base != at or change.kind is ChangeKind.DELETE or len(moves) + change.update_count > CHANGES_MAX:
                     return None
-                for update in (update for request in change.requests for update in request.updates if key_of(update.ref)):
+                for update in (update for request in change.requests for update in request.updates if _is_indexed(update.ref)):
                     old = moves[update.ref][0] if update.ref in moves else update.old if update.old.strip("0") else None
                     moves[update.ref] = old, None if update.deletes else update.new
                 at = change.position
         return moves
 
     async def _advance(self, known: _IndexedList, register: Register, moves: Moves) -> Followed:
-        oids = {oid for pair in moves.values() for oid in pair if oid}
-        blobs = {oid: blob for oid in oids if (blob := known.blob(oid)) is not None}
-        new = await self._read(register, oids - blobs.keys())
-        blobs |= new
-        entries = {oid: _decoded(oid, blob) for oid, blob in blobs.items()}
-        before, after = (
-            {key: entries[oid] for tag, pair in moves.items() if (oid := pair[side]) and (key := key_of(tag))}
-            for side in (0, 1)
-        )
-        known.unsaved |= new
-        known.index.update(changes_between(before, after))
+        refs, unread = register.refs, known.unread
+        if unread is None:
+            unread = set(map(RefName, Snapshot(index=FrozenIndex(known.index)).names(Term.UNREADABLE)))
+        moves = {tag: (oid, oid) for tag in unread - moves.keys() if (oid := _oid(refs.get(tag)))} | moves
+        held = {oid: known.blob(oid) for pair in moves.values() for oid in pair if oid}
+        wanted = {(tag, oid) for tag, pair in moves.items() for oid in pair if oid and not held[oid]}
+        new, lost = await self._read(register, wanted)
+        blobs = {**held, **new}
+        before, after = ({tag: blobs[oid] if (oid := pair[side]) else None for tag, pair in moves.items()} for side in (0, 1))
+        terms = await _run(len(moves), _changes, before | dict.fromkeys(unread), after)
+        for term in map(unreadable_term, unread):  # such a tag had only this term, whatever its blob yields now
+            if not terms.pop(term, False):
+                terms[term] = False
+        known.unsaved |= {oid: blob for oid, blob in new.items() if blob != held[oid]}
+        known.version, known.unread = known.version.updated(terms), {tag for tag in lost if after[tag] == b""}
         known.position, known.register = register.position, register
         if self._saving is None or self._saving.done():
             self._saving = self._tasks.spawn(self._save())
-        changed = {tag: blobs[oid] if oid else None for tag, (_, oid) in moves.items()}
-        return Followed(StoredEntries(register.refs, known.entry, {}), known.index, changed)
+        entries, records = StoredEntries(refs, known.entry, {}), StoredBlobs(refs, known.needed_blob, {})
+        return Followed(entries, known.index, records, FrozenIndex(known.version), after)
 
-    async def _read(self, register: Register, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
-        """Reads list entries from the packs. A missing entry is an error, or else its repository name would appear unused."""
+    async def _read(self, register: Register, tags: Collection[tuple[RefName, Oid]]) -> tuple[dict[Oid, bytes], set[RefName]]:
+        """Reads blobs from the packs. Also returns the records whose blobs are lost. A lost list entry is an error, or else its
+        repository name would appear unused."""
+        oids = {oid for _, oid in tags}
         blobs = await (await self._replicas.get(ACCESS_REPOSITORY.key)).read_blobs(register, oids)
-        if missing := [oid for oid in oids if oid not in blobs]:
-            self._storage.damage_signs.add(register, f"records are missing: {min(missing)}")
-            raise ListUnreadable(f"the entry {min(missing)} is missing; ask another node")
-        return blobs
+        if lost := {tag for tag, oid in tags if oid not in blobs}:
+            self._storage.damage_signs.add(register, f"records are missing: {min(lost)}")
+        if entries := [tag for tag in lost if key_of(tag)]:
+            raise ListUnreadable(f"the entry {min(entries)} is missing; ask another node")
+        return {oid: blobs.get(oid, b"") for oid in oids}, lost
 
     async def _save(self) -> None:
         """Saves all pending changes. After a failure they stay in memory, and the next change triggers a retry."""
@@ -258,7 +300,7 @@ class ListFollower:
                 log.warning("list index not saved", reason=str(error))
                 return
             known.index.mark_saved(terms)
-            known.unsaved = {oid: blob for oid, blob in known.unsaved.items() if oid not in blobs}
+            known.unsaved = {oid: blob for oid, blob in known.unsaved.items() if blobs.get(oid) != blob}
 
     # ------------------------------------------------------------ building and checking
 
@@ -275,9 +317,9 @@ class ListFollower:
 
     async def _build(self, register: Register) -> _IndexedList:
         file, refs = await self._folder.create(), iter(register.refs.items())
-        while (page := await asyncio.to_thread(_next_page, refs)) is not None:
-            blobs = await self._read(register, set(page.values()))
-            await file.save(await asyncio.to_thread(_terms, page, blobs), blobs, None)
+        while (page := await _run(len(register.refs), _next_page, refs)) is not None:
+            blobs, _ = await self._read(register, page.items())
+            await file.save(await _run(len(page), _changes, {}, {tag: blobs[oid] for tag, oid in page.items()}), blobs, None)
         await self._storage.journal.flush()
         await file.save({}, {}, register.position)
         self._opened = True
@@ -294,22 +336,33 @@ class ListFollower:
                 log.warning("list index not verified", reason=str(error))
 
 
-def _next_page(refs: Iterator[tuple[RefName, Ref]]) -> dict[str, Oid] | None:
-    """Reads the next page of refs and returns its list entries by key. Returns ``None`` when no refs are left."""
+async def _run(tags: int, work: Callable[[*Arguments], Result], *arguments: *Arguments) -> Result:
+    return await asyncio.to_thread(work, *arguments) if tags > INLINE_MAX else work(*arguments)
+
+
+def _is_indexed(tag: str) -> bool:
+    return bool(key_of(tag)) or (stays_on_disk(tag) and is_right(tag))
+
+
+def _next_page(refs: Iterator[tuple[RefName, Ref]]) -> dict[RefName, Oid] | None:
+    """Reads the next page of refs and returns its names and rights. Returns ``None`` when no refs are left."""
     page = list(islice(refs, BUILD_PAGE))
-    return {key: ref.oid for tag, ref in page if (key := key_of(tag))} if page else None
+    return {tag: ref.oid for tag, ref in page if _is_indexed(tag)} if page else None
 
 
-def _terms(page: Mapping[str, Oid], blobs: Mapping[Oid, bytes]) -> dict[str, bool]:
-    entries = {oid: _decoded(oid, blob) for oid, blob in blobs.items()}
-    return {term: True for key, oid in page.items() for term in terms_of(key, entries[oid])}
+def _changes(before: Mapping[RefName, bytes | None], after: Mapping[RefName, bytes | None]) -> Changes:
+    """Returns the terms to add and remove when these tags change. Raises ``ListUnreadable``."""
+    read, sides = cache(_decoded), (before, after)
+    entries = ({key: read(blob) for tag, blob in each.items() if blob is not None and (key := key_of(tag))} for each in sides)
+    rights = ({tag: blob for tag, blob in each.items() if is_right(tag)} for each in sides)
+    return changes_between(*entries) | term_changes(*rights)
 
 
-def _decoded(oid: Oid, blob: bytes) -> Entry:
+def _decoded(blob: bytes) -> Entry:
     try:
         return decode_entry(blob)
     except (msgspec.DecodeError, UnicodeError) as error:
-        raise ListUnreadable(f"the entry {oid}: {error}") from error
+        raise ListUnreadable(f"an entry cannot be decoded: {error}") from error
 
 
 def _oid(ref: Ref | None) -> Oid | None:

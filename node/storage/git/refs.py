@@ -20,7 +20,7 @@ from dulwich.objects import ObjectID
 from dulwich.refs import Ref as DulwichRef
 from dulwich.refs import write_packed_refs
 
-from node.catalog.repositories import ENTRY_PREFIX
+from node.catalog.repositories import stays_on_disk
 from node.protocol.model.ids import RefName
 from node.protocol.model.refs import Ref, RefTable
 from node.storage.files import rewrite_all
@@ -60,8 +60,8 @@ def storable(ref: RefName) -> bool:
 
 
 def in_files(refs: RefTable, name: RefName) -> bool:
-    """Whether this ref is written to git's files. The tags of a long repository list are kept only in the journal (N7)."""
-    return refs.resident is refs or not name.startswith(ENTRY_PREFIX)
+    """Whether this ref is written to git's files. The tags of names and rights may be kept only in the journal (N7)."""
+    return refs.resident is refs or not stays_on_disk(name)
 
 
 class RefFiles:

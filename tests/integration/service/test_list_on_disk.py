@@ -1,4 +1,4 @@
-"""Tests moving the repository list to disk at runtime (N7). The lists on disk must match one node's in-memory list (K6)."""
+"""Tests names and rights in a real journal and index (N7). They must match those of the nodes with fake ones (K6)."""
 
 import shutil
 import subprocess
@@ -42,8 +42,6 @@ async def test_the_repository_list_on_disk_survives_restart_repair_and_rejoin(tm
             committed(await client.create(name))
         committed(await client.rename("acme/old", "acme/new"))
         committed(await client.delete("acme/gone"))
-        assert not is_on_disk(box)
-        monkeypatch.setattr("node.catalog.repositories.IN_MEMORY_MAX", 3)
         await until(lambda: is_on_disk(box))
         await check("acme/new")
         committed(await client.create("acme/later"))

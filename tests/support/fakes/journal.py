@@ -34,6 +34,7 @@ from tests.support.fakes.epochs import MemoryEpochs
 from tests.support.fakes.integrity import MemoryIntegrity
 from tests.support.fakes.levels import MemoryLevels
 from tests.support.fakes.rows import Row
+from tests.support.fakes.stored_lists import as_loaded
 
 TRANSACTIONS_MAX = 100_000
 WAITING_MAX = 10_000
@@ -237,7 +238,7 @@ class MemoryJournal:
         register = row.register or Register(repository, members)
         version = register.position.version
         synced = max(row.synced, min(self._deferred.synced(repository), version))
-        return Loaded(row.record, register, row.aside, synced, row.departure)
+        return Loaded(row.record, as_loaded(register, self.levels.current.active), row.aside, synced, row.departure)
 
     async def unsynced(self) -> Sequence[tuple[RepoId, int]]:
         self._read_history()

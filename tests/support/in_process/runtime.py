@@ -41,6 +41,7 @@ from node.storage.lfs.bucket import S3Bucket
 from tests.support.fakes.fakes import FakeObjects, FakePeers, FakeTransport, LoopClock, Network, SeededEntropy
 from tests.support.fakes.hooks import KEY, FakeReceiver, FakeReceivers, MemoryCursors
 from tests.support.fakes.journal import MemoryJournal
+from tests.support.fakes.stored_lists import MemoryIndexFolder
 from tests.support.in_process.insides import replicas
 from tests.support.in_process.stalls import ignore_stalls
 from tests.support.waiting import until
@@ -145,7 +146,7 @@ class Box:
         self.cursors = MemoryCursors()
         self.stamp = MemoryStamp()
         self.uses = None
-        self.index_folder = None
+        self.index_folder: Any = MemoryIndexFolder()
         self.data, self.key = MemoryFolder(), MemoryFolder()
         self._disks = 1
         self._runtime: Runtime | None = None
@@ -228,7 +229,7 @@ class Box:
     def wipe(self) -> None:
         """Erases the disk, so that the node next starts with no data."""
         self._disks += 1
-        self.data = MemoryFolder()
+        self.data, self.index_folder = MemoryFolder(), MemoryIndexFolder()
         self.journal = MemoryJournal(self.node, journal=f"journal-of-{self.node}-disk-{self._disks}")
         self.store = FakeObjects()
         self.cursors = MemoryCursors()

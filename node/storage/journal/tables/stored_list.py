@@ -1,6 +1,6 @@
-"""Keeps the list of repositories in the journal, instead of loading it with the other refs of ``gitquorum/access`` (N7).
+"""Keeps the tags of names and rights in the journal, instead of loading them with the other refs of ``gitquorum/access`` (N7).
 
-The list's tags are ordinary rows of ``refs``. This module adds two things, so that ``StoredRefs`` can read them on demand:
+These tags, here called the list, are rows of ``refs``. This module adds two things, so that ``StoredRefs`` can read them:
 
 - The rows change, but a register's value must not. So before the writer overwrites a row, it saves the old content in the
   current ``Moment``. A reader fetches the row, then replaces it with any old content saved in the reader's moment or a later
@@ -20,7 +20,7 @@ from threading import Lock
 from typing import Any, NamedTuple
 
 from node.access.records import ACCESS_REPOSITORY
-from node.catalog.repositories import ENTRY_PREFIX, belongs_on_disk
+from node.catalog.repositories import ON_DISK_AFTER, ON_DISK_BEFORE, belongs_on_disk, stays_on_disk
 from node.ports.errors import DamagedPart, JournalDamaged, ListUnreadable
 from node.protocol.consensus.acceptor import CommitOp, Op, SnapshotOp
 from node.protocol.model.change import ChangeKind
@@ -37,9 +37,7 @@ Row = tuple[RefName, Oid, Oid | None, int]
 
 PAGE = 1000
 
-_END = ENTRY_PREFIX[:-1] + "0"
-"""A name that sorts directly after all tags of the repository list."""
-_OUTSIDE = ("<", ENTRY_PREFIX), (">=", _END)
+_OUTSIDE = ("<=", ON_DISK_AFTER), (">=", ON_DISK_BEFORE)
 _ROWS = "SELECT name, oid, peeled, sum FROM refs WHERE repository = ? AND name"
 _NEIGHBOURS = " UNION ALL ".join(
     f"SELECT * FROM (SELECT name, oid, peeled, sum FROM refs WHERE repository = ?1 AND name {side} LIMIT 1)"
@@ -177,7 +175,7 @@ class StoredList:
         if not isinstance(op, CommitOp | SnapshotOp):
             yield
         elif isinstance(op, SnapshotOp):
-            if _is_on_disk(db):  # nothing reads the rows of an in-memory list; this spares a new node from saving them all
+            if _may_be_read(db):  # this spares a new node from saving all rows
                 self._save_differences(db, op.register.refs)
             yield  # the stored totals are now outdated, so the next load recomputes them
         elif op.change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
@@ -185,7 +183,7 @@ class StoredList:
             yield
         else:
             updates = (update for request in op.change.requests for update in request.updates)
-            before = {update.ref: _one(db, update.ref) for update in updates if update.ref.startswith(ENTRY_PREFIX)}
+            before = {update.ref: _one(db, update.ref) for update in updates if stays_on_disk(update.ref)}
             self._save(before.items())
             yield
             _update_totals(db, before.values(), [_one(db, name) for name in before])
@@ -203,7 +201,7 @@ class StoredList:
 
     def _save_differences(self, db: sqlite3.Connection, refs: RefTable) -> None:
         self._save((row[0], row) for row in _all(db) if refs.get(row[0]) != Ref(row[1], row[2]))
-        self._save((name, None) for name in refs if name.startswith(ENTRY_PREFIX) and _one(db, name) is None)
+        self._save((name, None) for name in refs if stays_on_disk(name) and _one(db, name) is None)
 
     def _save(self, rows: Iterable[tuple[RefName, Row | None]]) -> None:
         """Saves each row's old content only once. So a retried transaction cannot replace the saved, durable content."""
@@ -241,6 +239,11 @@ def _is_on_disk(db: sqlite3.Connection) -> bool:
     return bool(db.execute("SELECT 1 FROM list_totals").fetchone()) or belongs_on_disk(active_level(db), _count(db))
 
 
+def _may_be_read(db: sqlite3.Connection) -> bool:
+    """Whether a ``StoredRefs`` may depend on the rows. Loading one stores the totals, even if there are no rows yet."""
+    return _is_on_disk(db) and bool(db.execute("SELECT 1 FROM list_totals").fetchone() or _count(db))
+
+
 def _has_table(db: sqlite3.Connection) -> bool:
     return db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'list_totals'").fetchone() is not None
 
@@ -255,7 +258,7 @@ def _one(db: sqlite3.Connection, name: str) -> Row | None:
 
 
 def _all(db: sqlite3.Connection) -> Iterator[Row]:
-    return db.execute(f"{_ROWS} >= ? AND name < ?", (ACCESS_REPOSITORY.key, ENTRY_PREFIX, _END))
+    return db.execute(f"{_ROWS} > ? AND name < ?", (ACCESS_REPOSITORY.key, ON_DISK_AFTER, ON_DISK_BEFORE))
 
 
 def _verified(row: Row) -> Ref:

@@ -1,4 +1,4 @@
-"""The refs of ``gitquorum/access``. The list of repositories stays in the journal and is read on demand (N7).
+"""The refs of ``gitquorum/access``. The tags of names and rights, here called the list, are read on demand (N7).
 
 To the protocol, ``StoredRefs`` is a ``RefTable`` like any other: it never changes, and it has the same sum as a table with the
 same refs in memory. It has three layers: the refs outside the list, the list's rows at one moment (``stored_list.py``), and the
@@ -10,7 +10,7 @@ from contextlib import suppress
 from itertools import chain, islice
 from typing import Any, Protocol, Self
 
-from node.catalog.repositories import ENTRY_PREFIX
+from node.catalog.repositories import ON_DISK_AFTER, stays_on_disk
 from node.ports.errors import ListUnreadable
 from node.protocol.model.ids import RefName
 from node.protocol.model.refs import Ref, RefTable
@@ -60,14 +60,14 @@ class StoredRefs(RefTable):
         return self._rows
 
     def get(self, key: RefName, default: Any = None) -> Any:
-        if not key.startswith(ENTRY_PREFIX):
+        if not stays_on_disk(key):
             return self._resident.get(key, default)
         return (self._differing[key] if key in self._differing else self._rows.get(key)) or default
 
     def changed(self, changes: Mapping[RefName, Ref | None]) -> Self:
         if not changes:
             return self
-        listed = {name: ref for name, ref in changes.items() if name.startswith(ENTRY_PREFIX)}
+        listed = {name: ref for name, ref in changes.items() if stays_on_disk(name)}
         known, (count, total) = self._remembered, self._listed
         before = {name: known[name] if name in known else self.get(name) for name in listed}
         self._remembered = before if len(known) > REMEMBERED_MAX else known | before
@@ -132,7 +132,7 @@ class _Items(ItemsView[RefName, Ref]):
 
     def __iter__(self) -> Iterator[tuple[RefName, Ref]]:
         refs = self._mapping
-        return chain(refs.resident.items(), _below(refs._rows, refs._differing, ENTRY_PREFIX))
+        return chain(refs.resident.items(), _below(refs._rows, refs._differing, "refs/tags/"))
 
 
 class _Values(ValuesView[Ref]):
@@ -151,7 +151,7 @@ class _Folders(Table[RefName, int]):
         self._resident, self._rows, self._differing = resident, rows, differing
 
     def get(self, key: RefName, default: Any = None) -> Any:
-        if not (folder := f"{key}/").startswith(ENTRY_PREFIX):
+        if not stays_on_disk(folder := f"{key}/"):
             return self._resident.folders.get(key, default)
         return sum(1 for _ in _below(self._rows, self._differing, folder)) or default
 
@@ -161,7 +161,7 @@ class _Folders(Table[RefName, int]):
 
 def _below(rows: Rows, differing: Mapping[RefName, Ref | None], folder: str) -> Iterator[tuple[RefName, Ref]]:
     """Yields the list's tags in ``folder``, which ends in a slash. The order is the same in every call."""
-    after: str | None = folder
+    after: str | None = max(folder, ON_DISK_AFTER)
     while after is not None:
         page, after = rows.page(folder, after)
         yield from ((name, page[name]) for name in sorted(page) if name not in differing)

@@ -1,4 +1,4 @@
-"""A repository list behaves the same on disk as in memory (N7). The size limits are lowered to keep the tests small."""
+"""A list of names and rights behaves the same on disk as in memory (N7). The limits are lowered to keep the tests small."""
 
 import asyncio
 import random
@@ -13,9 +13,11 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from node.access.records import ACCESS_REPOSITORY
+from node.access.records import ACCESS_REPOSITORY, KEYS_TAG, Group, RepositoryRecord, User, encode, tag_of
+from node.access.snapshot import Snapshot as Rights
+from node.access.tokens import Token
 from node.catalog.index import Kind
-from node.catalog.repositories import Entry, Listing, Lists, Outpost, entry_tag
+from node.catalog.repositories import Entry, Listing, Lists, Outpost, entry_tag, key_of
 from node.peers.catalog import Catalog
 from node.ports.errors import DamagedPart, ListUnreadable
 from node.protocol.consensus.acceptor import SnapshotOp
@@ -35,8 +37,19 @@ from tests.support.waiting import until
 
 KEY = ACCESS_REPOSITORY.key
 NAMES = [f"{owner}/{name}" for owner in ("a", "a-b", "b") for name in ("x", "x.", "x-1", "x.y", ".x", "-x", "y", "z")]
-RIGHTS = ["refs/tags/cluster/nodes", "refs/tags/keys", "refs/tags/list0", "refs/tags/repo/a/x"]
-TAGS = [*map(entry_tag, NAMES), *RIGHTS]
+RESIDENT = ["refs/heads/main", "refs/tags/cluster/nodes", "refs/tags/cluster0", "refs/tags0/a"]
+RIGHTS = [KEYS_TAG, "refs/tags/list0", *map(tag_of, ("ada", "bob", "team", "a/x", "a/.x", "b/y"))]
+TAGS = [*map(entry_tag, NAMES), *RIGHTS, *RESIDENT]
+OWNERS = [
+    b"damaged",
+    *(encode(User(admin=each == "a", tokens={"one": Token(64 * each, "all")})) for each in "abc"),
+    *(encode(Group(members={each: "read"})) for each in ("ada", "bob")),
+]
+SETTINGS = [
+    b"",
+    encode(RepositoryRecord(public=True)),
+    *(encode(RepositoryRecord(grants={each: "read"})) for each in ("ada", "bob")),
+]
 
 
 @pytest.fixture(autouse=True)
@@ -62,6 +75,7 @@ class Node:
     def __init__(self, folder, seed=0):
         self.folder, self.chance = folder, random.Random(seed)
         self.model, self.lists, self.blobs = Register(KEY, MEMBERS), Lists(), {}
+        self.rights = Rights()
 
     async def start(self):
         self.journal = SqliteJournal.open(self.folder, node=ME, cluster="test")
@@ -83,21 +97,24 @@ class Node:
         return self
 
     async def read_blobs(self, _, oids):
-        return {each: self.blobs[each] for each in oids}
+        return {each: self.blobs[each] for each in oids if each in self.blobs}
 
     def random_change(self, tags):
-        blobs = {tag: None if self.chance.random() < 0.15 else self.random_blob() for tag in tags}
+        blobs = {tag: None if self.chance.random() < 0.15 else self.random_blob(tag) for tag in tags}
         ids = {tag: ZERO_OID if blob is None else sha1(blob).hexdigest() for tag, blob in blobs.items()}
         self.blobs |= {ids[tag]: blob for tag, blob in blobs.items()}
         refs = self.model.refs
         updates = [RefUpdate(tag, refs[tag].oid if tag in refs else ZERO_OID, new) for tag, new in ids.items()]
         change = replace(update(self.model.position, f"t-{self.chance.random()}", *updates), repository=KEY)
         self.model = self.model.applied(change)
-        self.lists = self.lists.updated({tag: blob for tag, blob in blobs.items() if tag not in RIGHTS})
+        self.lists = self.lists.updated({tag: blob for tag, blob in blobs.items() if key_of(tag)})
+        self.rights = self.rights.updated({tag: blob for tag, blob in blobs.items() if tag in RIGHTS})
         return change
 
-    def random_blob(self):
+    def random_blob(self, tag):
         pick = self.chance.choice
+        if tag in RIGHTS:
+            return pick(SETTINGS if "/repo/" in tag else OWNERS)
         outposts = pick([(), (), (Outpost("eu", "a/y"),)])
         state, name = pick(["live", "live", "trash", "erased"]), pick(["", "", pick(NAMES).upper()])
         voters = MEMBERS.nodes[: pick([1, 2, 3])]
@@ -112,17 +129,19 @@ class Node:
     async def receive(self, change):
         """Stores ``model`` as a snapshot from a peer, with the list in a temporary file. Updates ``register`` to match."""
         incoming, refs = await self.journal.receive_list(), self.model.refs
-        await incoming.add([(tag, ref.oid, ref.peeled) for tag, ref in refs.items() if tag not in RIGHTS])
-        self.register = replace(self.model, refs=incoming.with_rest({tag: refs[tag] for tag in RIGHTS if tag in refs}))
+        await incoming.add([(tag, ref.oid, ref.peeled) for tag, ref in refs.items() if tag not in RESIDENT])
+        self.register = replace(self.model, refs=incoming.with_rest({tag: refs[tag] for tag in RESIDENT if tag in refs}))
         await self.journal.write(SnapshotOp(KEY, change, self.register), at_ms=1)
 
     async def follow(self):
         followed = await self.follower.follow(self.register, continuous=True)
         self.catalog.advance(Lists(followed.entries), self.register.position.version, (), followed.index)
+        return Rights(followed.blobs, followed.terms)
 
     async def check_list(self):
         """Checks that lookups and paginated queries return the same results as a scan of the in-memory list."""
-        await self.follow()
+        rights = await self.follow()
+        check_rights(rights, self.rights)
         catalog, entries, after = self.catalog, dict(self.lists.entries.items()), self.chance.choice(["", *NAMES])
         assert {key: catalog.lists.entries.get(key) for key in NAMES} == {key: entries.get(key) for key in NAMES}
         assert catalog.lists.entries.get("a/%2Ex") is catalog.lists.entries.get("a/\udc80") is None
@@ -140,6 +159,13 @@ class Node:
         assert [key async for key in catalog.expiring(0, 39)] == [key for key, each in trash.items() if each.until_ms == 5]
         assert await catalog.having(Kind.TRASH_OWNER, "a") == [key for key, each in trash.items() if each.key.startswith("a/")]
         assert await catalog.having(Kind.ALIAS, "a/x") == sorted(key for key in entries if entries[key].leads_to == "a/x")
+        return rights
+
+
+def check_rights(stored, model):
+    assert stored.index.terms("", "a", 999) == model.index.terms("", "a", 999)
+    assert (dict(stored.records), dict(stored.unreadable)) == (dict(model.records), dict(model.unreadable))
+    assert [stored.token(64 * each) for each in "abcd"] == [model.token(64 * each) for each in "abcd"]
 
 
 @asynccontextmanager
@@ -166,7 +192,7 @@ async def node_with_stored_list(folder, seed=0):
 
 def check_refs(stored, model):
     refs, plain = stored.refs, model.refs
-    assert set(refs.resident) == set(plain) & set(RIGHTS)
+    assert set(refs.resident) == set(plain) & set(RESIDENT)
     assert (stored.value, len(refs)) == (model.value, len(plain))
     assert sorted(refs.items()) == sorted(plain.items())
     assert [refs.get(tag) for tag in TAGS] == [plain.get(tag) for tag in TAGS]
@@ -178,7 +204,7 @@ def check_refs(stored, model):
 @pytest.mark.parametrize("seed", range(2))
 async def test_a_list_on_disk_behaves_like_a_list_in_memory(tmp_path, seed):
     async with node_with_stored_list(tmp_path, seed) as node:
-        chance, kept = node.chance, []
+        chance, kept, earlier = node.chance, [], []
         for step in chance.sample(["write", "received", "late", "undone", "snapshot", "load", "restart", "lost index"] * 4, 32):
             tags = chance.sample(TAGS, chance.choice([1, 2, 9]))
             if step == "write":
@@ -207,14 +233,18 @@ async def test_a_list_on_disk_behaves_like_a_list_in_memory(tmp_path, seed):
                 if step == "lost index":
                     shutil.rmtree(tmp_path / FOLDER, ignore_errors=True)
                 kept.clear()
+                earlier.clear()
                 await node.start()
             kept = [*kept[-3:], (node.register, node.model)]
             for stored, model in kept:  # earlier states must not change
                 check_refs(stored, model)
                 assert node.register.refs.keys_changed_since(stored.refs) == node.model.refs.keys_changed_since(model.refs)
             if chance.random() < 0.7:
-                await node.check_list()
-        pages = [Snapshot(node.register, None).page(number) for number in (0, 0, 1, 2, 3, 4, 5, 6, 7)][1:]
+                earlier = [*earlier[-2:], (await node.check_list(), node.rights, node.follower._list)]
+                for stored, model, index in earlier:
+                    if index is node.follower._list:
+                        check_rights(stored, model)
+        pages = [Snapshot(node.register, None).page(number) for number in (0, *range(10))][1:]
         assert {name: Ref(*ids) for page in pages for name, *ids in page.refs} == dict(node.model.refs)
         await node.journal.epochs.forget(KEY)
         check_refs(node.register, node.model)
@@ -252,7 +282,7 @@ async def test_a_new_node_does_not_load_a_received_list_into_memory(tmp_path, mo
 
 async def test_an_entry_with_a_damaged_name_is_not_reported_as_absent(tmp_path):
     async with node_with_stored_list(tmp_path) as node:
-        tag = next(tag for tag in node.model.refs if tag not in RIGHTS)
+        tag = next(tag for tag in node.model.refs if key_of(tag))
         await insides.damage(node.journal, "UPDATE refs SET name = name || '!' WHERE name = ?", tag)
         with pytest.raises(ListUnreadable, match="the table of refs is corrupt"):
             node.register.refs.get(tag)
@@ -270,12 +300,14 @@ async def test_startup_does_not_read_all_refs_or_all_entries(tmp_path, monkeypat
         await node.check_list()
 
 
-async def test_a_kill_at_any_step_of_the_migration_loses_no_name(tmp_path, monkeypatch):
+async def test_a_kill_at_any_step_of_the_migration_loses_no_name_and_no_right(tmp_path, monkeypatch):
     """Simulates a kill by copying the files between two writes."""
     images, save = [], SqliteIndexFile.save
 
     def kill():
-        images.append((shutil.copytree(tmp_path / "node", tmp_path / f"image-{len(images)}"), node.model, node.lists))
+        images.append(
+            (shutil.copytree(tmp_path / "node", tmp_path / f"image-{len(images)}"), node.model, node.lists, node.rights)
+        )
 
     async def save_and_kill(file, *arguments):
         await save(file, *arguments)
@@ -294,9 +326,9 @@ async def test_a_kill_at_any_step_of_the_migration_loses_no_name(tmp_path, monke
         await node.write(TAGS[3:8])
         kill()
     assert len(images) >= 8
-    for folder, model, lists in images:
+    for folder, model, lists, rights in images:
         again = Node(folder)
-        again.model, again.lists, again.blobs = model, lists, node.blobs
+        again.model, again.lists, again.rights, again.blobs = model, lists, rights, node.blobs
         await again.start()
         try:
             check_refs(again.register, model)
@@ -308,7 +340,7 @@ async def test_a_kill_at_any_step_of_the_migration_loses_no_name(tmp_path, monke
 
 async def test_a_damaged_row_is_reported_and_becomes_readable_after_a_repair(tmp_path):
     async with node_with_stored_list(tmp_path) as node:
-        tag = next(tag for tag in node.model.refs if tag not in RIGHTS)
+        tag = next(tag for tag in node.model.refs if key_of(tag))
         await insides.damage(node.journal, "UPDATE refs SET oid = ? WHERE name = ?", oid(7), tag)
         with pytest.raises(ListUnreadable, match="the table of refs is corrupt"):
             node.register.refs.get(tag)
@@ -341,6 +373,35 @@ async def test_a_damaged_index_is_built_again(tmp_path, damage):
         node.follower._env.config.scrub_interval_s = 3600
         await node.check_list()
         assert not path.exists()
+
+
+async def test_a_record_with_a_lost_blob_is_unreadable_until_the_blob_is_back(tmp_path):
+    async with node_with_stored_list(tmp_path) as node:
+        await node.follow()
+        tags, blob = [tag_of("a/x"), tag_of("b/y")], encode(RepositoryRecord(about="lost", public=True))
+        node.random_blob, node.chance.random = lambda _: blob, lambda: 0.5
+        await node.write(tags)
+        del node.blobs[lost := sha1(blob).hexdigest()]
+        for _ in range(2):
+            rights = await node.follow()
+            assert node.follower.incomplete
+            assert set(tags) <= set(rights.unreadable)
+            assert (rights.named("a/x").public, rights.named("a/x").archived) == (False, True)
+            await until(lambda: not node.follower._list.unsaved)
+            await node.stop()
+            await node.start()
+        node.blobs[lost] = blob
+        await node.check_list()
+        assert not node.follower.incomplete
+
+
+async def test_level_3_keeps_a_short_list_in_memory_and_level_4_moves_it_to_disk(tmp_path, monkeypatch):
+    monkeypatch.setattr("node.catalog.repositories.IN_MEMORY_MAX", 5000)
+    async with node_at_level_2(tmp_path) as node:
+        for level in (3, 4):
+            await node.journal.levels.raise_to(Levels(4, level, level, level))
+            await node.load()
+            assert (node.register.refs.resident is not node.register.refs) == (level == 4)
 
 
 async def test_paging_by_offset_skips_no_id_while_ids_are_added():
