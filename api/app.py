@@ -46,6 +46,7 @@ from api.rest.operations.shared_keys import Exchange, SharedKeyRoutes
 from api.rest.operations.snapshots import SnapshotRoutes
 from api.rest.operations.upgrade import UpgradeRoutes
 from api.rest.outposts import OutpostRoutes
+from api.rest.protection import ProtectionRoutes
 from api.rest.quotas import QuotaRoutes
 from api.rest.repositories import RepositoryRoutes
 from api.rest.ssh import SshRoutes
@@ -123,6 +124,7 @@ def create_app(
         repositories.router,
         CommitRoutes(backend).router,
         UndoRoutes(service, config).router,
+        ProtectionRoutes(service).router,
         RecoveryRoutes(service, config).router,
         VoterRoutes(service).router,
         OutpostRoutes(service, config).router,

@@ -121,6 +121,7 @@ from node.service.write.outcomes import Outcomes
 from node.service.write.protection import Protector
 from node.service.write.push import Pushes
 from node.service.write.quotas import QuotaService
+from node.service.write.required_statuses import RequiredStatuses
 from node.service.write.writes import Writes
 from node.telemetry import readings
 from node.telemetry.text import Reading
@@ -416,7 +417,8 @@ class GitServices:
         self.lfs = LargeFileService(env, storage, files, relays, bucket, disk, writes, access, quotas, relatives)
         self.bucket = BucketUpkeep(env, storage, cluster, bucket)
         self.pushes = Pushes(env, storage, replicas, distributor, disk, read_repair, reads, writes, quotas, self.lfs)
-        self.protector = Protector(env.config, replicas, access)
+        self.metadata = MetadataStore(env, storage, distributor, self.contents, reads, writes, access, quotas)
+        self.protector = Protector(env.config, replicas, access, RequiredStatuses(reads, self.metadata))
 
 
 class Administration:
@@ -484,7 +486,7 @@ def _client_service(
         sign_ins=SignIns(env.config, journal.levels, access, edits, git.directory),
         inspector=Inspector(env.config, storage, cluster, replicas, reads),
         writes=writes,
-        pushes=ClientPushes(journal, cluster.catalog, access, git.protector, git.pushes),
+        pushes=ClientPushes(journal, cluster.catalog, access, git.protector, git.pushes, reads, writes),
         outcomes=Outcomes(env, journal, cluster, replicas, records, access, reads.limiter),
         quotas=quotas,
         files=git.lfs,
@@ -492,7 +494,7 @@ def _client_service(
         missing_files=MissingFiles(storage, contents, access),
         archives=LargeFileArchives(access, git.lfs),
         locks=LockService(env, reads, writes, access),
-        metadata=MetadataStore(env, storage, distributor, contents, reads, writes, access, quotas),
+        metadata=git.metadata,
         names=names,
         forks=Forks(env, storage, cluster.catalog, replicas, distributor, reads, writes, access, names, quotas),
         snapshots=NodeSnapshots(env, storage, cluster, transfers, replicas, reads, writes),

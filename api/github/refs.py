@@ -10,9 +10,11 @@ from starlette.responses import Response
 from api.github.pushes import write_ref
 from api.github.request import NO_REV, ApiRequest, Paging, inflated
 from api.github.root import not_offered
+from api.github.settings import status_checks
 from api.problems import problem
 from api.rest.ref_pages import REFS_INLINE_MAX
 from api.web.revisions import Rev
+from node.access.protect import Rule
 from node.access.ref_patterns import lookup
 from node.common.offload import offloaded
 from node.protocol.model.ids import RefName
@@ -61,7 +63,7 @@ async def branch(req: ApiRequest) -> Response:
         "commit": Raw(await asyncio.to_thread(b"".join, inflated(result.body)) if result.compressed else result.body),
         "_links": {"self": url, "html": f"{req.web_url}/files/{escaped(ref)}"},
         "protected": protected,
-        "protection": {"enabled": protected},
+        "protection": {"enabled": protected, "required_status_checks": _required_checks(rules_for(req, ref))},
         "protection_url": f"{url}/protection",
     }
     return req.answer(shown)
@@ -131,9 +133,20 @@ def _named(req: ApiRequest) -> RefName:
     return RefName(f"refs/{req.parts.get('ref', '')}")
 
 
+def rules_for(req: ApiRequest, ref: str) -> list[Rule]:
+    """Returns the protection rules that cover a branch."""
+    return [rule for rule in req.rules if lookup({req.register.head if rule.pattern == "HEAD" else rule.pattern: "yes"})(ref)]
+
+
+def _required_checks(rules: list[Rule]) -> Json:
+    requiring = [rule.protection for rule in rules if rule.protection.statuses]
+    level = "off" if not requiring else "non_admins" if all("admin" in rule.bypass for rule in requiring) else "everyone"
+    return {"enforcement_level": level, **status_checks.listed(each for rule in requiring for each in rule.statuses or ())}
+
+
 def _protection(req: ApiRequest) -> Callable[[str], bool]:
     """Returns a predicate: whether a protection rule covers a given branch. The default branch is always covered."""
-    patterns = set() if req.service.access.open else {req.register.head, *req.settings(req.register).protect}
+    patterns = set() if req.service.access.open else {req.register.head, *(rule.pattern for rule in req.rules)}
     covered = lookup(dict.fromkeys(patterns, "yes"))
     return lambda ref: bool(covered(ref))
 

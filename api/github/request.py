@@ -25,6 +25,7 @@ from api.web.contents import run_job
 from api.web.page_request import PageRequest
 from api.web.revisions import Rev, rev_of
 from node.access import rules
+from node.access.protect import Rule, rules_of
 from node.access.records import RepositoryRecord
 from node.access.rules import ANONYMOUS, Right
 from node.access.snapshot import Snapshot
@@ -136,6 +137,11 @@ class ApiRequest(PageRequest):
 
     def settings(self, register: Register) -> RepositoryRecord:
         return self.snapshot.repository(register.repository)
+
+    @property
+    def rules(self) -> list[Rule]:
+        """The protection rules that apply to the repository, including its owner's."""
+        return [] if self.service.access.open else rules_of(self.snapshot, self.register.repository)
 
     async def read_repository(self, fresh: Freshness = LATEST) -> None:
         """Reads the repository into ``register``. Checks access again, because the request may have waited a long time."""

@@ -171,7 +171,14 @@ class RepositoryRoutes:
         add("POST", "/repos", self.create, "createRepository", created, body=CREATE_BODY)
         add("GET", "/repos", self.index, "listRepositories", page, query=["cursor", "limit", "owner"])
         add("DELETE", one, self.delete, "deleteRepository", write(Deleted, *absent, "key-reused"), query=["permanent"])
-        add("PATCH", one, self.edit, "editRepository", write(Edited, *absent, *BODY_PROBLEMS), body=EDIT_BODY)
+        add(
+            "PATCH",
+            one,
+            self.edit,
+            "editRepository",
+            write(Edited, *absent, "read-unavailable", *BODY_PROBLEMS),
+            body=EDIT_BODY,
+        )
         add("POST", f"{one}/sweep", self.sweep, "sweepRepository", marked, body=SWEEP_BODY)
         add("GET", one, self.show, "showRepository", read(Repository))
         add("GET", f"{one}/refs", self.refs, "listRefs", refs, query=["cursor", "limit", "incomplete"])
@@ -252,7 +259,7 @@ class RepositoryRoutes:
     async def edit(self, request: Request, name: Name) -> Response:
         """Change the default branch. Rights and all other settings are at ``/access``."""
         head = _branch((await read_json(request, EditRepository, self._config)).head)
-        outcome = await self._service.writes.set_head(name, head, by=by(request))
+        outcome = await self._service.pushes.set_head(name, head, by=by(request))
         note(request, outcome)
         match outcome.kind:
             case OutcomeKind.COMMITTED:

@@ -4,7 +4,7 @@ from typing import Literal
 
 from starlette.responses import Response
 
-from api.web import forms, keys, paging, sign_in
+from api.web import forms, keys, paging, rules, sign_in
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.access.edit import TokenExists
@@ -88,5 +88,5 @@ async def _revoke(req: PageRequest, fields: Fields) -> Response | None:
     return await sign_in.end(req) if own else None
 
 
-CHANGES: dict[str, forms.Change] = {"make": _create, "revoke": _revoke, **keys.CHANGES}
-"""The forms for the tokens and keys of an account. The administration pages use them too."""
+CHANGES: dict[str, forms.Change] = {"make": _create, "revoke": _revoke, **keys.CHANGES, **rules.CHANGES}
+"""The forms for the tokens, keys and rules of an account. The administration pages use them too."""

@@ -8,14 +8,13 @@ from itertools import islice
 
 from starlette.responses import Response
 
-from api.problems import shortened
-from api.web import account, forms, keys, paging, roles
+from api.web import account, forms, keys, paging, roles, rules
 from api.web.admin.hooks import remove as remove_hook
 from api.web.forms import ROWS_MAX, UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.access.hooks import patterns_of
-from node.access.protect import ALWAYS, full_pattern
-from node.access.records import SYSTEM, Protection, RepositoryRecord
+from node.access.protect import rules_of
+from node.access.records import SYSTEM
 from node.access.rules import Right, roles_of
 from node.access.visibility import VISIBILITIES, Visibility, patch_for
 from node.protocol.model.names import RepositoryName
@@ -46,7 +45,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         record=snapshot.repository(key),
         head=req.register.head.removeprefix(HEADS),
         branches=branches,
-        rules={**ALWAYS, **snapshot.repository(key).protect},
+        rules=rules_of(snapshot, key),
         roles=holders,
         hooks=[each for each in hooks if set(each.hook.repos) & set(patterns_of(forms.record_of(req)))][:ROWS_MAX],
         grants=paging.entries(req, "grants", snapshot.repository(key).grants),
@@ -78,7 +77,7 @@ async def _set_head(req: PageRequest, fields: Fields) -> None:
         return
     message = f"The rule for the default branch then no longer protects {old.removeprefix(HEADS)}."
     forms.confirm(req, fields, f"Make {head.removeprefix(HEADS)} the default branch", message, opens=True)
-    forms.check(req, await req.service.writes.set_head(req.name, head, by=req.by))
+    forms.check(req, await req.service.pushes.set_head(req.name, head, by=req.by))
 
 
 async def _rename(req: PageRequest, fields: Fields) -> None:
@@ -106,28 +105,6 @@ def _trash_days(req: PageRequest) -> int:
     return 0 if req.name.owner_id == SYSTEM else req.service.access.snapshot.lists.trash_days
 
 
-async def _protect(req: PageRequest, fields: Fields) -> None:
-    """Sets a protection rule. If the rule lists any names, the user must re-enter the token, because the rule may replace a
-    stricter one that was just added. If the rule lists no names, no token is needed, because it cannot widen access."""
-    typed = fields.get("pattern", "").strip()
-    lists = {how: names for how in ("push", "force") if (names := fields.get(how, "").lower().replace(",", " ").split())}
-    try:
-        RepositoryRecord(protect={full_pattern(typed): Protection(**{how: tuple(names) for how, names in lists.items()})})
-    except ValueError as error:
-        raise NotDone(f"Not done: {shortened(str(error), forms.MESSAGE_LENGTH_MAX)}.") from error
-    message = " ".join(f"Who may {how}: {', '.join(names)}." for how, names in lists.items())
-    if lists:
-        forms.confirm(req, fields, f"Set the rule for {typed}", message, opens=True)
-    await forms.edit(req, {"protect": {full_pattern(typed): lists}})
-
-
-async def _unprotect(req: PageRequest, fields: Fields) -> None:
-    pattern = fields.get("pattern", "")
-    message = "The default rule applies again." if pattern in ALWAYS else "Other rules still apply."
-    forms.confirm(req, fields, f"Remove the rule for {pattern.removeprefix(HEADS)}", message, opens=True)
-    await forms.edit(req, {"protect": {pattern: None}})
-
-
 async def _set_visibility(req: PageRequest, fields: Fields) -> None:
     """Even a change from public to internal needs the token again, because another admin may just have made it private."""
     to: Visibility = next((each for each in VISIBILITIES if each == fields.get("to")), "private")
@@ -139,11 +116,10 @@ async def _set_visibility(req: PageRequest, fields: Fields) -> None:
 _OF_THE_REPOSITORY: dict[str, forms.Change] = {"branch": _set_head, "rename": _rename, "delete": _delete}
 _OF_THE_RECORD: dict[str, forms.Change] = {
     "about": _describe,
-    "protect": _protect,
-    "unprotect": _unprotect,
     "visibility": _set_visibility,
     "hook": remove_hook,
     "revoke": account.CHANGES["revoke"],
     **roles.CHANGES,
+    **rules.CHANGES,
     **keys.CHANGES,
 }

@@ -2,23 +2,60 @@
 
 All rules that match a ref must allow its update, so adding a rule never grants anything. Rules cannot be bypassed: an admin
 must change the rule first, and history records that change. A token's or key's ref limit is enforced like an additional rule.
+
+A repository also inherits the rules of its owner, which only the owner's admins can change. The owner's rule for ``HEAD`` would
+be lifted by choosing another default branch, so that choice is reserved for them too.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from types import MappingProxyType
 from typing import NamedTuple
 
-from node.access.records import Protection
+from node.access.records import Protection, protect_of, tag_of
 from node.access.ref_patterns import lookup
-from node.access.rules import RIGHTS, Right, Who, right_of
+from node.access.rules import CLUSTER, RIGHTS, Right, Who, right_of
 from node.access.snapshot import Snapshot
 from node.protocol.model.change import RefUpdate
-from node.protocol.model.ids import ZERO_OID, RefName, RepoId
+from node.protocol.model.ids import ZERO_OID, OwnerId, RefName, RepoId
+from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
 from node.protocol.model.names import STANDARD_NAMESPACES
-from node.protocol.model.refs import Ref
+from node.protocol.model.refs import Ref, RefTable
 
 ALWAYS = {"HEAD": Protection(), "refs/tags/*": Protection()}
 """The default rules of every repository. A repository's own rule for the same pattern replaces the default."""
+
+_UNREADABLE = {"HEAD": Protection((), ()), "refs/*": Protection((), ())}
+"""The rules of an owner whose record is unreadable. They are unknown, so they allow nothing."""
+
+_STRICT = "the new commit must contain the current one, so merge or rebase first"
+_KEEPS_HEAD = "protected: another branch would become the default, so change the default branch first"
+_RESTORING = f"{INCOMPLETE_PREFIXES[0]}restore/"
+
+
+class Inherited(NamedTuple):
+    """The rules that an owner has set for all of its repositories."""
+
+    owner: OwnerId
+    rules: Mapping[str, Protection]
+
+    @property
+    def unreadable(self) -> bool:
+        return self.rules is _UNREADABLE
+
+
+class Rule(NamedTuple):
+    """A rule that applies to a repository."""
+
+    pattern: str
+    protection: Protection
+    owner: str = ""
+    """The owner from which the rule is inherited. It is empty for the repository's own rules and the default ones."""
+
+    @property
+    def protected(self) -> str:
+        """The first words of a refusal."""
+        return f"protected by the rules of {self.owner}" if self.owner else "protected"
 
 
 class RefusedUpdates(NamedTuple):
@@ -27,6 +64,24 @@ class RefusedUpdates(NamedTuple):
     anyway: dict[RefName, str]
     if_rewound: dict[RefName, str]
     """Updates that are refused only if the new value does not descend from the old one, which git must determine."""
+    statuses: dict[RefName, tuple[str, ...]]
+    """Updates that are refused unless these contexts are ``success`` on the new commit, which a majority must confirm."""
+
+
+def inherited(access: Snapshot, repository: RepoId) -> Inherited:
+    """Returns the rules of the present owner of the repository with this ID."""
+    return of_owner(access, OwnerId(access.lists.subject(repository).partition("/")[0]))
+
+
+def of_owner(access: Snapshot, owner: OwnerId) -> Inherited:
+    record = access.record(owner)
+    return Inherited(owner, _UNREADABLE if record is None and tag_of(owner) in access.unreadable else protect_of(record))
+
+
+def rules_of(access: Snapshot, repository: RepoId) -> list[Rule]:
+    """Returns every rule that applies to the repository with this ID. The inherited rules come last."""
+    own, (owner, rules) = {**ALWAYS, **access.repository(repository).protect}, inherited(access, repository)
+    return [*(Rule(*each) for each in own.items()), *(Rule(*each, owner) for each in rules.items())]
 
 
 def refused(
@@ -38,48 +93,107 @@ def refused(
     refs: Mapping[RefName, Ref] = MappingProxyType({}),
 ) -> RefusedUpdates:
     """Checks a push against the protection rules. ``head`` is the default branch, and ``refs`` are the existing refs."""
-    rules, has = {**ALWAYS, **access.repository(repository).protect}, right_of(access, who, repository)
+    rules, found, updates = rules_of(access, repository), RefusedUpdates({}, {}, {}), list(updates)
+    own = _Rules(access, who, repository, head, refs, [rule for rule in rules if not rule.owner])
+    own.check(updates, found, who.refs)
+    if owners := [rule for rule in rules if rule.owner]:
+        _Rules(access, who, repository, head, refs, owners).check(_not_restored(access, who, updates, refs), found)
+    return found
 
-    def barred(how: str, allowed: Mapping[str, Sequence[str]]) -> Callable[[RefName], str]:
-        """Returns a function that maps a ref to the reason why this client may not update it, or to an empty string."""
-        reasons = {
-            head if pattern == "HEAD" else pattern: _needs(how, names, who)
-            for pattern, names in allowed.items()
-            if not any(_is(access, who, has, name) for name in names)
-        }
-        direct = lookup(reasons)
-        shadowed = lookup({shadow: reason for pattern, reason in reasons.items() if (shadow := _shadow_of(pattern))})
-        return lambda ref: direct(ref) or ("" if ref.startswith(STANDARD_NAMESPACES) else shadowed(ref))
 
-    protected = barred("push", {pattern: rule.push for pattern, rule in rules.items()})
-    force = barred("force", {pattern: rule.force for pattern, rule in rules.items()})
-    within = lookup(dict.fromkeys(who.refs, "yes")) if who.refs else None
+def required_of_head(access: Snapshot, who: Who, repository: RepoId) -> tuple[str, ...]:
+    """Returns the contexts that the tip of a branch needs before this client may make it the default branch."""
+    has = right_of(access, who, repository)
+    rules = (rule.protection for rule in rules_of(access, repository) if rule.pattern == "HEAD")
+    return tuple(context for rule in rules if not _any(access, who, has, rule.bypass) for context in rule.statuses or ())
 
-    def push(ref: RefName) -> str:
-        if within and not within(ref):
-            return f"not writable with the {who.noun} {who.name}, which is limited to {' '.join(who.refs)[:200]}"
-        return protected(ref)
 
-    def hides(update: RefUpdate) -> str:
-        """Shadowing a protected ref's short name counts as moving that ref. Admins are exempt, so restores and imports work.
+class _Rules:
+    """Applies either a repository's own rules or its owner's to one client."""
+
+    def __init__(
+        self, access: Snapshot, who: Who, repository: RepoId, head: RefName, refs: Mapping[RefName, Ref], rules: Sequence[Rule]
+    ) -> None:
+        self._who, self._head, self._refs, self._owner = who, head, refs, OwnerId(rules[0].owner)
+        has = right_of(access, who, repository)
+        self._may_lift = (right_of(access, who, self._owner) if self._owner else has) >= Right.ADMIN
+        is_among = partial(_any, access, who, has)
+        self._push, self._force = (
+            self._lookup(
+                (rule, f"{rule.protected}: {_needs(how, names, who)}")
+                for rule in rules
+                if not is_among(names := getattr(rule.protection, how))
+            )
+            for how in ("push", "force")
+        )
+        checking = [rule for rule in rules if rule.protection.statuses or rule.protection.strict]
+        checking = [rule for rule in checking if not is_among(rule.protection.bypass)]
+        self._strict = self._lookup((rule, f"{rule.protected}: {_STRICT}") for rule in checking if rule.protection.strict)
+        self._required = [(self._lookup([(rule, "yes")]), rule.protection.statuses or ()) for rule in checking]
+        self._keeps_head = any(rule.pattern == "HEAD" and rule.protection.statuses for rule in checking) or (
+            not self._may_lift and any(rule.owner and rule.pattern == "HEAD" for rule in rules)
+        )
+
+    def check(self, updates: Iterable[RefUpdate], found: RefusedUpdates, limit: Sequence[str] = ()) -> None:
+        """Adds the updates that these rules, or the credential's ``limit``, refuse."""
+        who, within = self._who, lookup(dict.fromkeys(limit, "yes")) if limit else None
+
+        def push(ref: RefName) -> str:
+            if within and not within(ref):
+                return f"not writable with the {who.noun} {who.name}, which is limited to {' '.join(limit)[:200]}"
+            return self._push(ref)
+
+        for update in updates:
+            ref, hidden = update.ref, self._hidden(update)
+            why = push(ref)
+            for each in hidden:
+                if not why and (barred := push(each) or (self._force(each) if each.startswith("refs/tags/") else "")):
+                    why = f"its name would hide {each}, which is {barred}"
+            if not why and update.old != ZERO_OID:
+                rewound = self._force(ref) or ("" if update.deletes else self._strict(ref))
+                if update.deletes or ref.startswith("refs/tags/"):
+                    why = rewound or (_KEEPS_HEAD if self._keeps_head and ref == self._head else "")
+                elif rewound:
+                    found.if_rewound.setdefault(ref, rewound)
+            if why:
+                found.anyway.setdefault(ref, why)
+            elif self._required and not update.deletes and update.old != update.new:
+                for matches, contexts in self._required:
+                    if contexts and any(map(matches, (ref, *hidden))):
+                        found.statuses[ref] = (*found.statuses.get(ref, ()), *contexts)
+
+    def _hidden(self, update: RefUpdate) -> list[RefName]:
+        """Returns the refs whose short name the update would shadow, which counts as moving them. An admin who could change
+        the rules is exempt, so restores and imports work.
 
         Release scripts often name a tag after a branch. Anyone may do that if the tag points to the branch's tip.
         """
-        for hidden in () if update.deletes or has >= Right.ADMIN else _hidden_by(update.ref):
-            if hidden not in refs or refs[hidden].oid == (update.peeled or update.new):
-                continue
-            if why := push(hidden) or (force(hidden) if hidden.startswith("refs/tags/") else ""):
-                return f"its name would hide {hidden}, which is {why}"
-        return ""
+        names = () if update.deletes or self._may_lift else _hidden_by(update.ref)
+        return [name for name in names if name in self._refs and self._refs[name].oid != (update.peeled or update.new)]
 
-    found = RefusedUpdates({}, {})
-    for update in updates:
-        if why := push(update.ref) or hides(update):
-            found.anyway[update.ref] = why
-        elif update.old != ZERO_OID and (why := force(update.ref)):
-            forced = update.deletes or update.ref.startswith("refs/tags/")
-            (found.anyway if forced else found.if_rewound)[update.ref] = why
-    return found
+    def _lookup(self, values: Iterable[tuple[Rule, str]]) -> Callable[[RefName], str]:
+        """Returns a function that maps a ref to the value of a rule that covers it, or to an empty string."""
+        if not (by_pattern := {self._pattern(rule): value for rule, value in values}):
+            return lambda ref: ""
+        direct = lookup(by_pattern)
+        shadowed = lookup({shadow: value for pattern, value in by_pattern.items() if (shadow := _shadow_of(pattern))})
+        return lambda ref: direct(ref) or ("" if ref.startswith(STANDARD_NAMESPACES) else shadowed(ref))
+
+    def _pattern(self, rule: Rule) -> str:
+        """Resolves ``HEAD``. While the default branch does not exist, any new branch may become it. An inherited rule, or one
+        that requires statuses, then covers them all."""
+        if rule.pattern != "HEAD":
+            return rule.pattern
+        return "refs/heads/*" if self._head not in self._refs and (rule.owner or rule.protection.statuses) else self._head
+
+
+def _not_restored(access: Snapshot, who: Who, updates: Sequence[RefUpdate], refs: Mapping[RefName, Ref]) -> Sequence[RefUpdate]:
+    """Omits what a cluster admin writes for ``gitquorum restore``: its temporary refs, and new refs while those exist. Saved
+    refs may be older than the owner's rules, and lifting the rules would expose the owner's other repositories."""
+    if right_of(access, who, CLUSTER) < Right.ADMIN:
+        return updates
+    is_restoring = isinstance(refs, RefTable) and RefName(_RESTORING.removesuffix("/")) in refs.folders
+    return [each for each in updates if not (each.ref.startswith(_RESTORING) or (is_restoring and each.old == ZERO_OID))]
 
 
 def full_pattern(pattern: str) -> str:
@@ -102,10 +216,12 @@ def _hidden_by(ref: str) -> tuple[RefName, ...]:
 
 
 def _needs(how: str, names: Sequence[str], who: Who) -> str:
-    said = f"protected: {how} needs {' or '.join(names) or 'another rule'}"
+    said = f"{how} needs {' or '.join(names) or 'another rule'}"
     return f"{said}; no SSH key acts as admin, but a rule may name accounts" if who.noun == "key" and "admin" in names else said
 
 
-def _is(access: Snapshot, who: Who, has: Right, name: str) -> bool:
-    """Whether ``name`` matches the client. It can be the name of a role, an account or a group."""
-    return has >= RIGHTS[name] if name in RIGHTS else who.holder == name or who.holder in access.members(name)
+def _any(access: Snapshot, who: Who, has: Right, names: Iterable[str]) -> bool:
+    """Whether one of the names matches the client. Each can be the name of a role, an account or a group."""
+    return any(
+        has >= RIGHTS[name] if name in RIGHTS else who.holder == name or who.holder in access.members(name) for name in names
+    )

@@ -11,7 +11,8 @@ from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import NODE_PREFIXES, RepositoryName
 from node.service.access.authorizer import Access
-from node.service.write.protection import REWINDS_MAX, ProtectionVerdict, Protector, Refusals
+from node.service.write.command import Refusals
+from node.service.write.protection import REWINDS_MAX, ProtectionVerdict, Protector
 from node.service.write.revalidation import Revalidation
 
 

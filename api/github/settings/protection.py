@@ -3,28 +3,32 @@
     restrictions          ``push`` lists the accounts and teams instead of the role ``write``
     lock_branch           ``push`` lists no account or team
     allow_force_pushes    ``force`` has the role ``write``, which also allows deletions
-    enforce_admins        if false, ``push`` and ``force`` also have the role ``admin``
+    enforce_admins        if false, ``push``, ``force`` and ``bypass`` also have the role ``admin``
+    required_status_checks    ``statuses`` and ``strict`` (``status_checks.py``)
 
-Status checks, reviews, signatures and a linear history cannot be enforced, so they are refused.
+Reviews, signatures and a linear history cannot be enforced, so they are refused.
 """
 
 from dataclasses import replace
 
-from msgspec import Struct
+from msgspec import Struct, structs
 from starlette.responses import Response
 
 from api.github import refs
 from api.github.repositories import owner_of
 from api.github.request import ApiRequest
-from api.github.settings import fixed, records, teams
-from node.access.protect import ALWAYS
+from api.github.settings import fixed, records, status_checks, teams
+from api.github.settings.status_checks import StatusChecks
+from api.problems import problem
+from node.access.protect import Rule
 from node.access.records import ROLES, Protection
-from node.access.ref_patterns import lookup
 from node.access.rules import Right
+from node.access.snapshot import Snapshot
 from node.workers.objects.shapes import Json, escaped
 
 _LACKING = "required_linear_history required_conversation_resolution required_signatures allow_fork_syncing"
 _FIXED = dict.fromkeys(_LACKING.split(), False)
+_UNCHECKED: Json = {"statuses": None, "strict": False, "bypass": ()}
 _WRITERS = frozenset({"read", "write"})
 
 
@@ -34,8 +38,12 @@ class _Restrictions(Struct, forbid_unknown_fields=True):
     apps: list[str] | None = None
 
 
+class _Contexts(Struct):
+    contexts: list[str]
+
+
 class _Rule(Struct):
-    required_status_checks: object = None
+    required_status_checks: StatusChecks | None = None
     required_pull_request_reviews: object = None
     enforce_admins: bool | None = None
     restrictions: _Restrictions | None = None
@@ -56,20 +64,68 @@ async def show(req: ApiRequest) -> Json | Response:
 
 async def update(req: ApiRequest) -> Json:
     asked = fixed.decode(req, _Rule, _FIXED)
-    if asked.required_status_checks is not None or asked.required_pull_request_reviews is not None:
-        raise fixed.invalid("gitquorum does not support required_status_checks or required_pull_request_reviews.")
+    if asked.required_pull_request_reviews is not None:
+        raise fixed.invalid("gitquorum does not support required_pull_request_reviews, because it has no pull requests.")
     if bool(asked.allow_force_pushes) != bool(asked.allow_deletions):
         raise fixed.invalid("allow_force_pushes and allow_deletions must be equal, because one rule controls both.")
     if _ref(req) not in req.register.refs:
         raise records.not_found("Branch not found")
-    if asked.allow_force_pushes and (pattern := _forbids_force(req)):
-        raise fixed.invalid(f"Cannot allow force pushes: the rule for {pattern} forbids them. See gitquorum repo protect.")
+    if asked.allow_force_pushes and (other := _forbids_force(req)):
+        raise fixed.invalid(f"Cannot allow force pushes: {other} forbids them. See gitquorum repo protect.")
     exempt = () if asked.enforce_admins else ("admin",)
     pushers = ["write"] if asked.restrictions is None else await _listed(req, asked.restrictions)
     push, force = [] if asked.lock_branch else pushers, ["write"] if asked.allow_force_pushes else []
-    rule = Protection((*push, *(() if push == ["write"] else exempt)), (*force, *exempt))
-    await records.edit(req, {"protect": {_ref(req): {"push": rule.push, "force": rule.force}}})
-    return _shown(req, rule)
+    fields: Json = {"push": (*push, *(() if push == ["write"] else exempt)), "force": (*force, *exempt), **_UNCHECKED}
+    if checks := asked.required_status_checks:
+        fields |= {"statuses": status_checks.contexts_of(checks), "strict": bool(checks.strict), "bypass": exempt}
+    await records.edit(req, {"protect": {_ref(req): fields}})
+    return _shown(req, Protection(**fields))
+
+
+async def update_checks(req: ApiRequest) -> object:
+    asked, rule = req.decode_body(StatusChecks), _checking_rule(req)
+    contexts = rule.statuses if asked.contexts is None and asked.checks is None else status_checks.contexts_of(asked)
+    fields = {"statuses": contexts or (), "strict": rule.strict if asked.strict is None else asked.strict}
+    return _shown(req, await _change(req, rule, fields))["required_status_checks"]
+
+
+async def delete_checks(req: ApiRequest) -> None:
+    await _change(req, _checking_rule(req), _UNCHECKED)
+
+
+async def contexts(req: ApiRequest) -> Response:
+    """Lists, adds, replaces or removes required contexts, depending on the method. Returns those that are then required."""
+    rule, method = _checking_rule(req), req.request.method
+    required = list(rule.statuses or ())
+    if method != "GET":
+        asked = req.decode_body(_Contexts | list[str])  # type: ignore[arg-type]
+        given: list[str] = asked.contexts if isinstance(asked, _Contexts) else asked
+        named = {context.casefold() for context in given}
+        kept = [context for context in required if context.casefold() not in named]
+        required = kept if method == "DELETE" else status_checks.unique(given if method == "PUT" else [*required, *given])
+        await _change(req, rule, {"statuses": required})
+    return req.answer(required)
+
+
+async def _change(req: ApiRequest, rule: Protection, fields: Json) -> Protection:
+    """Changes some fields of the rule, unless another request has changed it since it was read."""
+
+    def unchanged(access: Snapshot) -> None:
+        if access.repository(req.register.repository).protect.get(_ref(req)) != rule:
+            raise problem("conflict", "The rule has just been changed. Nothing was written: try again.")
+
+    await records.edit(req, {"protect": {_ref(req): fields}}, unchanged)
+    return structs.replace(rule, **fields)
+
+
+def _checking_rule(req: ApiRequest) -> Protection:
+    if not status_checks.are_enabled(rule := _rule(req)):
+        raise records.not_found("Required status checks not enabled")
+    return rule
+
+
+async def checks(req: ApiRequest) -> object:
+    return _shown(req, _checking_rule(req))["required_status_checks"]
 
 
 async def delete(req: ApiRequest) -> None:
@@ -100,20 +156,19 @@ def _ref(req: ApiRequest) -> str:
 def _rule(req: ApiRequest) -> Protection:
     if rule := req.settings(req.register).protect.get(_ref(req)):
         return rule
-    if patterns := _other_rules(req):
-        raise records.not_found(f"The branch has no rule of its own, but is protected by the rule for {min(patterns)}.")
+    if others := refs.rules_for(req, _ref(req)):
+        raise records.not_found(f"The branch has no rule of its own, but is protected by {_named(min(others, key=_named))}.")
     raise records.not_found("Branch not protected" if _ref(req) in req.register.refs else "Branch not found")
 
 
-def _other_rules(req: ApiRequest) -> dict[str, Protection]:
-    """Returns the pattern rules and default-branch rules that also cover this branch. A push must satisfy all of them."""
-    ref, head = _ref(req), req.register.head
-    rules = {} if req.service.access.open else {**ALWAYS, **req.settings(req.register).protect}
-    return {each: rules[each] for each in rules if each != ref and lookup({head if each == "HEAD" else each: "yes"})(ref)}
+def _named(rule: Rule) -> str:
+    return f"the rule{f' of {rule.owner}' * bool(rule.owner)} for {rule.pattern}"
 
 
 def _forbids_force(req: ApiRequest) -> str:
-    return next((pattern for pattern, rule in _other_rules(req).items() if _WRITERS.isdisjoint(rule.force)), "")
+    """Names another rule that covers this branch and forbids force pushes. A push must satisfy all rules."""
+    others = (rule for rule in refs.rules_for(req, _ref(req)) if rule.owner or rule.pattern != _ref(req))
+    return next((_named(rule) for rule in others if _WRITERS.isdisjoint(rule.protection.force)), "")
 
 
 def _shown(req: ApiRequest, rule: Protection) -> Json:
@@ -122,8 +177,10 @@ def _shown(req: ApiRequest, rule: Protection) -> Json:
     flags = {**_FIXED, "allow_force_pushes": forced, "allow_deletions": forced}
     flags |= {"lock_branch": restricted and not names, "block_creations": restricted}
     shown: Json = {"url": url, **{name: {"enabled": enabled} for name, enabled in flags.items()}}
-    shown["enforce_admins"] = {"url": f"{url}/enforce_admins", "enabled": "admin" not in (*rule.push, *rule.force)}
+    shown["enforce_admins"] = {"url": f"{url}/enforce_admins", "enabled": "admin" not in rule.names}
     shown["required_signatures"]["url"] = f"{url}/required_signatures"
+    if status_checks.are_enabled(rule):
+        shown["required_status_checks"] = status_checks.shown(f"{url}/required_status_checks", rule)
     if restricted:
         shown["restrictions"] = {
             "url": f"{url}/restrictions",

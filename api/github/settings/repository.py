@@ -29,7 +29,7 @@ async def update(req: ApiRequest) -> Response:
     if asked.name is not None and asked.name != req.name.name:
         req = await _renamed(req, RepositoryName.new(f"{req.name.owner}/{asked.name}"))
     if head != req.register.head:
-        require_committed(req, await req.service.writes.set_head(await req.target(), head, by=req.by))
+        require_committed(req, await req.service.pushes.set_head(await req.target(), head, by=req.by))
         await req.read_repository()
     about = None if asked.description is UNSET else asked.description or ""
     wanted = {"about": about, "archived": asked.archived}

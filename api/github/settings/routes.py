@@ -77,6 +77,13 @@ ROUTES: tuple[tuple[str, str, Needs, Handler], ...] = (
     ("PUT", _RULE, ADMIN, protection.update),
     ("DELETE", _RULE, ADMIN, protection.delete),
     ("GET", _RULE + "/enforce_admins", ADMIN, partial(protection.part, "enforce_admins")),
+    ("GET", _RULE + "/required_status_checks", ADMIN, protection.checks),
+    ("PATCH", _RULE + "/required_status_checks", ADMIN, protection.update_checks),
+    ("DELETE", _RULE + "/required_status_checks", ADMIN, protection.delete_checks),
+    *(
+        (method, _RULE + "/required_status_checks/contexts", ADMIN, protection.contexts)
+        for method in ("GET", "POST", "PUT", "DELETE")
+    ),
     ("GET", _RULE + "/restrictions", ADMIN, partial(protection.part, "restrictions")),
     ("GET", _RULE + "/restrictions/{kind}", ADMIN, partial(protection.part, "restrictions")),
     ("GET", _RULE + "/required_signatures", ADMIN, partial(protection.part, "required_signatures")),

@@ -9,7 +9,7 @@ from typing import Any
 
 from starlette.responses import Response
 
-from api.web import account, forms, paging, roles
+from api.web import account, forms, paging, roles, rules
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import NotFound, Page, PageRequest
 from node.access.records import Group, User
@@ -139,7 +139,7 @@ async def _set_creators(req: PageRequest, fields: Fields) -> None:
     await forms.edit(req, {"writers_create": writers})
 
 
-_OF_A_GROUP: dict[str, forms.Change] = {"creators": _set_creators, **roles.CHANGES}
+_OF_A_GROUP: dict[str, forms.Change] = {"creators": _set_creators, **roles.CHANGES, **rules.CHANGES}
 _OF_AN_ACCOUNT: dict[str, forms.Change] = {
     "link": _link,
     "unlink": _unlink,

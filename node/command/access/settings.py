@@ -1,12 +1,10 @@
-"""``gitquorum repo grant | access | edit | protect``: a repository's permissions and settings."""
+"""``gitquorum repo grant | access | edit``: a repository's permissions and settings."""
 
 from collections.abc import Mapping
 from typing import Annotated, Any, Literal
 
 import typer
 
-from node.access.protect import ALWAYS, full_pattern
-from node.access.ref_patterns import overlap
 from node.command.access.records import change, owner_name, record, repository_key
 from node.command.client import NodeSilent, get
 from node.command.options import At, NodeUrl, RepoName, url_of
@@ -119,58 +117,6 @@ def edit(url: str, name: str, output: Output, settings: Mapping[str, object], de
         failed = f"{', '.join(wanted)}: {name} is unchanged"
         changed = change(url, {repository.key: wanted}, failed, check_with=_show_command(name)) or changed
     output.result({"repo_id": str(repository), **wanted_head, **wanted, "changed": changed})
-
-
-def protect(
-    url: NodeUrl,
-    name: RepoName,
-    pattern: Annotated[
-        str | None,
-        typer.Argument(
-            help="main, 'release/*', '*-stable', 'refs/tags/v*', or HEAD: the default branch. Without it, show the rules."
-        ),
-    ],
-    output: Output,
-    *,
-    push: Annotated[
-        list[str] | None,
-        typer.Option(help="Who may push there: read, write, admin, an account or a group. Repeatable.", metavar="NAME"),
-    ] = None,
-    force: Annotated[
-        list[str] | None, typer.Option(help="Who may also force-push or delete it. Default: admin.", metavar="NAME")
-    ] = None,
-    off: Annotated[bool, typer.Option("--off", help="Remove this rule.")] = False,
-) -> None:
-    """Restrict who may push to a branch. A push must satisfy every rule that matches the branch."""
-    if pattern is None:
-        show_protected(url, name, output)
-        return
-    if off and (push or force):
-        raise CommandError("--off cannot be used with --push or --force", Exit.USAGE)
-    repository, refs = repository_key(name), full_pattern(pattern)
-    rule = None if off else {key: list(names) for key, names in (("push", push), ("force", force)) if names}
-    rules = {*ALWAYS, *record(url, repository).get("protect", {})}
-    changed = change(
-        url, {repository: {"protect": {refs: rule}}}, f"{refs} keeps its protection", check_with=_show_command(name)
-    )
-    if off and refs in ALWAYS:
-        output.warning(f"{refs} keeps the default rule; to open it: gitquorum repo protect {name} '{refs}' --force write")
-    elif off and refs not in rules:
-        output.warning(f"there was no rule for {refs}; see: gitquorum repo protect {name}")
-    head = _shown(url, name).get("head", "HEAD")
-    for other in sorted(rules - {refs}):
-        if overlap(*(head if each == "HEAD" else each for each in (refs, other))):
-            output.warning(f"the rule for {other} applies too, and may still refuse; see: gitquorum repo protect {name}")
-    output.result({"repo_id": repository, "protect": {refs: rule}, "changed": changed})
-
-
-def show_protected(url: str, name: str, output: Output) -> None:
-    """Shows the repository's own rules, and the rules that apply to every repository."""
-    always: dict[str, Any] = {"HEAD": {}, "refs/tags/*": {}}
-    found: dict[str, Any] = {**always, **record(url, repository_key(name)).get("protect", {})}
-    rules = {refs: {"push": ["write"], "force": ["admin"], **rule} for refs, rule in found.items()}
-    rows = [(refs, ", ".join(rule["push"]), ", ".join(rule["force"])) for refs, rule in rules.items()]
-    output.result(rules, table(("refs", "who may push", "who may also force-push, delete, move a tag"), rows))
 
 
 def _shown(url: str, name: str, part: str = "") -> dict[str, Any]:

@@ -6,7 +6,7 @@ only those differences, so it does not overwrite concurrent changes to other set
 
 import json
 import secrets
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from collections.abc import Set as AbstractSet
 from functools import partial
 from pathlib import Path
@@ -17,7 +17,7 @@ import typer
 from node.access.edit import edited, storable
 from node.access.hooks import PREFIX
 from node.access.parts import ID_BYTES, split, tags_of
-from node.access.records import RecordRefused, decode, encode
+from node.access.records import NAME_LISTS, RecordRefused, decode, encode
 from node.access.snapshot import Snapshot
 from node.command.access.records import Record, change, portions, records
 from node.command.client import get
@@ -117,20 +117,28 @@ def _without(record: Record, removed: AbstractSet[str]) -> Record:
         if what in result:
             result[what] = {who: role for who, role in result[what].items() if who not in removed}
     if "protect" in result:
-        result["protect"] = {
-            pattern: {how: [who for who in names if who not in removed] for how, names in rule.items()}
-            for pattern, rule in result["protect"].items()
-        }
+        result["protect"] = rules_naming(result["protect"], lambda who: who not in removed)
     return result
+
+
+def rules_naming(rules: Record, is_kept: Callable[[str], bool]) -> Record:
+    """Returns protection rules without the roles, accounts and groups that are not kept."""
+    return {
+        pattern: {field: list(filter(is_kept, value)) if field in NAME_LISTS else value for field, value in rule.items()}
+        for pattern, rule in rules.items()
+    }
 
 
 def steps_of(patch: Record, before: dict[str, Record]) -> list[Record]:
     """Splits a patch into ordered requests. Revocations come first, and each account precedes the records that mention it."""
-    steps = list(portions(dict(sorted(patch.items(), key=lambda item: _order(*item))), before))
-    if len(steps) == 1:
+    ordered = dict(sorted(patch.items(), key=lambda item: _order(*item)))
+    if len(steps := list(portions(ordered, before))) == 1:
         return steps
     first = {name: taken for name, each in patch.items() if name in before and (taken := _revocations(each or {}))}
-    return [*portions(first, before), *steps]
+    # An owner's rules may name any account or group, so they come last.
+    last = {name: {"protect": each["protect"]} for name, each in patch.items() if "/" not in name and "protect" in (each or {})}
+    ordered |= {name: {field: value for field, value in patch[name].items() if field != "protect"} for name in last}
+    return [*portions(first, before), *portions(ordered, before), *portions(last, before)]
 
 
 def _revocations(patch: Record) -> Record:

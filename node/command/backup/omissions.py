@@ -39,6 +39,9 @@ def omissions(
     saved: Mapping[str, Record], present: Mapping[str, Record], repositories: Collection[str], *, accounts: bool
 ) -> Iterator[str]:
     """Yields the unrestored settings and webhooks of ``repositories``. ``accounts`` adds accounts, groups and all webhooks."""
+    for owner in () if accounts else sorted({name.partition("/")[0] for name in repositories}):
+        if saved.get(owner, {}).get("protect") and not present.get(owner, {}).get("protect"):
+            yield f"{owner}: the rules for all of its repositories"
     patterns = {pattern for name in repositories for pattern in patterns_of(name)}
     for name, record in sorted(saved.items()):
         if name.startswith(PREFIX):
@@ -86,4 +89,5 @@ def _differences(name: str, saved: Record, present: Record) -> Iterator[str]:
 
 
 def _rule(rule: Record) -> str:
-    return "; ".join(f"{action}: {', '.join(names) or 'nobody'}" for action, names in rule.items()) or "the default"
+    said = (field if value is True else f"{field}: {', '.join(value) or 'nobody'}" for field, value in rule.items())
+    return "; ".join(said) or "the default"

@@ -9,7 +9,7 @@ from collections.abc import Collection, Mapping
 
 from node.access.records import ROLES
 from node.command.access.records import Record, change
-from node.command.access.transfer import as_stored, difference
+from node.command.access.transfer import as_stored, difference, rules_naming
 
 IN_PROGRESS = "Restore in progress"
 
@@ -38,6 +38,10 @@ class Protections:
         if self._final.get(name) and name not in self._present:
             self._write(name, {}, self._interim(name))
 
+    def inherits(self, name: str) -> bool:
+        """Whether the repository's owner has rules. They spare a restore only while its repository is marked as incomplete."""
+        return bool(self._present.get(name.partition("/")[0], {}).get("protect"))
+
     def is_unfinished(self, name: str) -> bool:
         return is_interim(self._present.get(name, {}))
 
@@ -60,9 +64,6 @@ class Protections:
 
 
 def _restrictions(record: Record, names: Collection[str]) -> Record:
-    rules = {
-        pattern: {action: [name for name in allowed if name in names] for action, allowed in rule.items()}
-        for pattern, rule in record.get("protect", {}).items()
-    }
+    rules = rules_naming(record.get("protect", {}), names.__contains__)
     kept = ("about", "topics", "archived", "archive_lfs", "lost_files")
     return {field: record[field] for field in kept if field in record} | {"protect": rules}

@@ -275,7 +275,7 @@ class Rebuild:
             self._rights.protections.begin(name, created=created)
             sender = Sender(self._source.url, wanted.name, objects.path, self._output, purpose="restore")
             sender.missing_files = True  # the large files are uploaded after the refs
-            if rest.refs and size >= LARGE_BYTES:
+            if rest.refs and (size >= LARGE_BYTES or self._rights.protections.inherits(name)):
                 sender.mark_incomplete()
             # Restore statuses and releases first. Otherwise a client could write a new status before the saved one is restored.
             sender.write(metadata, None)

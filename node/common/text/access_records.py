@@ -49,8 +49,10 @@ def _text(value: Any) -> str:
             return "yes" if value else "no"
         case list() | tuple():
             return " ".join(map(_text, value))
-        case dict() if "push" in value or "force" in value or not value:
-            return ", ".join(f"{what} by {' '.join(who)}" for what, who in value.items()) or "protected"
+        case dict() if not value or value.keys() & {"push", "force", "statuses", "strict", "bypass"}:
+            joints = {what: " " if what == "statuses" else " by " for what in value}
+            said = (what if each is True else f"{what}{joints[what]}{_text(each)}" for what, each in value.items())
+            return ", ".join(said) or "protected"
         case dict() if "issuer" in value:
             claims = "".join(f" {name}={_text(claim)}" for name, claim in value.get("claims", {}).items())
             return f"{value.get('may', 'write')} by {value['issuer']} {_text(value['sub'])}{claims}"

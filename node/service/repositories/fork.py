@@ -13,6 +13,7 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from typing import Any
 
+from node.access.protect import of_owner
 from node.access.records import SYSTEM
 from node.access.rules import Credential, Right, Who, client_of
 from node.common.concurrency_limiter import ConcurrencyLimiter
@@ -35,6 +36,7 @@ from node.service.read.incomplete import why_incomplete
 from node.service.read.reads import Consistency, Reads
 from node.service.repositories.names import NameService
 from node.service.routing import require_local
+from node.service.write.protection import require_lift
 from node.service.write.quotas import QuotaService, stored_bytes
 from node.service.write.writes import Writes
 
@@ -95,7 +97,9 @@ class Forks:
             archived = self._access.snapshot.repository(source.key).archived  # no client has WRITE on an archived repository
             await self._access.require(by, Right.ADMIN if archived else Right.WRITE, source)
             if created is None:
-                return await self._names.admit_creation(by, name)
+                who, owners = await self._names.admit_creation(by, name), of_owner(self._access.snapshot, name.owner_id)
+                await require_lift(self._access, by, owners, "fork a repository into it")  # its refs are copied unchecked
+                return who
             return await self._access.require(by, Right.ADMIN, name.key)
 
         created: Outcome | None = None

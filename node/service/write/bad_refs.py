@@ -7,8 +7,7 @@ from node.protocol.model.change import UPDATES_PER_REQUEST_MAX, RefUpdate
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import NODE_PREFIXES, NameRefused, check_deletable_ref, check_ref_level, check_writable_ref
 from node.protocol.model.reasons import Reason
-from node.service.write.command import Command
-from node.service.write.protection import Refusals
+from node.service.write.command import Command, Refusals
 
 
 def select(commands: Sequence[Command], level: int, *, client: bool = True) -> tuple[Sequence[RefUpdate], Refusals]:

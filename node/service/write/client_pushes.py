@@ -1,26 +1,45 @@
-"""Admits a client's push, and chooses the ``Pusher`` with which ``push.py`` runs it."""
+"""Admits a client's push, and chooses the ``Pusher`` with which ``push.py`` runs it. A new default branch is admitted
+here too, because the same protection rules apply to it."""
 
+from dataclasses import replace
 from functools import partial
 
-from node.access.rules import Credential, Right
+from node.access.rules import Credential, Decision, Right, Ruling
 from node.catalog.repositories import Resolved
 from node.peers.catalog import Catalog
+from node.ports.errors import AccessRefused
 from node.ports.journal import Journal
-from node.protocol.consensus.outcome import Outcome
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.features import Feature
+from node.protocol.model.ids import RefName, TxnId
 from node.protocol.model.metadata_refs import RESTORE_OPTION
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.reasons import Reason
 from node.service.access.authorizer import Access
+from node.service.read.reads import Consistency, Reads
 from node.service.write.command import PushRequest
 from node.service.write.metadata_pushers import ReleasePusher, RestorePusher
 from node.service.write.protection import Protector
 from node.service.write.push import Pushes
 from node.service.write.pusher import ClientPusher
+from node.service.write.required_statuses import Requirement
+from node.service.write.writes import Writes
 
 
 class ClientPushes:
     """Checks the right to push before anything is read from the client. Methods raise the errors of ``Pushes.run``."""
 
-    def __init__(self, journal: Journal, catalog: Catalog, access: Access, protector: Protector, pushes: Pushes) -> None:
+    def __init__(
+        self,
+        journal: Journal,
+        catalog: Catalog,
+        access: Access,
+        protector: Protector,
+        pushes: Pushes,
+        reads: Reads,
+        writes: Writes,
+    ) -> None:
+        self._reads, self._writes = reads, writes
         self._journal, self._catalog = journal, catalog
         self._access, self._protector, self._pushes = access, protector, pushes
 
@@ -40,3 +59,29 @@ class ClientPushes:
     async def push_release(self, request: PushRequest, by: Credential) -> Outcome:
         who = await self._access.require(by, Right.WRITE, request.name.key)
         return await self._pushes.run(request, ReleasePusher(self._access, self._protector, request, by, who))
+
+    async def set_head(self, name: RepositoryName, head: RefName, *, by: Credential) -> Outcome:
+        """Changes the default branch. Returns REJECTED if that branch does not exist, or if its tip lacks the statuses that
+        the rules for ``HEAD`` require. ``head`` must be a valid name."""
+        who = await self._protector.admit_head(name, by)
+        contexts, seen = self._protector.required_of_head(name, who), None
+
+        async def admit() -> None:
+            if self._protector.required_of_head(name, now := await self._protector.admit_head(name, by)) != contexts:
+                raise AccessRefused(Decision(Ruling.FORBIDDEN, now, "the protection rules have just changed: try again"))
+
+        if contexts:
+            seen = await self._reads.read(name, Consistency.LINEARIZABLE)
+            if head not in seen.refs:
+                return _rejected(f"{head} is not a branch here: push it first")
+            required = Requirement(seen.refs[head].oid, contexts)
+            if head != seen.head and (reason := await self._protector.refuses_head(name, head, required)):
+                return _rejected(f"the default branch is {reason}")
+        outcome = await self._writes.point_head(name, head, who.name, admit, seen)
+        if outcome.kind is OutcomeKind.REJECTED and outcome.code in (Reason.REF_MOVED, Reason.GC_BEGAN):
+            return replace(outcome, reason="the repository changed while the statuses were checked: try again")
+        return outcome
+
+
+def _rejected(reason: str) -> Outcome:
+    return Outcome(OutcomeKind.REJECTED, TxnId(""), reason=reason, sent=False)

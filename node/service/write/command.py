@@ -3,8 +3,11 @@
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
 
-from node.protocol.model.ids import ZERO_OID, Oid, TxnId
+from node.protocol.model.ids import ZERO_OID, Oid, RefName, TxnId
 from node.protocol.model.names import RepositoryName
+
+Refusals = dict[RefName, str]
+"""Maps each refused ref to the reason."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,8 +6,8 @@ from node.ports.objects import Quarantine
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, RefName
 from node.protocol.model.metadata_refs import METADATA_PREFIX, RESTORE_OPTION, feature_of, is_metadata, shown_updates
-from node.service.write.command import Command
-from node.service.write.protection import ProtectionVerdict, Refusals
+from node.service.write.command import Command, Refusals
+from node.service.write.protection import ProtectionVerdict
 from node.service.write.pusher import ClientPusher, Pusher
 from node.service.write.revalidation import Revalidation
 

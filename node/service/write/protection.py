@@ -1,14 +1,15 @@
 """Once a push's objects are validated, checks its refs against the repository's rules, and then runs the operator's program.
 
-``access/protect.py`` evaluates the rules. git checks ancestry only for branches that this client may not rewind.
+``access/protect.py`` evaluates the rules. git checks ancestry only for branches that this client may not rewind, and
+statuses are read only for refs whose rules require them (``required_statuses.py``).
 """
 
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from node.access.protect import refused
-from node.access.rules import CLUSTER, Decision, Ruling, Who, client_of, right_of
+from node.access.protect import Inherited, inherited, refused, required_of_head
+from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Who, client_of, right_of
 from node.catalog.repositories import Outpost, Resolved
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.offload import offloaded
@@ -23,16 +24,16 @@ from node.protocol.model.outpost_refs import conflict_ref, is_kept
 from node.protocol.model.reasons import Reason
 from node.replica.replicas import Replicas
 from node.service.access.authorizer import Access
+from node.service.write.command import Refusals
+from node.service.write.required_statuses import RequiredStatuses, Requirement
 from node.service.write.revalidation import Revalidation
 
 REWINDS_MAX = 64
-"""The maximum number of refs in one push whose ancestry git checks."""
+"""The maximum number of refs in one push whose ancestry git checks, and of commits whose statuses are read."""
+_TOO_MANY = f"more than {REWINDS_MAX} protected refs in one push, push it again"
 
 JUDGED_S = 30.0
 """How long a push may wait for a slot to run the ``pre_receive`` program."""
-
-Refusals = dict[RefName, str]
-"""Maps each refused ref to the reason."""
 
 
 class ProtectionVerdict(NamedTuple):
@@ -48,7 +49,7 @@ class ProtectionVerdict(NamedTuple):
 class Protector:
     """Applies branch protection and ``pre_receive`` to this node's pushes."""
 
-    def __init__(self, config: Config, replicas: Replicas, access: Access) -> None:
+    def __init__(self, config: Config, replicas: Replicas, access: Access, statuses: RequiredStatuses) -> None:
         self._open = config.access == "open"
         self._program = config.pre_receive
         self._judged = ConcurrencyLimiter(
@@ -61,13 +62,16 @@ class Protector:
         """The hook has its own limiter. Otherwise a slow hook would block access changes, which also need the pack limiter."""
         self._replicas = replicas
         self._access = access
+        self._statuses = statuses
 
     def grounds(self, name: RepositoryName, who: Who) -> object:
         """See ``ProtectionVerdict.grounds``."""
         if self._open:
             return None
         access = self._access.snapshot
-        return access.repository(name.key).protect, right_of(access, who, name.key), access.groups_of(who.holder), who.refs
+        own, owners = access.repository(name.key).protect, inherited(access, name.key)
+        of_owner = (owners, right_of(access, who, owners.owner)) if owners.rules else None
+        return own, of_owner, right_of(access, who, name.key), access.groups_of(who.holder), who.refs
 
     async def judge(
         self,
@@ -89,7 +93,11 @@ class Protector:
             if not await self._access.try_refresh():
                 reason = "this node cannot confirm the protection rules with its peers: push again"
                 raise AccessRefused(Decision(Ruling.UNKNOWN, who, reason))
+            register = (await self._replicas.get(name.key)).applied_register
+            if register.head not in register.refs:  # the rules for HEAD cover more while this node knows no default branch
+                await revalidation.moved()
             judged = await self._by_rules(name, who, updates, quarantine, revalidation)
+            _require_readable(inherited(self._access.snapshot, name.key), who)
         if isinstance(name, Resolved) and name.outpost and name.outpost.policy == "manual":
             judged.refusals.update(await self._held(name.outpost, updates))
         left = [update for update in updates if update.ref not in judged.refusals]
@@ -98,6 +106,20 @@ class Protector:
         if self._program and (reason := await self._by_program(name, who, say, left, quarantine, revalidation)):
             judged.refusals.update(dict.fromkeys((update.ref for update in left), reason))
         return judged
+
+    async def admit_head(self, name: RepositoryName, by: Credential) -> Who:
+        """Raises ``AccessRefused`` unless the client may choose the default branch."""
+        who = await self._access.require(by, Right.ADMIN, name.key)
+        if "HEAD" in (owners := inherited(self._access.snapshot, name.key)).rules:
+            await require_lift(self._access, by, owners, "change the default branch")
+        return who
+
+    def required_of_head(self, name: RepositoryName, who: Who) -> Sequence[str]:
+        return required_of_head(self._access.snapshot, who, name.key)
+
+    async def refuses_head(self, name: RepositoryName, head: RefName, required: Requirement) -> str:
+        """Returns why the branch lacks the statuses of a default branch, or an empty string."""
+        return (await self._statuses.unmet(name.key, {head: required})).get(head, "")
 
     async def _held(self, outpost: Outpost, updates: Sequence[RefUpdate]) -> Refusals:
         refs, region = (await self._replicas.get(outpost.id)).applied_register.refs, outpost.region
@@ -115,7 +137,7 @@ class Protector:
         head, grounds = register.head, self.grounds(name, who)
         judge = partial(refused, self._access.snapshot, who, name.key, head, updates, register.refs)
         characters = "".join(update.ref for update in updates)  # the time to match patterns grows with the length of the names
-        found, if_rewound = await offloaded(characters, judge)
+        found, if_rewound, contexts = await offloaded(characters, judge)
         doubtful = [update for update in updates if update.ref in if_rewound]
         for update in doubtful[:REWINDS_MAX]:
             descends = await quarantine.descends(update.old, update.new)
@@ -124,10 +146,12 @@ class Protector:
             if not descends:
                 stale = Reason.REF_MOVED.sentence(note=revalidation.lag_note)
                 found[update.ref] = stale if descends is None else if_rewound[update.ref]
-        too_many = f"more than {REWINDS_MAX} protected refs in one push, push it again"
-        return ProtectionVerdict(
-            found | dict.fromkeys((update.ref for update in doubtful[REWINDS_MAX:]), too_many), grounds, head
-        )
+        found |= dict.fromkeys((update.ref for update in doubtful[REWINDS_MAX:]), _TOO_MANY)
+        if contexts and (gated := [update for update in updates if update.ref in contexts and update.ref not in found]):
+            required = {each.ref: Requirement(each.peeled or each.new, contexts[each.ref]) for each in gated[:REWINDS_MAX]}
+            found |= await self._statuses.unmet(self._access.snapshot.lists.home_id(name.key), required)
+            found |= dict.fromkeys((update.ref for update in gated[REWINDS_MAX:]), _TOO_MANY)
+        return ProtectionVerdict(found, grounds, head)
 
     async def _by_program(
         self,
@@ -153,3 +177,22 @@ class Protector:
 
     async def _here(self, name: RepositoryName) -> bool:
         return (await self._replicas.get(name.key)).applied_register.exists
+
+
+async def require_lift(access: Access, by: Credential, owners: Inherited, action: str) -> None:
+    """Reserves an action that would get around an owner's rules for those who could lift them. Raises ``AccessRefused``."""
+    if not owners.rules:
+        return
+    decision = await access.decide(by, Right.ADMIN, owners.owner)
+    if decision.answer is Ruling.FORBIDDEN:
+        reason = f"{owners.owner} has rules for all of its repositories, so only its admins may {action}: ask one of them"
+        raise AccessRefused(decision._replace(reason=reason))
+    if decision.answer is not Ruling.ALLOWED:
+        raise AccessRefused(decision)
+    _require_readable(owners, decision.who)
+
+
+def _require_readable(owners: Inherited, who: Who) -> None:
+    if owners.unreadable:
+        reason = f"this node cannot read the protection rules of {owners.owner}: try again, or ask another node"
+        raise AccessRefused(Decision(Ruling.UNKNOWN, who, reason))

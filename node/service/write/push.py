@@ -45,9 +45,8 @@ from node.replica.transactions.times import Stopwatch
 from node.replica.transfer.distribute import Distributor
 from node.service.disk import Disk
 from node.service.read.reads import Reads
-from node.service.write.command import PushRequest
+from node.service.write.command import PushRequest, Refusals
 from node.service.write.lfs_pointers import Adopter, lacking_files, looks_like_a_move, refusal, warning
-from node.service.write.protection import Refusals
 from node.service.write.pusher import Pusher
 from node.service.write.quotas import QuotaService
 from node.service.write.revalidation import Revalidation

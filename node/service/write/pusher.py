@@ -11,9 +11,9 @@ from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
 from node.protocol.unset import UNSET, Unset
 from node.service.access.authorizer import Access
 from node.service.write.bad_refs import select
-from node.service.write.command import Command, PushRequest
+from node.service.write.command import Command, PushRequest, Refusals
 from node.service.write.lfs_pointers import OPTION
-from node.service.write.protection import ProtectionVerdict, Protector, Refusals
+from node.service.write.protection import ProtectionVerdict, Protector
 from node.service.write.revalidation import Revalidation
 from node.service.write.writes import Admit
 

@@ -21,11 +21,12 @@ from node.protocol.consensus.proposal import refusal
 from node.protocol.events import Submitted
 from node.protocol.features import Feature
 from node.protocol.messages import HistoryEntry
-from node.protocol.model.change import ChangeKind, Request
+from node.protocol.model.change import ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import RefName, TxnId
 from node.protocol.model.names import RepositoryName, check_name_level
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.reasons import Reason
+from node.protocol.model.register import Register
 from node.protocol.unset import UNSET
 from node.replica.delegation import may_delegate
 from node.replica.parts import ClusterView, Environment, Storage
@@ -107,10 +108,16 @@ class Writes:
         admit = partial(self._access.require, by, Right.ADMIN, name.key)
         return await self._alone(ChangeKind.DELETE, name, (await admit()).name, admit, key)
 
-    async def set_head(self, name: RepositoryName, head: RefName, *, by: Credential) -> Outcome:
-        """Changes the default branch, or returns REJECTED if that branch does not exist. ``head`` must be a valid name."""
-        admit = partial(self._access.require, by, Right.ADMIN, name.key)
-        return await self._alone(ChangeKind.UPDATE, name, (await admit()).name, admit, head=head)
+    async def point_head(
+        self, name: RepositoryName, head: RefName, actor: str, admit: Admit, seen: Register | None = None
+    ) -> Outcome:
+        """Changes the default branch. Returns REJECTED if that branch does not exist, or has moved since ``seen``."""
+        if seen is None:
+            return await self._alone(ChangeKind.UPDATE, name, actor, admit, head=head)
+        txn, me, tip = self._env.entropy.txn_id(), self._env.config.me, seen.refs[head].oid
+        unmoved, at_ms = (RefUpdate(head, tip, tip),), self._env.clock.wall_ms()
+        request = Request(txn, actor, me, at_ms, unmoved, head=head, marked=seen.marked, dropped=seen.dropped)
+        return await self.submit(ChangeKind.UPDATE, name, request, admit, atomic=True, after=seen.deleted_at_version)
 
     async def mark(self, name: RepositoryName, *, by: Credential, now: bool) -> Outcome:
         """Submits the marker change that starts garbage collection on the nodes (K3). If ``now`` is true, the collection keeps

@@ -90,6 +90,10 @@ resource "github_branch_protection_v3" "main" {
     users = ["ada"]
     teams = [github_team.platform.slug]
   }
+  required_status_checks {
+    strict = var.changed
+    checks = var.changed ? ["ci/build", "lint"] : ["ci/build"]
+  }
   dynamic "required_pull_request_reviews" {
     for_each = var.reviews ? [1] : []
     content {}
@@ -143,9 +147,11 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
     def records():
         return nodes.get(1, "/access", **bearer).body["records"]
 
-    def push(path, secret):
+    def push(path, secret, branch="main"):
         """Commits a file, and returns the body of the event after checking its signature."""
-        answer = request(nodes.url(2), "PUT", f"/api/v3/repos/acme/web/contents/{path}", body=file(), headers=bearer)
+        answer = request(
+            nodes.url(2), "PUT", f"/api/v3/repos/acme/web/contents/{path}", body=file(branch=branch), headers=bearer
+        )
         oid = answer.body["commit"]["sha"].encode()
         wait(lambda: any(oid in each.body for each in receiver.posted), 60, "the event arrives")
         posted = next(each for each in receiver.posted if oid in each.body)
@@ -165,7 +171,8 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
 
     first, team = apply(), "acme-platform-team"
     assert first["acme/web"]["grants"] == {"bob": "read", team: "write"}
-    assert first["acme/web"]["protect"] == {"refs/heads/main": {"push": [team, "ada", "admin"], "force": ["admin"]}}
+    rule = {"push": [team, "ada", "admin"], "force": ["admin"], "statuses": ["ci/build"], "bypass": ["admin"]}
+    assert first["acme/web"]["protect"] == {"refs/heads/main": rule}
     assert [each["may"] for each in first["acme/web"]["keys"].values()] == ["read"]
     assert first["acme/web"]["topics"] == ["go", "site"]
     assert first[team]["members"] == {"eve": "read"}
@@ -176,16 +183,26 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
     second = apply(changed=True)
     assert (second["acme/web"]["about"], second["acme/web"]["public"]) == ("The shop", True)
     assert second["acme/web"]["grants"] == {"bob": "admin", team: "admin"}
-    assert second["acme/web"]["protect"] == {"refs/heads/main": {"push": [team, "ada"], "force": []}}
+    rule = second["acme/web"]["protect"]["refs/heads/main"]
+    assert rule | {"statuses": sorted(rule["statuses"])} == {
+        "push": [team, "ada"],
+        "force": [],
+        "statuses": ["ci/build", "lint"],
+        "strict": True,
+    }
+    refused = request(nodes.url(2), "PUT", "/api/v3/repos/acme/web/contents/untested", body=file(), headers=bearer)
+    assert (refused.status, "lint is missing" in refused.body["message"]) == (422, True)
+    topic = {"ref": "refs/heads/topic", "sha": nodes.get(1, "/api/v3/repos/acme/web/commits/main", **bearer).body["sha"]}
+    assert request(nodes.url(2), "POST", "/api/v3/repos/acme/web/git/refs", body=topic, headers=bearer).ok
     assert second[team]["members"] == {"eve": "admin"}
     nodes.cli("hook", "rotate", "--now", "--yes")
-    kind, body = push("two", "second secret")
-    assert (kind, json.loads(body)["ref"]) == ("application/json", "refs/heads/main")
+    kind, body = push("two", "second secret", "topic")
+    assert (kind, json.loads(body)["ref"]) == ("application/json", "refs/heads/topic")
 
     # A refused rule changes nothing, and the next plan still shows the rule as missing.
     (folder / "graphql.tf").write_text(GRAPHQL_RULE)
     said = tofu("apply", "-auto-approve", code=1, changed=True, reviews=True)
-    assert "does not support required_status_checks or required_pull_request_reviews" in said
+    assert "does not support required_pull_request_reviews" in said
     assert "github_branch_protection.release" in said.partition("Error:")[2]
     assert records() == second
     assert "1 to add, 1 to change" in tofu("plan", "-detailed-exitcode", code=2, changed=True, reviews=True)

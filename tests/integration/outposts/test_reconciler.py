@@ -148,7 +148,7 @@ async def test_home_and_outpost_converge_despite_ref_name_clashes_and_a_lost_rep
                 ours, theirs = await ada.commit("us"), await bob.commit("eu")
                 await ada.git("tag", "v1"), await bob.git("tag", "-am", "v1", "v1")
                 await ada.push("main:a", "v1", ":gone", "main:trunk", f"main:{long}")
-                await w.site.service.writes.set_head(await resolved(w), "refs/heads/trunk", by=OPERATOR)
+                await w.site.service.pushes.set_head(await resolved(w), "refs/heads/trunk", by=OPERATOR)
                 await bob.push(":x")
                 await bob.push("main:a/b", "main:x/y", "v1", f"main:{long}", *(f"main:{ref}" for ref in many))
             refs = await w.equal()

@@ -103,7 +103,7 @@ async def test_a_new_default_branch_is_protected_even_on_a_lagging_node() -> Non
         await begin(cluster)
         await cluster.read(C)
         cluster.network.rule = _only_when_asked
-        assert (await cluster[A].service.writes.set_head(NAME, TOPIC, by=ADA)).kind is COMMITTED
+        assert (await cluster[A].service.pushes.set_head(NAME, TOPIC, by=ADA)).kind is COMMITTED
         assert (await cluster.read(C, consistency=Consistency.LOCAL)).head == MAIN
         outcome = await push(cluster, BOB, (TOPIC, 5, 4), (RefName("refs/heads/other"), 0, 4), node=C)
         assert (outcome.kind, dict(outcome.rejections)) == (

@@ -36,13 +36,13 @@ def push_tag(s, commit=None):
     tag = s.pick(tag for tag in TAGS if f"refs/tags/{tag}" not in repository.refs)
     commit = commit or s.pick(repository.commits)
     new = Tag(tag, commit) if s.chance(0.6) else commit
-    _push(s, name, f"refs/tags/{tag}", new, new.objects if new is not commit else ())
+    push(s, name, f"refs/tags/{tag}", new, new.objects if new is not commit else ())
 
 
 @rule(2, writes=True)
 def delete_ref(s):
     name, repository = s.repository()
-    _push(s, name, s.pick(ref for ref in repository.refs if ref != repository.head), None)
+    push(s, name, s.pick(ref for ref in repository.refs if ref != repository.head), None)
 
 
 @rule(1, writes=True)
@@ -67,12 +67,12 @@ def _push_onto(s, name, ref, parent, *, is_large):
     if is_large:
         kind = {"Content-Type": "application/octet-stream"}
         s.write(name, "PUT", _large_file_path(name, commit), content, kind, size_bytes=len(content))
-    _push(s, name, ref, commit, commit.objects, invalid=s.chance(0.03))
+    push(s, name, ref, commit, commit.objects, invalid=s.chance(0.03))
     return commit
 
 
-def _push(s, name, ref, new, objects=(), *, invalid=False):
-    """An ``invalid`` push is stale: it expects a value that the ref does not have."""
+def push(s, name, ref, new, objects=(), *, invalid=False, forbidden=False):
+    """An ``invalid`` push is stale: it expects a value that the ref does not have. A ``forbidden`` one breaks a rule."""
     repository = s.model.live[name]
     old = repository.refs.get(ref)
     s.write(
@@ -82,7 +82,7 @@ def _push(s, name, ref, new, objects=(), *, invalid=False):
         push_request(ref, Tag("stale", new) if invalid else old, new, objects),
         {"Content-Type": "application/x-git-receive-pack-request"},
         size_bytes=sum(each.raw_length() for each in objects),
-        invalid=invalid,
+        invalid=invalid or forbidden,
         accepted=lambda answer: f"ok {ref}\n".encode() in answer.body,
     )
     s.cluster.record(f"{ref}: {old} -> {new}")

@@ -7,6 +7,7 @@ from tests.stateful.rules import cluster_check, refs, rule
 from tests.stateful.scenario import require_equal
 
 HOOKS = ("ci", "chat")
+RULES = {"refs/heads/stable": {"statuses": ["build"]}}
 _VALUES = {
     "about": ("A project", "説明"),
     "topics": (["git"], ["a", "b"]),
@@ -14,7 +15,7 @@ _VALUES = {
     "internal": (True,),
     "archive_lfs": (True,),
     "grants": ({"ada": "write"},),
-    "protect": ({"refs/heads/stable": {}},),
+    "protect": (RULES,),
 }
 
 

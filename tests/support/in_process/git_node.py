@@ -47,8 +47,8 @@ class GitNode:
         self.fetches_closed = 0
         self.reads = _Recorded(self, "reads", read=self.read)
         self.fetches = _Recorded(self, "fetches", upload_pack=self.upload_pack)
-        self.writes = _Recorded(self, "writes", set_head=self.set_head, repeats=cluster[A].service.writes.repeats)
-        self.pushes = _Recorded(self, "pushes", push=self.push)
+        self.writes = _Recorded(self, "writes", repeats=cluster[A].service.writes.repeats)
+        self.pushes = _Recorded(self, "pushes", push=self.push, set_head=self.set_head)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.cluster[A].service, name)
@@ -95,7 +95,7 @@ class GitNode:
         return outcome
 
     async def set_head(self, name: RepositoryName, *args: Any, **kwargs: Any) -> Outcome:
-        outcome = await self.writes.call("set_head", name, *args, **kwargs)
+        outcome = await self.pushes.call("set_head", name, *args, **kwargs)
         await self.place(str(name))
         return outcome
 

@@ -97,7 +97,7 @@ def test_a_rule_refuses_only_the_restricted_updates(protect: dict[str, Any], who
 
 def test_each_ref_of_a_push_is_checked_separately() -> None:
     found = judged({}, "bob-all", "push heads/main", "push heads/topic", "create tags/v2", "delete tags/v1")
-    assert found == RefusedUpdates({RefName("refs/tags/v1"): ADMIN}, {MAIN: ADMIN})
+    assert found == RefusedUpdates({RefName("refs/tags/v1"): ADMIN}, {MAIN: ADMIN}, {})
 
 
 _lists = st.lists(st.sampled_from(["read", "write", "admin", "qa", "bob", "carol"]), max_size=2)

@@ -102,6 +102,7 @@ TABLE = {
     ("GET", "/repos/{owner}/{repo}/quota"): READERS,
     ("GET", "/-/quotas/{owner}"): ANYBODY | {"reader": NO, "rival": NO},
     ("GET", "/repos/{owner}/{repo}/access"): ADMINS,
+    ("GET", "/repos/{owner}/{repo}/protection"): ADMINS,
     ("GET", "/repos/{owner}/{repo}/sweep"): READERS,
     ("POST", "/repos/{owner}/{repo}/sweep"): ADMINS,
     ("PATCH", "/repos/{owner}/{repo}"): ADMINS,

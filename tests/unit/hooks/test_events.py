@@ -99,7 +99,7 @@ async def test_a_change_that_updates_no_refs_produces_no_event() -> None:
         await world.settle()
         await world.move("bob/web", ["main", "next"])
         await world.settle()
-        await world.service.writes.set_head(RepositoryName("bob", "web"), RefName("refs/heads/next"), by=BOB)
+        await world.service.pushes.set_head(RepositoryName("bob", "web"), RefName("refs/heads/next"), by=BOB)
         await world.settle()
         assert [box.runtime.hooks.oldest_s() for box in world.boxes.values()] == [0, 0, 0]
         await world.move("bob/web")

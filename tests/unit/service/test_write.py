@@ -56,7 +56,7 @@ async def test_the_old_default_branch_can_be_deleted_after_the_default_is_change
         await cluster.push(A, 1, ref=topic)  # the first branch becomes the default
         await cluster.push(B, 2)
         assert (await cluster.push(B, 0, 1, ref=topic)).kind is REJECTED
-        set_head = cluster[C].service.writes.set_head
+        set_head = cluster[C].service.pushes.set_head
         absent = await set_head(NAME, RefName("refs/heads/absent"), by=Credential())
         assert (absent.kind, absent.reason) == (REJECTED, "refs/heads/absent is not a branch here: push it first")
         assert (await set_head(NAME, MAIN, by=Credential())).kind is COMMITTED

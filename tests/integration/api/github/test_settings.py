@@ -1,6 +1,7 @@
 """Tests the settings in GitHub's API. Every successful response is validated against githubkit's models."""
 
 import json
+from itertools import count
 from urllib.parse import parse_qs
 
 import msgspec
@@ -121,7 +122,8 @@ async def check_refusals(here, ada):
         ("GET", "collaborators?affiliation=some", None, "affiliation"),
         ("POST", TEAMS, {"name": "Web"}, "admin on the cluster", 403),
         ("PUT", RULE, {"required_pull_request_reviews": {}}, "required_pull_request_reviews"),
-        ("PUT", RULE, {"required_status_checks": {"strict": True, "contexts": ["ci"]}}, "required_status_checks"),
+        ("PUT", RULE, {"required_status_checks": {"checks": [{"context": "ci", "app_id": 7}]}}, "omit app_id"),
+        ("PUT", RULE, {"required_status_checks": {"contexts": ["a\nb"]}}, "printable"),
         ("PUT", RULE, {"required_linear_history": True}, "required_linear_history"),
         ("PUT", RULE, {"allow_deletions": True}, "must be equal"),
         ("PUT", RULE, {"allow_deletions": True, "allow_force_pushes": True}, "the rule for HEAD"),
@@ -307,6 +309,8 @@ async def check_teams(here, root, ada, eve):
 
 
 async def check_protection(here, ada, bob, eve):
+    numbers = count()
+
     async def protect(branch="main", **rule):
         shown = await ada.shows("ProtectedBranch", "PUT", f"branches/{branch}/protection", rule)
         assert await ada.shows("BranchProtection", "GET", f"branches/{branch}/protection") == shown
@@ -315,7 +319,7 @@ async def check_protection(here, ada, bob, eve):
 
     async def only_these_may_push(*allowed):
         for name, client in (("ada", ada), ("bob", bob), ("eve", eve)):
-            await client("PUT", f"contents/{allowed[0]}-{name}", file(), 201 if name in allowed else 422)
+            await client("PUT", f"contents/{name}-{next(numbers)}", file(), 201 if name in allowed else 422)
 
     await ada("PUT", f"{TEAMS}/qa/repos/{WEB}", {"permission": "push"})
     await ada("PUT", "collaborators/eve")
@@ -332,6 +336,26 @@ async def check_protection(here, ada, bob, eve):
     await protect(enforce_admins=True, lock_branch=True)
     await ada.refuses("PUT", "contents/locked", file(), "protected")
     await bob("GET", RULE, status=403)
+
+    checks = f"{RULE}/required_status_checks"
+    await ada.refuses("PATCH", checks, {"strict": True}, "not enabled", 404)
+    asked = {"strict": True, "contexts": ["ci"], "checks": [{"context": "CI", "app_id": -1}, {"context": "lint"}]}
+    shown = (await protect(enforce_admins=False, required_status_checks=asked))["required_status_checks"]
+    assert (shown["strict"], shown["contexts"], shown["checks"][1]) == (
+        True,
+        ["CI", "lint"],
+        {"context": "lint", "app_id": None},
+    )
+    assert shown == await ada.shows("StatusCheckPolicy", "GET", checks)
+    assert (await bob.get("branches/main"))["protection"]["required_status_checks"]["enforcement_level"] == "non_admins"
+    await only_these_may_push("ada")
+    await protect(enforce_admins=True, required_status_checks=asked)
+    await only_these_may_push()
+    assert await ada.shows("StatusCheckPolicy", "PATCH", checks, {"strict": False}) == shown | {"strict": False}
+    for method, body, left in [("PUT", ["a", "b"], "ab"), ("POST", {"contexts": ["c"]}, "abc"), ("DELETE", ["B"], "ac")]:
+        assert (await ada(method, f"{checks}/contexts", body, 200)).json == await ada.get(f"{checks}/contexts") == list(left)
+    await ada("DELETE", checks, status=204)
+    await only_these_may_push("ada", "bob", "eve")
 
     assert "restrictions" not in await protect("next", enforce_admins=True, restrictions=None, required_status_checks=None)
     await ada.refuses("DELETE", "git/refs/heads/next", None, "protected")

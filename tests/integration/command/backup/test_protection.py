@@ -81,3 +81,24 @@ def test_a_full_restore_adds_the_rights_that_a_partial_restore_omitted(node, tmp
         restore(new.url, node.backup, Recorder(), only=[WEB])
         restore(new.url, node.backup, Recorder())
         assert records(new)[WEB].items() >= (KEPT | GIVEN).items()
+
+
+def test_a_restore_brings_back_refs_that_are_older_than_the_rules_of_their_owner(tmp_path):
+    checks = {"statuses": ["ci"], "strict": True, "bypass": ["ada"]}
+    rules = {"acme": {"protect": {"refs/heads/*": {"push": ["ada"], **checks}}}, WEB: {"protect": {"HEAD": checks}}}
+    with operated(tmp_path / "old") as node:
+        node.do("PATCH", "/access", {"ada": {"kind": "user"}, "acme": {"kind": "group"}})
+        node.do("POST", "/repos", {"repo_id": WEB})
+        node.git("push", node.remote(WEB), "main", "main:release/1", cwd=(work := node.server.work()))
+        node.do("PATCH", "/access", rules)
+        backup(node.url, tmp_path / "backup", None, Recorder())
+        saved = records(node), node.do("GET", f"/repos/{WEB}/refs")["refs"]
+        node.do("DELETE", f"/repos/{WEB}")
+        restore(node.url, tmp_path / "backup", Recorder())
+        assert (records(node), node.do("GET", f"/repos/{WEB}/refs")["refs"]) == saved
+        assert "rules of acme" in node.git("push", node.remote(WEB), "main:new", cwd=work, ok=False).err
+    with operated(tmp_path / "new") as node:
+        left_out = restore(node.url, tmp_path / "backup", Recorder(), only=[WEB])["left_out"]
+        assert "acme: the rules for all of its repositories" in left_out
+        restore(node.url, tmp_path / "backup", Recorder())
+        assert {name: records(node)[name]["protect"] for name in rules} == {name: rules[name]["protect"] for name in rules}

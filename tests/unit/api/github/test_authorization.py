@@ -48,6 +48,8 @@ ROWS = (
     (ADMINS, "POST", f"~/keys ~/hooks ~/hooks/{{hook}}/pings {RULE}/required_signatures"),
     (ADMINS, "PUT", f"~/topics ~/vulnerability-alerts ~/collaborators/{{account}} {RULE}"),
     (ADMINS, "PATCH", "~ ~/hooks/{hook}"),
+    *((ADMINS, method, f"{RULE}/required_status_checks") for method in ("GET", "PATCH", "DELETE")),
+    *((ADMINS, method, f"{RULE}/required_status_checks/contexts") for method in ("GET", "POST", "PUT", "DELETE")),
     (ADMINS, "DELETE", f"~/vulnerability-alerts ~/keys/{{key}} ~/hooks/{{hook}} ~/collaborators/{{account}} {RULE}"),
     (ADMINS, "DELETE", f"{RULE}/required_signatures {RULE}/required_pull_request_reviews"),
     *((ANYBODY, method, "/orgs/{org}/teams") for method in ("GET", "POST")),

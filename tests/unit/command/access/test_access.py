@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.access.edit import merged
-from node.command.access import groups, jobs, log, records, settings, tokens, transfer, users
+from node.command.access import groups, jobs, log, protect, records, settings, tokens, transfer, users
 from node.command.access.records import change
 from node.command.access.tokens import Holder, whose
 from node.command.client import NodeSilent, acting_with
@@ -331,12 +331,12 @@ def test_repo_edit_changes_only_the_given_settings(node: AccessNode) -> None:
 
 def test_a_branch_can_be_protected_using_its_short_name(node: AccessNode, capsys: Capture) -> None:
     name = "alice/project"
-    settings.protect(node.url, name, "release/*", Recorder(), push=["acme"], force=(), off=False)
-    settings.protect(node.url, name, "main", Recorder(), push=(), force=(), off=False)
+    protect.protect(node.url, name, "release/*", Recorder(), push=["acme"], force=(), off=False)
+    protect.protect(node.url, name, "main", Recorder(), push=(), force=(), off=False)
     assert node.record(name)["protect"] == {"refs/heads/release/*": {"push": ("acme",)}, "refs/heads/main": {}}
-    settings.show_protected(node.url, name, Output())
+    protect.protect(node.url, name, None, Output())
     assert "refs/heads/release/*  acme          admin" in capsys.readouterr().out
-    settings.protect(node.url, name, "release/*", Recorder(), push=(), force=(), off=True)
+    protect.protect(node.url, name, "release/*", Recorder(), push=(), force=(), off=True)
     assert set(node.record(name)["protect"]) == {"refs/heads/main"}
 
 
@@ -382,7 +382,7 @@ def test_a_revocation_warns_if_it_changes_nothing_or_leaves_other_access(node: A
 def test_overlapping_protection_rules_are_reported(node: AccessNode, pattern: str, off: bool, said: list[str]) -> None:
     node.answer("GET /repos/alice/project", 200, {"head": "refs/heads/main"})
     output = Recorder()
-    settings.protect(node.url, "alice/project", pattern, output, push=(), force=() if off else ["write"], off=off)
+    protect.protect(node.url, "alice/project", pattern, output, push=(), force=() if off else ["write"], off=off)
     assert [line.partition(";")[0] for line in output.said] == said
 
 

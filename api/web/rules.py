@@ -1,0 +1,42 @@
+"""The forms that set and remove protection rules, in a repository's settings and on the page of an account or a group."""
+
+from typing import Any
+
+from api.problems import shortened
+from api.web import forms
+from api.web.forms import Fields, NotDone
+from api.web.page_request import PageRequest
+from node.access.protect import ALWAYS, full_pattern
+from node.access.records import NAME_LISTS, Protection, RepositoryRecord
+
+
+async def _protect(req: PageRequest, fields: Fields) -> None:
+    """Sets a protection rule. If any field is filled in, the user must re-enter the token, because the rule may replace a
+    stricter one that was just added. Otherwise no token is needed, because the rule cannot widen access."""
+    typed = fields.get("pattern", "").strip()
+    lists = {how: tuple(names) for how in NAME_LISTS if (names := fields.get(how, "").lower().replace(",", " ").split())}
+    rule: dict[str, Any] = dict(lists)
+    said = [f"Who may {how}: {', '.join(names)}." for how, names in lists.items()]
+    if contexts := tuple(filter(None, map(str.strip, fields.get("statuses", "").split(",")))):
+        rule |= {"statuses": contexts, "strict": fields.get("strict") == "yes", "bypass": lists.get("bypass", ())}
+        said.append(f"Required statuses{' (strict)' * rule['strict']}: {', '.join(contexts)}.")
+    elif "bypass" in lists or fields.get("strict") == "yes":
+        raise NotDone("Not done: enter the required statuses too.", at="statuses")
+    try:
+        RepositoryRecord(protect={full_pattern(typed): Protection(**rule)})
+    except ValueError as error:
+        raise NotDone(f"Not done: {shortened(str(error), forms.MESSAGE_LENGTH_MAX)}.") from error
+    if rule:
+        scope = "" if req.found else f" in all repositories of {forms.record_of(req)}"
+        forms.confirm(req, fields, f"Set the rule for {typed}{scope}", " ".join(said), opens=True)
+    await forms.edit(req, {"protect": {full_pattern(typed): rule}})
+
+
+async def _unprotect(req: PageRequest, fields: Fields) -> None:
+    pattern = fields.get("pattern", "")
+    message = "The default rule applies again." if pattern in ALWAYS and req.found else "Other rules still apply."
+    forms.confirm(req, fields, f"Remove the rule for {pattern.removeprefix('refs/heads/')}", message, opens=True)
+    await forms.edit(req, {"protect": {pattern: None}})
+
+
+CHANGES: dict[str, forms.Change] = {"protect": _protect, "unprotect": _unprotect}

@@ -1,0 +1,133 @@
+"""``gitquorum repo protect``: the protection rules of a repository, or of all repositories of an owner."""
+
+from collections.abc import Mapping
+from shlex import quote
+from typing import Annotated, Any
+
+import typer
+
+from node.access.protect import ALWAYS, full_pattern
+from node.access.ref_patterns import overlap
+from node.command.access.records import Record, change, owner_name, record, repository_key
+from node.command.client import NodeSilent, get
+from node.command.options import NodeUrl
+from node.command.output import CommandError, Exit, Output, table
+from node.command.repo.repositories import path_of, repository_name
+
+Target = Annotated[str, typer.Argument(help="owner/name, or an owner for all of its repositories.", metavar="OWNER[/REPO]")]
+
+_DEFAULT = {"push": ["write"], "force": ["admin"]}
+_NO_STATUSES = dict.fromkeys(("statuses", "strict", "bypass"))
+
+
+def protect(
+    url: NodeUrl,
+    name: Target,
+    pattern: Annotated[
+        str | None,
+        typer.Argument(
+            help="main, 'release/*', '*-stable', 'refs/tags/v*', or HEAD: the default branch. Without it, show the rules."
+        ),
+    ],
+    output: Output,
+    *,
+    push: Annotated[
+        list[str] | None,
+        typer.Option(help="Who may push there: read, write, admin, an account or a group. Repeatable.", metavar="NAME"),
+    ] = None,
+    force: Annotated[
+        list[str] | None, typer.Option(help="Who may also force-push or delete it. Default: admin.", metavar="NAME")
+    ] = None,
+    status: Annotated[
+        list[str] | None,
+        typer.Option(help="Accept only commits on which this status is success. Repeatable.", metavar="CONTEXT"),
+    ] = None,
+    strict: Annotated[
+        bool, typer.Option("--strict", help="With --status: the commit must also contain the current one.")
+    ] = False,
+    bypass: Annotated[
+        list[str] | None, typer.Option(help="With --status: who is exempt. Default: nobody. Repeatable.", metavar="NAME")
+    ] = None,
+    no_status: Annotated[bool, typer.Option("--no-status", help="Require no statuses any more.")] = False,
+    off: Annotated[bool, typer.Option("--off", help="Remove this rule.")] = False,
+) -> None:
+    """Restrict who may push to a branch, and require statuses. A push must satisfy every rule that matches the branch."""
+    name = name.removesuffix("/*")
+    key = repository_key(name) if "/" in name else owner_name(name)
+    rule: Record = {field: list(names) for field, names in (("push", push), ("force", force)) if names}
+    if (strict or bypass) and not status:
+        raise CommandError("--strict and --bypass need --status: repeat the required statuses", Exit.USAGE)
+    if status and no_status:
+        raise CommandError("--status cannot be used with --no-status", Exit.USAGE)
+    if status or no_status:
+        rule |= {"statuses": status, "strict": strict or None, "bypass": bypass or None} if status else _NO_STATUSES
+    if off and rule:
+        raise CommandError("--off cannot be used with --push or --force, nor with --status or --no-status", Exit.USAGE)
+    if pattern is not None:
+        _change(url, name, key, full_pattern(pattern), None if off else rule, output)
+    elif rule or off:
+        raise CommandError(f"name a branch or a pattern, as in: gitquorum repo protect {name} main", Exit.USAGE)
+    else:
+        _show(url, name, key, output)
+
+
+def _change(url: str, name: str, key: str, refs: str, rule: Record | None, output: Output) -> None:
+    own, see = _own(url, key), f"gitquorum repo protect {name}"
+    if rule == _NO_STATUSES and refs not in own:
+        raise CommandError(f"{name} has no rule for {refs}; see: {see}", Exit.NOT_FOUND)
+    changed = change(url, {key: {"protect": {refs: rule}}}, f"{refs} keeps its protection", check_with=see)
+    if rule is None and refs in ALWAYS and "/" in key:
+        output.warning(f"{refs} keeps the default rule; to open it: {see} '{refs}' --force write")
+    elif rule is None and refs not in own:
+        output.warning(f"there was no rule for {refs}; see: {see}")
+    head, inherited = _context(url, name) if "/" in key else ("HEAD", [])
+    others = [(each, "") for each in sorted(own.keys() - {refs})] + [(each["pattern"], each["owner"]) for each in inherited]
+    for other, owner in others:
+        if overlap(*(head if each == "HEAD" else each for each in (refs, other))):
+            whose = f"the rule of {owner}" if owner else "the rule"
+            output.warning(f"{whose} for {other} applies too, and may still refuse; see: {see}")
+    output.result({"repo_id" if "/" in key else "owner": key, "protect": {refs: rule}, "changed": changed})
+
+
+def _show(url: str, name: str, key: str, output: Output) -> None:
+    """Shows the rules by pattern. The key of an inherited rule begins with its owner and a colon, which no ref contains."""
+    rules = {refs: {**_DEFAULT, **rule} for refs, rule in _own(url, key).items()}
+    for each in _inherited(url, name) if "/" in key else ():
+        rules[f"{each['owner']}:{each['pattern']}"] = each
+    columns = {
+        "refs": [rule.get("pattern", refs) for refs, rule in rules.items()],
+        "who may push": [", ".join(rule["push"]) for rule in rules.values()],
+        "who may also force-push, delete, move a tag": [", ".join(rule["force"]) for rule in rules.values()],
+    }
+    if any(required := list(map(_required, rules.values()))):
+        columns["required statuses"] = required
+    if any(owners := [rule.get("owner", "") for rule in rules.values()]):
+        columns["inherited from"] = owners
+    rows = list(zip(*columns.values(), strict=True))
+    output.result(rules, table(tuple(columns), rows) if rules else f"{key} has no rules for all of its repositories")
+
+
+def _required(rule: Mapping[str, Any]) -> str:
+    notes = ["strict"] * rule.get("strict", False) + [f"bypass: {', '.join(rule.get('bypass', ()))}"] * bool(rule.get("bypass"))
+    return "; ".join(filter(None, (", ".join(map(quote, rule.get("statuses", ()))), *notes)))
+
+
+def _own(url: str, key: str) -> dict[str, Record]:
+    """Returns the rules of an owner, or those of a repository including the default ones."""
+    always: dict[str, Record] = {pattern: {} for pattern in ALWAYS if "/" in key}
+    return {**always, **record(url, key).get("protect", {})}
+
+
+def _inherited(url: str, name: str) -> list[Record]:
+    answer = get(url, f"{path_of(repository_name(name))}/protection")
+    if answer.status == 404:  # a node of an earlier release has neither this route nor such rules
+        return []
+    return [rule for rule in answer.require(name)["rules"] if rule["owner"]]
+
+
+def _context(url: str, name: str) -> tuple[str, list[Record]]:
+    """Fetches the default branch and the inherited rules for warnings. It never fails, because the change has succeeded."""
+    try:
+        return get(url, path_of(repository_name(name))).body.get("head", "HEAD"), _inherited(url, name)
+    except (NodeSilent, CommandError):
+        return "HEAD", []

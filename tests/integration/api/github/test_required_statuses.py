@@ -1,0 +1,214 @@
+"""A ref whose rule requires statuses moves only to a commit that has them, by every way of writing."""
+
+import asyncio
+import json
+
+from node.access.rules import Credential
+from node.ports.errors import FetchFailed
+from node.ports.objects import EMPTY_PACK
+from node.protocol.messages import Commit, Pong, Prepare
+from node.protocol.model.names import RepositoryName
+from node.service.metadata import statuses
+from node.service.read.reads import Consistency
+from node.service.write.command import Command
+from node.service.write.required_statuses import RequiredStatuses
+from tests.support.github import NATIVE, WEB, Api, file, files
+from tests.support.in_process.outposts import MAIN, world
+from tests.support.in_process.patience import _wait_for_records  # noqa: F401
+from tests.support.in_process.runtime import A, B, C, push_to
+from tests.support.in_process.site import site
+from tests.support.in_process.terminal import terminal
+from tests.support.values.access import group, user
+from tests.support.values.git import git
+
+LACKS = "lacks required statuses"
+
+
+async def furnished(here, rules):
+    """Creates ``main`` and a later commit on ``topic``, and then the owner's rules. Returns both commits."""
+    await here.edit({"ada": user("ada"), "bob": user("bob"), "acme": group(ada="admin", bob="write")})
+    first = await here.create(WEB, {"a": "1"})
+    second = await here.commit(WEB, {"a": "2"}, branch="topic", onto=first)
+    await here.edit({"acme": {"protect": rules}})
+    return first, second
+
+
+async def report(api, commit, **states):
+    for context, state in states.items():
+        await api("POST", f"statuses/{commit}", {"context": context, "state": state})
+
+
+async def test_every_route_that_moves_a_ref_needs_the_statuses(tmp_path):
+    async with site(tmp_path) as here:
+        rules = {pattern: {"statuses": ["ci"]} for pattern in ("HEAD", "refs/heads/release/*", "refs/tags/v*")}
+        first, second = await furnished(here, rules)
+        ada, bob = Api(here, token="ada-all"), Api(here, token="bob-all")
+        tag = await ada.create("tags", tag="v2", message="Two", object=second, type="commit")
+        blob = (await ada.get("contents/a"))["sha"]
+        new_commits = [
+            ("PUT", "contents/b", file()),
+            ("DELETE", "contents/a", {"message": "Work", "sha": blob}),
+            ("POST", "merges", {"base": "main", "head": "topic"}),
+            ("POST", NATIVE, files({"b": "1"})),
+        ]
+        moves = [
+            ("POST", "git/refs", {"ref": "refs/heads/release/1", "sha": second}),
+            ("POST", "git/refs", {"ref": "refs/tags/v2", "sha": tag}),
+            ("POST", "releases", {"tag_name": "v3", "target_commitish": "topic"}),
+            ("POST", f"/repos/{WEB}/restore-ref", {"ref": "refs/heads/release/2", "to": second, "expected": None}),
+            ("PATCH", "git/refs/heads/main", {"sha": second}),
+            ("PATCH", f"/repos/{WEB}", {"head": "refs/heads/topic"}),
+        ]
+        default_branch = ("PATCH", f"/api/v3/repos/{WEB}", {"default_branch": "topic"})
+        before = await ada.get(f"/repos/{WEB}/refs")
+        for method, path, body in [*new_commits, *moves, default_branch]:
+            answer = await ada(method, path, body, 409 if "restore-ref" in path else 422)
+            assert f"{LACKS}: ci is missing" in answer.body.decode(), path
+        assert LACKS in (await bob("POST", "git/refs", {"ref": "refs/tags/main", "sha": second}, 422)).json["message"]
+        assert "default branch first" in (await ada("DELETE", "git/refs/heads/main", None, 422)).json["message"]
+        assert (await ada.get(f"/repos/{WEB}/refs"), await ada.get("releases")) == (before, [])
+        assert LACKS in (await ada("POST", "/api/v3/orgs/acme/repos", {"name": "new", "auto_init": True}, 422)).json["message"]
+
+        await report(bob, second, ci="success")
+        for method, path, body in moves:
+            await ada(method, path, body)
+        assert (await ada.get(f"/repos/{WEB}"))["head"] == "refs/heads/topic"
+        assert LACKS in (await ada("PATCH", "git/refs/heads/release/1", {"sha": first, "force": True}, 422)).json["message"]
+        await ada("DELETE", "git/refs/heads/release/1")
+
+
+async def test_a_branch_that_moves_while_it_is_checked_does_not_become_the_default(tmp_path, monkeypatch):
+    async with site(tmp_path) as here:
+        _, second = await furnished(here, {"HEAD": {"statuses": ["ci"]}})
+        ada, unmet = Api(here, token="ada-all"), RequiredStatuses.unmet
+        await report(ada, second, ci="success")
+
+        async def then_moved(*arguments):
+            found = await unmet(*arguments)
+            await ada("PUT", "contents/b", file(branch="topic"))
+            return found
+
+        monkeypatch.setattr(RequiredStatuses, "unmet", then_moved)
+        assert "try again" in (await ada("PATCH", f"/repos/{WEB}", {"head": "refs/heads/topic"}, 422)).json["detail"]
+        assert (await ada.get(f"/repos/{WEB}"))["head"] == MAIN
+
+
+async def test_statuses_are_read_with_a_majority_and_only_where_a_rule_requires_them(tmp_path, monkeypatch):
+    async with site(tmp_path, (A, B, C), suspect_after_s=60) as here:
+        _, second = await furnished(here, {"HEAD": {"statuses": ["ci"]}})
+        near, far, move = Api(here, A, "bob-all"), Api(here, C, "bob-all"), ("PATCH", "git/refs/heads/main", {"sha": second})
+        await report(far, second, ci="success")
+        here.cluster.network.rule = lambda _, to, sent: None if to == C and isinstance(sent, Prepare | Commit | Pong) else 0.001
+        await report(near, second, ci="failure")
+        service = here.cluster[C].service
+        assert "ci has failed" in dict((await _push_main(service, second)).rejections)[MAIN]
+
+        async def unreadable(*_):
+            raise FetchFailed("git failed")
+
+        await report(near, second, ci="success")
+        with monkeypatch.context() as patch:
+            patch.setattr(statuses, "of_commits", unreadable)
+            assert "Cannot read the required statuses" in (await near(*move, 503)).json["message"]
+            await near("PUT", "contents/b", file(branch="topic"))
+        await near(*move)
+
+
+async def _push_main(service, commit):
+    """Pushes without the read with which a client begins, and which would let the node catch up."""
+    name = RepositoryName.parse(WEB)
+    old = (await service.reads.read(name, Consistency.LOCAL)).refs[MAIN].oid
+    return await push_to(service, name, [Command(MAIN, old, commit)], EMPTY_PACK, by=Credential.of("bob-all"))
+
+
+async def test_stock_git_and_the_commands_name_what_is_missing(tmp_path, capsys):
+    async with site(tmp_path) as here, terminal(here, capsys) as shell:
+        first, second = await furnished(here, {})
+        ada, client = Api(here, token="ada-all"), here.client(WEB)
+
+        async def push(who, *refs, to=WEB):
+            return await asyncio.to_thread(git, "-C", client, "push", shell.remote(to, f"{who}-all"), *refs, check=False)
+
+        await shell.run("repo protect acme HEAD --status build --status lint --status test", token="ada-all")
+        await shell.run("repo protect acme HEAD --no-status", token="bob-all", code=3)
+        warned = await shell.run(f"repo protect {WEB} main --status docs --strict --bypass ada")
+        assert "the rule of acme for HEAD applies too" in warned.err
+        shown = (await shell.run(f"repo protect {WEB}")).out
+        assert "docs; strict; bypass: ada" in shown
+        assert shown.splitlines()[-1].split() == ["HEAD", "write", "admin", "build,", "lint,", "test", "acme"]
+        assert json.loads((await shell.run(f"repo protect {WEB} --json")).out)["acme:HEAD"]["statuses"][0] == "build"
+        assert "statuses docs, strict, bypass by ada" in (await shell.run("access log")).out
+
+        await report(ada, second, BUILD="success", lint="pending", test="failure")
+        said = await push("bob", "topic:main", "topic:other")
+        assert f"{second[:12]} {LACKS}: docs is missing, lint is pending, test has failed)" in said
+        assert "[new branch]" in said
+        await report(ada, second, lint="success", test="success")
+        assert "rejected" not in await push("ada", "topic:main")
+
+        # Strict refuses a rewind to a commit that has passed, even if the rules allow force pushes.
+        await report(ada, first, build="success", lint="success", test="success", docs="success")
+        await here.edit({WEB: {"grants": {"bob": "admin"}}})
+        assert "must contain the current one" in await push("bob", "--force", "main")
+        await shell.run(f"repo protect {WEB} main --no-status")
+        assert "forced update" in await push("bob", "--force", "main")
+
+        # Any first branch would become the default branch, so a new repository gets its first commit through another ref.
+        assert LACKS in (await shell.run(f"repo import {client} acme/new", code=1)).err
+        await shell.run("repo create acme/new")
+        assert LACKS in await push("bob", "topic", to="acme/new")
+        assert "rejected" not in await push("bob", "main:refs/ci/first", to="acme/new")
+        for context in ("build", "lint", "test"):
+            await ada("POST", f"/api/v3/repos/acme/new/statuses/{first}", {"context": context, "state": "success"})
+        assert "rejected" not in await push("bob", "main", to="acme/new")
+        await shell.run("repo protect 'acme/*' HEAD --status build --bypass root")
+        await shell.run(f"repo import {client} acme/imported")
+
+        for wrong in ("main --strict", "--status ci", "main --status ci --off", "main --status ci --no-status"):
+            await shell.run(f"repo protect acme {wrong}", code=2)
+
+
+async def test_an_outpost_reads_the_statuses_at_home_and_home_checks_them_again(tmp_path):
+    async with world(tmp_path) as w:
+        await w.add_outpost()
+        bob, home = await w.clone("bob", w.leader()), Api(w.site, token=w.tokens["ada"])
+        await w.site.edit({WEB: {"protect": {MAIN: {"statuses": ["ci"]}}}})
+        await w.cluster[w.leader()].service.access.refresh()
+        passed, failed = await bob.commit("one"), await bob.commit("two")
+        await bob.push("main:topic")
+        await w.equal()
+        assert "ci is missing" in await bob.push(ok=False)
+        for commit in (passed, failed):
+            await report(home, commit, ci="success")
+        await bob.push(f"{passed}:{MAIN}")
+        assert (await w.equal())[MAIN] == passed
+        with w.paused():
+            await bob.push()
+            await report(home, failed, ci="failure")
+        refs = await w.equal()
+        assert (refs[MAIN], refs[f"refs/conflicts/eu/heads/main/{failed[:10]}"]) == (passed, failed)
+
+        await report(home, failed, ci="success")
+        await w.cut()
+        assert "cannot read the required statuses" in await bob.push(ok=False)
+        await bob.push("main:other")
+
+
+async def test_the_pages_set_an_owners_rules_and_show_them_as_inherited(tmp_path):
+    async with site(tmp_path) as here:
+        ada, bob = await here.account("ada"), await here.account("bob")
+        await here.edit({"acme": group(ada="admin", bob="write")})
+        await here.create(WEB, grants={"bob": "admin"})
+        rule = {"do": "protect", "pattern": "HEAD", "statuses": "ci/build, <b>lint", "strict": "yes", "sure": "yes"}
+        assert (await bob.post("/-/admin/groups/acme", rule | {"token": bob.token})).status == 404
+        for page in ("/-/admin/groups/acme", "/-/account"):
+            assert (await ada.post(page, rule)).status == 403
+            assert (await ada.post(page, rule | {"statuses": "", "token": ada.token})).status == 422
+            assert (await ada.post(page, rule | {"token": ada.token})).status == 303
+            assert "statuses: ci/build, <b>lint · strict Remove" in await ada.reads(page)
+        assert "<b>lint · strict · inherited from acme Only an admin of acme" in await bob.reads(f"/{WEB}/settings")
+        removal = {"do": "unprotect", "pattern": "HEAD", "sure": "yes"}
+        await bob.post(f"/{WEB}/settings", removal | {"token": bob.token})
+        assert "inherited" in await bob.reads(f"/{WEB}/settings")
+        await ada.post("/-/admin/groups/acme", removal | {"token": ada.token})
+        assert "inherited" not in await bob.reads(f"/{WEB}/settings")
