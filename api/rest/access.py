@@ -30,11 +30,11 @@ from api.rest.schemas.access import (
 from api.rest.schemas.common import at
 from api.rest.schemas.outcomes import Unsettled
 from api.rest.tagged import TaggedRoute
+from node.access.editable import editable
 from node.access.log import RecordChange, concerns
-from node.access.records import ACCESS_REPOSITORY, Record, as_json, check_name, encode, for_logs
+from node.access.records import ACCESS_REPOSITORY, Record, as_json, encode, for_logs
 from node.access.ref_patterns import LIMIT_PATTERNS_MAX
-from node.access.rules import CLUSTER, Right, Who, right_of, right_to_record, roles_of
-from node.access.snapshot import Snapshot
+from node.access.rules import CLUSTER, Right, right_of, roles_of
 from node.access.tokens import MINUTES_MAX
 from node.config import Config
 from node.facade import Service
@@ -148,9 +148,9 @@ class AccessRoutes:
         access, after = self._service.access, read_cursor(cursor)
         await access.try_refresh()  # refresh if possible; without a majority, local records are still useful
         who = await visitor(access, by(request))
-        records = access.snapshot.records
+        snapshot, records = access.snapshot, access.snapshot.records
         async with self._listing:
-            found = await asyncio.to_thread(_editable, access.snapshot, who, after, limit + 1)
+            found = await asyncio.to_thread(list, islice(editable(snapshot, who, after), limit + 1))
         names = _fitting(records, found[:limit])
         all_ = right_of(access.snapshot, who, CLUSTER) >= Right.ADMIN
         following = write_cursor(names[-1]) if len(found) > len(names) else None
@@ -212,12 +212,6 @@ class AccessRoutes:
             refs=list(token.refs),
         )
         return answer(shown, 201)
-
-
-def _editable(access: Snapshot, who: Who, after: str, count: int) -> list[str]:
-    """Returns the next records that the caller may edit. Runs in a thread, because there may be 100,000 records."""
-    names = (name for name in sorted(access.records) if name > after)
-    return list(islice((name for name in names if right_to_record(access, who, check_name(name)) >= Right.ADMIN), count))
 
 
 def _fitting(records: Mapping[str, Record], names: Sequence[str]) -> Sequence[str]:

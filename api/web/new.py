@@ -2,6 +2,7 @@
 
 import re
 import secrets
+from heapq import merge
 from itertools import islice
 
 from starlette.responses import Response
@@ -9,8 +10,8 @@ from starlette.responses import Response
 from api.web import forms
 from api.web.forms import NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
-from node.access.records import Group, User
 from node.access.rules import CLUSTER, Creation, Right, Ruling
+from node.access.terms import Term
 from node.ports.errors import RepositoryAbsent
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.features import Feature
@@ -51,8 +52,8 @@ def _form(req: PageRequest, typed: SubmittedForm) -> Page:
     if not may_create(req):
         return req.page("new_refused.html", "New repository", status=403)
     own, anywhere, key = owners(req), req.may(Right.ADMIN, CLUSTER), typed.fields.get("key", "")
-    records = islice(req.service.access.snapshot.records.items(), 10 * forms.ROWS_MAX) if anywhere else ()
-    others = sorted(name for name, record in records if isinstance(record, User | Group) and name not in own)
+    kinds = (req.service.access.snapshot.names(Term.KIND, kind) for kind in ("user", "group") if anywhere)
+    others = [name for name in islice(merge(*kinds), forms.ROWS_MAX) if name not in own]
     return req.page(
         "new.html",
         "New repository",

@@ -14,6 +14,7 @@ from hashlib import sha256
 
 from node.access.entries import PART_PREFIX, Dropped, PartEntry, decode_part_tag
 from node.access.hooks import Hook
+from node.access.numbers import number_of
 from node.access.records import (
     Group,
     Record,
@@ -62,6 +63,10 @@ class Term(StrEnum):
     """The records with a login or a CI job. The text is ``subject_text``."""
     MEMBER = "M"
     """The groups of a member. The text is the account."""
+    TEAM = "GT"
+    """The groups that are teams. The text is the organization."""
+    GROUP_NUMBER = "GN"
+    """Groups. The text is the ID that GitHub's API gives the group, which is derived from its name."""
     GRANTEE = "G"
     """The records that name an account or a group in a grant or a protection rule. The text is that account or group."""
     HOOK_PATTERN = "HP"
@@ -123,6 +128,9 @@ def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
             yield Term.ADMIN, "", name
         case Group():
             yield from ((Term.MEMBER, member, name) for member in value.members)
+            yield Term.GROUP_NUMBER, str(number_of(name)), name
+            if value.team:
+                yield Term.TEAM, value.team.organization, name
         case RepositoryRecord():
             yield from ((Term.GRANTEE, grantee, name) for grantee in mentioned(value) | value.grants.keys())
             if value.public:

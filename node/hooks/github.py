@@ -4,11 +4,11 @@ features that gitquorum lacks. In those fields, counts are zero and URLs report 
 import hmac
 import re
 from datetime import UTC, datetime
-from hashlib import sha256
 from typing import Any
 from uuid import UUID
 
 from node.access.hooks import Hook
+from node.access.numbers import number_of
 from node.access.snapshot import Snapshot
 from node.config import Config
 from node.hooks.commits import Added, Commit
@@ -157,11 +157,6 @@ def organization(config: Config, login: str) -> Json:
 def owner(config: Config, login: str, access: Snapshot) -> Json:
     """Describes an owner. Without an account it is an organization: gh uses the caller's account if the owner is a user."""
     return user(config, login) if access.user(login.lower()) else organization(config, login)
-
-
-def number_of(name: str) -> int:
-    """Derives a GitHub-style numeric ID that is small enough for JavaScript to represent exactly."""
-    return int.from_bytes(sha256(name.lower().encode()).digest()[:6])
 
 
 def _changes_page(old: Oid, new: Oid, base: Oid, added: Added) -> str:

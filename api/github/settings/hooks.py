@@ -10,9 +10,10 @@ from msgspec import Struct
 from api.github.request import ApiRequest
 from api.github.settings import fixed, records
 from node.access.hooks import PREFIX, Hook, HookName
+from node.access.numbers import number_of
 from node.access.rules import Right
 from node.hooks.backlog import id_of
-from node.hooks.github import described, number_of
+from node.hooks.github import described
 from node.workers.objects.shapes import Json
 
 MASK = "********"

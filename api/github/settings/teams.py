@@ -7,6 +7,7 @@ as a team of the same name in every organization. Only a group's admins can see 
 
 import asyncio
 import re
+from collections.abc import Mapping
 from typing import Annotated, Literal, NamedTuple
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -15,11 +16,12 @@ from api.github.repositories import organization_of, owner_of, role_of, summary
 from api.github.request import PREFIX, ApiRequest
 from api.github.settings import fixed, records
 from api.problems import problem
-from node.access.records import Group, RepositoryRecord, Role
+from node.access.numbers import number_of
+from node.access.records import Group, Role
 from node.access.records import Team as StoredTeam
-from node.access.rules import CLUSTER, RIGHTS, SELF, Right
+from node.access.rules import CLUSTER, RIGHTS, SELF, Right, right_to_record
 from node.access.snapshot import Snapshot
-from node.hooks.github import number_of
+from node.access.terms import Term
 from node.protocol.model.ids import OwnerId, RepoId
 from node.workers.objects.shapes import Json, timestamp
 
@@ -53,9 +55,17 @@ class _Membership(Struct):
 
 
 async def index(req: ApiRequest) -> list[Json]:
-    organization, teams = await _in_organization(req)
-    visible = [team for team in teams if team.group != organization and req.may(Right.ADMIN, team.group)]
-    return [shown(req, team) for team in req.page_of(visible)]
+    """Lists the teams that the caller administers. For a cluster admin, this reads all groups."""
+    organization, access = await _organization(req), req.snapshot
+    names = access.names(Term.KIND, "group") if req.may(Right.ADMIN, CLUSTER) else access.groups_of(req.who.holder)
+
+    def administered() -> list[Team]:
+        created = _created_in(access, organization)
+        teams = (_as_team(access, organization, name, created) for name in names if name != organization)
+        own = (team for team in teams if team and right_to_record(access, req.who, team.group) >= Right.ADMIN)
+        return sorted(own, key=lambda team: team.slug)
+
+    return [shown(req, team) for team in req.page_of(await asyncio.to_thread(administered))]
 
 
 async def show(req: ApiRequest) -> Json:
@@ -65,7 +75,7 @@ async def show(req: ApiRequest) -> Json:
 async def create(req: ApiRequest) -> Json:
     asked = fixed.decode(req, _NewTeam, _FIXED)
     await req.service.access.require(req.by, Right.ADMIN, CLUSTER)
-    organization, _ = await _in_organization(req)
+    organization = await _organization(req)
     group = await _unused_name(req, f"{organization}-{_slug(asked.name or '')}"[:56].rstrip("."))
     members = {account.lower(): "admin" for account in asked.maintainers or ()}
     return await _save(req, Team(organization, group, Group()), asked.name or "", asked.description, members)
@@ -142,10 +152,11 @@ def granted(req: ApiRequest, names: list[str]) -> list[Team]:
 
 async def groups_of(req: ApiRequest, slugs: list[str]) -> list[str]:
     """Returns the group name for each team slug. The slugs are looked up in the organization that owns the repository."""
-    teams = await asyncio.to_thread(_teams, req.snapshot, req.name.owner_id)
-    if any(slug.lower() not in teams for slug in slugs):
+    access, organization = req.snapshot, req.name.owner_id
+    teams = await asyncio.to_thread(lambda: [_by_slug(access, organization, slug.lower()) for slug in slugs])
+    if None in teams:
         raise fixed.invalid(f"Invalid teams: each entry must be the slug of a team in {req.name.owner}.")
-    return [teams[slug.lower()].group for slug in slugs]
+    return [team.group for team in teams if team]
 
 
 def shown(req: ApiRequest, team: Team, role: Role | None = None) -> Json:
@@ -182,7 +193,7 @@ async def _save(req: ApiRequest, team: Team, name: str, about: str | UnsetType |
     """Creates or changes a team's record, and returns the response."""
 
     def check_names(access: Snapshot) -> None:
-        if _teams(access, team.organization).get(_slug(name), team).group != team.group:
+        if (_by_slug(access, team.organization, _slug(name)) or team).group != team.group:
             raise fixed.invalid(f"Name must be unique for this org: a team or group named {_slug(name)} already exists.")
         if team.record.team is None and team.group in access.records:
             raise problem("conflict", f"Another request has just taken the name {team.group}. Try again.")
@@ -198,35 +209,51 @@ async def _save(req: ApiRequest, team: Team, name: str, about: str | UnsetType |
 
 async def _named(req: ApiRequest, *, for_grant: bool = False) -> Team:
     """Returns the team in the URL. ``for_grant`` also finds hidden teams, because a repository's admin may give them roles."""
-    for team in (await _in_organization(req))[1]:
-        if _is_in_path(req, "team", team.slug, team.group) and (for_grant or req.may(Right.ADMIN, team.group)):
-            return team
+    organization, access = await _organization(req), req.snapshot
+
+    def find() -> Team | None:
+        if "team" in req.parts:
+            return _by_slug(access, organization, req.parts["team"].lower())
+        return _as_team(access, organization, _by_number(access, req.parts["team_id"]), _created_in(access, organization))
+
+    if (team := await asyncio.to_thread(find)) and (for_grant or req.may(Right.ADMIN, team.group)):
+        return team
     raise records.not_found()
 
 
-async def _in_organization(req: ApiRequest) -> tuple[str, list[Team]]:
-    """Returns the organization in the path, with all of its teams in the order of their slugs."""
-
-    def find(access: Snapshot) -> tuple[str, list[Team]]:
-        for name, record in access.records.items():
-            if isinstance(record, Group) and _is_in_path(req, "org", name, name):
-                return name, [team for _, team in sorted(_teams(access, name).items())]
-        raise records.not_found("Not Found: the organization is not a group. Create it with gitquorum group add.")
-
+async def _organization(req: ApiRequest) -> str:
+    """Returns the organization that the path refers to, either by its name or by its ID."""
     await req.service.access.require(req.by, Right.ADMIN, SELF)  # a token with too small a scope gets 403, not a misleading 404
-    return await asyncio.to_thread(find, req.snapshot)
+    name = req.parts["org"].lower() if "org" in req.parts else _by_number(req.snapshot, req.parts["org_id"])
+    if not isinstance(req.snapshot.record(name), Group):
+        raise records.not_found("Not Found: the organization is not a group. Create it with gitquorum group add.")
+    return name
 
 
-def _is_in_path(req: ApiRequest, part: str, slug: str, group: str) -> bool:
-    """Whether the path refers to this group, either by its slug or by its ID."""
-    return slug == req.parts[part].lower() if part in req.parts else str(number_of(group)) == req.parts[f"{part}_id"]
+def _by_number(access: Snapshot, number: str) -> str:
+    return next((found.name for found in access.find(Term.GROUP_NUMBER, number)), "")
 
 
-def _teams(access: Snapshot, organization: str) -> dict[str, Team]:
-    """Returns the teams by slug. If a plain group's name equals the slug of a team, the team takes precedence."""
-    groups = [Team(organization, OwnerId(name), record) for name, record in access.records.items() if isinstance(record, Group)]
-    teams = {team.slug: team for team in groups if team.record.team is None}
-    return teams | {team.slug: team for team in groups if team.record.team and team.record.team.organization == organization}
+def _by_slug(access: Snapshot, organization: str, slug: str) -> Team | None:
+    created = _created_in(access, organization)
+    team = created.get(slug) or _as_team(access, organization, slug, created)
+    return team if team and team.slug == slug else None
+
+
+def _created_in(access: Snapshot, organization: str) -> dict[str, Team]:
+    """Returns the groups that were created as teams of the organization, by slug."""
+    found = access.find(Term.TEAM, organization)
+    teams = (Team(organization, OwnerId(name), record) for name, _, record in found if isinstance(record, Group))
+    return {team.slug: team for team in teams}
+
+
+def _as_team(access: Snapshot, organization: str, name: str, created: Mapping[str, Team]) -> Team | None:
+    """Returns a group as a team of the organization. If a plain group's name is the slug of a team, the team hides it."""
+    if not isinstance(record := access.record(name), Group):
+        return None
+    team = Team(organization, OwnerId(name), record)
+    holder = created.get(team.slug, None if record.team else team)
+    return team if holder and holder.group == name else None
 
 
 def _created_here(team: Team) -> StoredTeam:
@@ -256,9 +283,12 @@ def _members(req: ApiRequest, team: Team) -> dict[str, Role]:
 async def _roles(req: ApiRequest, team: Team) -> dict[RepoId, Role]:
     """Returns the roles that have been granted to the team, sorted by repository name."""
     access, group = req.snapshot, team.group
-    found = (name for name, record in access.records.items() if isinstance(record, RepositoryRecord) and group in record.grants)
-    names = await asyncio.to_thread(sorted, found)
-    return {RepoId(access.lists.id_of(name)): access.named(name).grants[group] for name in names}
+
+    def roles() -> dict[RepoId, Role]:
+        granted = ((name, access.named(name).grants.get(group)) for name in access.names(Term.GRANTEE, group))
+        return {RepoId(access.lists.id_of(name)): role for name, role in granted if role}
+
+    return await asyncio.to_thread(roles)
 
 
 def _membership(req: ApiRequest, team: Team, account: str, role: Role) -> Json:

@@ -1,12 +1,15 @@
 """Tests how snapshots of the access records are updated, and how they handle unreadable records."""
 
 import json
+from functools import partial
+from itertools import product
 
 import pytest
 from hypothesis import given
 
+from node.access.editable import editable
 from node.access.records import KEYS_TAG, tag_of
-from node.access.rules import CLUSTER, Right, Ruling, decide
+from node.access.rules import CLUSTER, Right, Ruling, Who, decide, right_to_record
 from node.access.snapshot import Snapshot
 from node.protocol.model.ids import OwnerId, RefName, RepoId
 from tests.support.values.access import NOW, access, group, shows, tokens, user
@@ -33,6 +36,53 @@ def content(snapshot: Snapshot) -> object:
 def test_an_updated_snapshot_equals_one_built_from_scratch(before: World, after: World) -> None:
     gone = {tag_of(name): None for name in before.keys() - after.keys()}
     assert content(access(before).updated(blobs(after) | gone)) == content(access(after))
+
+
+@given(worlds)
+def test_the_index_finds_every_record_that_a_client_may_edit(world: World) -> None:
+    hook = {"url": "https://ci.example.org", "since": 1}
+    patterns = [name if "/" in name else f"{name}/*" for name in world]
+    hooks = {
+        f"hook:h{number}": hook | {"repos": [each], "by": "ada", "owned": number % 2 == 0}
+        for number, each in enumerate(patterns)
+    }
+    snapshot = access({**world, **hooks})
+    names = sorted(snapshot.records)
+    assert len(names) == 2 * len(world)
+    for holder, after in product(world, ["", *names[::3]]):
+        who = Who(holder, Right.ADMIN, holder)
+        expected = [name for name in names if name > after and right_to_record(snapshot, who, name) >= Right.ADMIN]
+        assert list(editable(snapshot, who, after)) == expected
+
+
+def test_a_term_that_its_record_lacks_grants_nothing() -> None:
+    real, forged = access(WORLD), access(WORLD | {"eve": user("mallory", admin=True), "acme": group(eve="admin")})
+    snapshot = Snapshot(real.blobs, forged.index)
+    assert forged.token(shows("mallory-all").sha256)
+    assert (snapshot.token(shows("mallory-all").sha256), snapshot.groups_of("eve"), list(snapshot.admins())) == (
+        None,
+        [],
+        ["ada"],
+    )
+
+
+def test_a_lost_term_lifts_no_restriction() -> None:
+    real = access(WORLD).updated({tag_of("acme/web"): b"{"})
+    snapshot = Snapshot(real.blobs, access(WORLD).index)
+    assert not snapshot.unreadable
+    assert decide(snapshot, shows("bob-write"), NOW, Right.WRITE, RepoId("acme/web")).answer is Ruling.FORBIDDEN
+
+
+def test_unknown_tokens_and_names_evict_no_record(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.access.snapshot.CACHED_BYTES_MAX", 20_000)
+    snapshot, reads = access(WORLD), []
+    push = partial(decide, snapshot, shows("bob-write"), NOW, Right.WRITE, RepoId("acme/web"))
+    assert push().answer is Ruling.ALLOWED
+    for number in range(500):
+        assert decide(snapshot, shows(f"wrong-{number}"), NOW, Right.READ, RepoId(f"x/{number}")).answer is Ruling.UNIDENTIFIED
+    monkeypatch.setattr(snapshot.index, "terms", lambda *bounds: reads.append(bounds))
+    monkeypatch.setattr(type(snapshot.blobs), "get", lambda _, tag: reads.append(tag))
+    assert (push().answer, reads) == (Ruling.ALLOWED, [])
 
 
 def test_a_token_secret_can_be_moved_to_another_record() -> None:
