@@ -5,6 +5,7 @@ same refs in memory. It has three layers: the refs outside the list, the list's 
 few tags that differ from those rows. A modified copy is rebased onto the newest moment, so the last layer stays small.
 """
 
+from bisect import bisect_left
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 from contextlib import suppress
 from itertools import chain, islice
@@ -145,15 +146,19 @@ class _Values(ValuesView[Ref]):
 class _Folders(Table[RefName, int]):
     """Counts a folder's refs on demand. The folder is normally empty, as the protocol looks up only the names of new refs."""
 
-    __slots__ = ("_differing", "_resident", "_rows")
+    __slots__ = ("_differing", "_names", "_resident", "_rows")
 
     def __init__(self, resident: RefTable, rows: Rows, differing: Mapping[RefName, Ref | None]) -> None:
         self._resident, self._rows, self._differing = resident, rows, differing
+        self._names: list[RefName] | None = None
+        """The differing tags in order. Searching them all for each new ref would make a large change quadratic."""
 
     def get(self, key: RefName, default: Any = None) -> Any:
         if not stays_on_disk(folder := f"{key}/"):
             return self._resident.folders.get(key, default)
-        return sum(1 for _ in _below(self._rows, self._differing, folder)) or default
+        names = self._names = self._names or sorted(self._differing)
+        inside = names[bisect_left(names, folder) : bisect_left(names, f"{key}0")]  # "0" is the character after the slash
+        return sum(1 for _ in _below(self._rows, {name: self._differing[name] for name in inside}, folder)) or default
 
     def __contains__(self, key: Any) -> bool:
         return self.get(key) is not None
