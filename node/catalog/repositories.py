@@ -316,6 +316,11 @@ def is_right(tag: str) -> bool:
     return tag != KEYS_TAG and not tag.startswith((*LIST_PREFIXES, PART_PREFIX))
 
 
+def is_in_snapshot(tag: str) -> bool:
+    """Whether a tag is among the blobs of a ``Snapshot``: an access record, or an entry of one of its parts."""
+    return is_right(tag) or tag.startswith(PART_PREFIX)
+
+
 def entry_tag(key: str) -> RefName:
     """Returns the tag of an entry. Dots are escaped, because git forbids them at the start of a component or end of a ref."""
     escaped = key.replace("/.", "/%2E")

@@ -28,7 +28,7 @@ from node.access.snapshot import Blobs, Snapshot, term_changes
 from node.access.stored_blobs import StoredBlobs
 from node.access.terms import Term, unreadable_term
 from node.catalog.index import Changes, FrozenIndex, Index, IndexVersion, changes_between
-from node.catalog.repositories import Entry, belongs_on_disk, decode_entry, is_right, key_of, stays_on_disk
+from node.catalog.repositories import Entry, belongs_on_disk, decode_entry, is_in_snapshot, key_of, stays_on_disk
 from node.catalog.stored_entries import StoredEntries
 from node.common.tasks import Tasks
 from node.ports.errors import HistorySkipped, JournalDamaged, ListUnreadable, NodeError
@@ -341,7 +341,7 @@ async def _run(tags: int, work: Callable[[*Arguments], Result], *arguments: *Arg
 
 
 def _is_indexed(tag: str) -> bool:
-    return bool(key_of(tag)) or (stays_on_disk(tag) and is_right(tag))
+    return bool(key_of(tag)) or (stays_on_disk(tag) and is_in_snapshot(tag))
 
 
 def _next_page(refs: Iterator[tuple[RefName, Ref]]) -> dict[RefName, Oid] | None:
@@ -354,7 +354,7 @@ def _changes(before: Mapping[RefName, bytes | None], after: Mapping[RefName, byt
     """Returns the terms to add and remove when these tags change. Raises ``ListUnreadable``."""
     read, sides = cache(_decoded), (before, after)
     entries = ({key: read(blob) for tag, blob in each.items() if blob is not None and (key := key_of(tag))} for each in sides)
-    rights = ({tag: blob for tag, blob in each.items() if is_right(tag)} for each in sides)
+    rights = ({tag: blob for tag, blob in each.items() if is_in_snapshot(tag)} for each in sides)
     return changes_between(*entries) | term_changes(*rights)
 
 
