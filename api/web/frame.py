@@ -16,6 +16,7 @@ from starlette.responses import Response
 
 from api.etags import REVALIDATE, etag_of, is_cached
 from api.web import static
+from api.web.labels import labels_of
 from api.web.page_request import Page, PageRequest
 from node.access.rules import Right
 from node.workers.html.formatting import with_times
@@ -44,8 +45,8 @@ _HEADER = gzip.compress(b"", mtime=0)[:10]
 
 
 async def framed(req: PageRequest, page: Page) -> Response:
-    record = req.service.access.snapshot.repository(req.found.repository) if req.found else None
-    frame = req.render("frame.html", page=page, record=record, address=static.address, Right=Right)
+    labels = (await labels_of(req, [req.name]))[0] if req.found else []
+    frame = req.render("frame.html", page=page, labels=labels, address=static.address, Right=Right)
     before, _, after = frame.rpartition(b"<!-- middle -->")
     parts = before, page.html, after
     if len(page.html) > THREAD_ABOVE_BYTES:

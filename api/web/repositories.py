@@ -1,27 +1,33 @@
 """Lists the repositories that the viewer may read, most recently changed first.
 
 No index sorts one viewer's repositories by time. So the order applies only to the ``RECENT_MAX`` most recently changed
-repositories of the whole cluster. Older repositories follow in alphabetical order, without a time.
+repositories of the whole cluster. Older repositories follow in alphabetical order, without a time. A search lists first the
+older repositories that the index of words finds, and then those that it can find only by reading the names.
 """
 
 from collections.abc import Callable, Collection
 from contextlib import aclosing
+from dataclasses import replace
 
 from starlette.responses import RedirectResponse, Response
 
+from api.problems import problem
+from api.web.labels import labels_of
 from api.web.new import may_create
 from api.web.page_request import NotFound, Page, PageRequest
+from node.access.reach import Reach
 from node.access.records import SYSTEM
 from node.access.rules import Right, right_to_record
+from node.access.search import FIELDS, LENGTH_MAX, Search
 from node.ports.journal import Changed
 from node.protocol.model.ids import OwnerId, RepoId
-from node.protocol.model.names import looks_like_txn
+from node.protocol.model.names import RepositoryName, looks_like_txn
 
 SHOWN = 50
 PAGES_MAX = 1000
 RECENT_MAX = 5000
-SEARCHED_MAX = 100_000
-"""One page searches at most this many names, counting only those that the viewer may read. The next page continues there."""
+SEARCHED_MAX = 20_000
+"""Each pass of a page examines at most this many repositories that the viewer may read. The next page continues there."""
 
 
 async def index(req: PageRequest) -> Page | Response:
@@ -29,27 +35,25 @@ async def index(req: PageRequest) -> Page | Response:
     owner, wanted, page = req.parts.get("owner", "").lower(), req.query("q").strip(), req.number("page", 1, PAGES_MAX)
     if looks_like_txn(wanted):
         return RedirectResponse(f"{req.root}/-/push/{wanted}", 303)
-    words = set(wanted.lower().split())
-
-    def fits(key: str) -> bool:
-        theirs = key.startswith(f"{owner}/") if owner else not key.startswith(f"{SYSTEM}/")
-        return theirs and all(word in key for word in words)
-
-    after = req.query("after")
-    found, has_older = await _readable(req, fits, RECENT_MAX + 1 if after else page * SHOWN + 1)
+    if len(wanted) > LENGTH_MAX:
+        raise problem("invalid-request", f"A search can have at most {LENGTH_MAX} characters. Use fewer words.")
+    search, after = Search.parse(wanted), req.query("after") or req.query("described_after")
+    found, has_older = await _readable(req, _test(req, owner, search), RECENT_MAX + 1 if after else page * SHOWN + 1)
     shown = [] if after else found[(page - 1) * SHOWN : page * SHOWN]
-    more, following = not after and len(found) > page * SHOWN, ""
+    more, following = not after and len(found) > page * SHOWN, dict[str, str]()
     if has_older or after:
-        older, following = await _by_name(req, owner, fits, after, {each.repository for each in found})
+        older, following = await _older(req, owner, search, {each.repository for each in found})
         shown += older
     if owner and not (found or shown or wanted or after or following) and not req.may(Right.READ, OwnerId(owner)):
         raise NotFound
-    rows = [(each, req.service.access.snapshot.repository(each.repository)) for each in shown]
+    lists = req.service.access.snapshot.lists
+    labels = await labels_of(req, [lists.resolve(RepositoryName.parse(each.name)) for each in shown])
+    records = [req.service.access.snapshot.repository(each.repository) for each in shown]
     return req.page(
         "repositories.html",
         owner or "Repositories",
         tab="repositories",
-        rows=rows,
+        rows=[row for row in zip(shown, records, labels, strict=True) if req.may(Right.FETCH, row[0].repository)],
         wanted=wanted,
         page=page,
         more=more,
@@ -57,6 +61,16 @@ async def index(req: PageRequest) -> Page | Response:
         following=following,
         creates=may_create(req),
     )
+
+
+def _test(req: PageRequest, owner: str, search: Search) -> Callable[[str], bool]:
+    """Returns a function that tells whether the repository with a given lower-case name belongs in the list."""
+
+    def fits(name: str) -> bool:
+        theirs = name.startswith(f"{owner}/") if owner else not name.startswith(f"{SYSTEM}/")
+        return theirs and search.matches(name, req.service.access.snapshot.named(name))
+
+    return fits
 
 
 async def _readable(req: PageRequest, fits: Callable[[str], bool], count: int) -> tuple[list[Changed], bool]:
@@ -76,16 +90,38 @@ async def _readable(req: PageRequest, fits: Callable[[str], bool], count: int) -
     return found, False
 
 
+async def _older(
+    req: PageRequest, owner: str, search: Search, recent: Collection[RepoId]
+) -> tuple[list[Changed], dict[str, str]]:
+    """Returns the next matches that are not in ``recent``, and the query parameter that continues the list, if there is more.
+
+    The first pass finds the repositories that match without their names. Only the second has to read all names."""
+    reach = await req.service.directory.reach(req.service.access.snapshot, req.who)
+    described = search if search.keys else replace(search, fields=FIELDS - {"name"})
+    fits, is_described, rows = _test(req, owner, search), _test(req, owner, described), list[Changed]()
+    if described.keys and not req.query("after"):
+        narrowed = described.narrowed(req.service.access.snapshot, reach)
+        rows, last = await _by_name(req, owner, narrowed, is_described, req.query("described_after"), recent)
+        if last or search.keys:
+            return rows, {"described_after": last} if last else {}
+
+    def fits_by_name(name: str) -> bool:
+        if not described.keys:
+            return fits(name)
+        return any(text in name for text in search.texts) and fits(name) and not is_described(name)
+
+    named, last = await _by_name(req, owner, reach, fits_by_name, req.query("after"), recent)
+    return rows + named, {"after": last} if last else {}
+
+
 async def _by_name(
-    req: PageRequest, owner: str, fits: Callable[[str], bool], after: str, recent: Collection[RepoId]
+    req: PageRequest, owner: str, reach: Reach, fits: Callable[[str], bool], after: str, recent: Collection[RepoId]
 ) -> tuple[list[Changed], str]:
     """Returns the next matches that the viewer may read, except those in ``recent``. If more names remain, also returns the
     last name that was searched. That name never belongs to a hidden repository."""
     access, directory = req.service.access, req.service.directory
     ids, searched, has_more = list[RepoId](), 0, False
-    async with aclosing(
-        directory.names(owner and f"{owner}/", await directory.reach(access.snapshot, req.who), after)
-    ) as pages:
+    async with aclosing(directory.names(owner and f"{owner}/", reach, after)) as pages:
         async for name, each in (pair async for page in pages for pair in page):
             if right_to_record(access.snapshot, req.who, name) < Right.FETCH:
                 continue

@@ -6,6 +6,7 @@ Changes that can remove a protection require the token again. That includes a ne
 import asyncio
 from itertools import islice
 
+import msgspec
 from starlette.responses import Response
 
 from api.web import account, forms, keys, paging, roles, rules
@@ -14,7 +15,7 @@ from api.web.forms import ROWS_MAX, UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.access.hooks import patterns_of
 from node.access.protect import rules_of
-from node.access.records import SYSTEM
+from node.access.records import SYSTEM, RepositoryRecord
 from node.access.rules import Right, roles_of
 from node.access.visibility import VISIBILITIES, Visibility, patch_for
 from node.protocol.model.names import RepositoryName
@@ -71,6 +72,16 @@ async def _describe(req: PageRequest, fields: Fields) -> None:
     await forms.edit(req, {"about": forms.about_in(fields)})
 
 
+async def _set_topics(req: PageRequest, fields: Fields) -> None:
+    topics = list(dict.fromkeys(fields.get("topics", "").lower().replace(",", " ").split()))
+    try:
+        msgspec.convert({"topics": topics}, RepositoryRecord)
+    except msgspec.ValidationError:
+        message = "Not done: enter at most 20 topics. Each has up to 50 letters, digits and hyphens, and begins with no hyphen."
+        raise NotDone(message, at="topics") from None
+    await forms.edit(req, {"topics": topics})
+
+
 async def _set_head(req: PageRequest, fields: Fields) -> None:
     head, old = forms.branch_in(fields), req.register.head
     if head == old and not req.old:
@@ -116,6 +127,7 @@ async def _set_visibility(req: PageRequest, fields: Fields) -> None:
 _OF_THE_REPOSITORY: dict[str, forms.Change] = {"branch": _set_head, "rename": _rename, "delete": _delete}
 _OF_THE_RECORD: dict[str, forms.Change] = {
     "about": _describe,
+    "topics": _set_topics,
     "visibility": _set_visibility,
     "hook": remove_hook,
     "revoke": account.CHANGES["revoke"],

@@ -3,13 +3,14 @@
 This module follows the same logic as ``rules.rights``, but grants nothing. The caller still checks the rights on every name.
 """
 
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
 from functools import partial
 from heapq import merge
 
 from node.access.snapshot import Snapshot
 from node.access.terms import Term
+from node.access.visibility import Visibility
 
 Names = Callable[[str, str], Iterator[str]]
 """Yields sorted names. They sort after the first argument, and begin with the second."""
@@ -23,18 +24,20 @@ class Reach:
     """Owner prefixes, such as ``acme/``. Every name with one of these prefixes is included. ``None`` includes all names."""
     names: tuple[Names, ...] = ()
     """Individual repository names that are also included, from several sources."""
+    visible: Mapping[Visibility, Names] = field(default_factory=dict)
+    """The visibilities whose repositories are all included, each with the source of their names."""
 
     @classmethod
     def of(cls, access: Snapshot, holder: str) -> "Reach":
         """Collects the repositories that a holder may read by visibility, ownership or a grant. Ignores admin status."""
         holders = (holder, *access.groups_of(holder))
-        shared = [partial(access.names, Term.PUBLIC, "")]
+        visible: dict[Visibility, Names] = {"public": partial(access.names, Term.PUBLIC, "")}
         if "/" in holder:
-            return cls(frozenset(), (partial(_only, holder), *shared))
+            return cls(frozenset(), (partial(_only, holder),), visible)
         if access.user(holder):
-            shared.append(partial(access.names, Term.INTERNAL, ""))
+            visible["internal"] = partial(access.names, Term.INTERNAL, "")
         granted = (partial(access.names, Term.GRANTEE, each) for each in holders if each)
-        return cls(frozenset(f"{each}/" for each in holders if each), (*granted, *shared))
+        return cls(frozenset(f"{each}/" for each in holders if each), tuple(granted), visible)
 
     @classmethod
     def having(cls, access: Snapshot, kind: Term) -> "Reach":
@@ -49,7 +52,7 @@ class Reach:
             return
         owners = [] if prefix else sorted(each for each in self.owners if each > after or after.startswith(each))
         previous = ""
-        for text in merge(owners, *(names(after, prefix) for names in self.names)):
+        for text in merge(owners, *(names(after, prefix) for names in (*self.names, *self.visible.values()))):
             if text in self.owners:
                 yield text, True
             elif text > after and text != previous and f"{text.partition('/')[0]}/" not in self.owners:

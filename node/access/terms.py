@@ -31,6 +31,7 @@ from node.access.records import (
     tokens_of,
 )
 from node.access.tokens import Token
+from node.access.words import term_texts
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import NameRefused
 
@@ -55,6 +56,8 @@ class Term(StrEnum):
     """Public repositories."""
     INTERNAL = "I"
     """Internal repositories."""
+    WORD = "W"
+    """The repositories with a word in their description or topics. The text is from ``words.term_text``."""
     TOKEN = "T"
     """The holder of a token. The text is the SHA-256 of the secret, so a public key or a name never serves as a password."""
     KEY = "S"
@@ -133,6 +136,7 @@ def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
                 yield Term.TEAM, value.team.organization, name
         case RepositoryRecord():
             yield from ((Term.GRANTEE, grantee, name) for grantee in mentioned(value) | value.grants.keys())
+            yield from ((Term.WORD, text, name) for text in term_texts(value))
             if value.public:
                 yield Term.PUBLIC, "", name
             if value.internal:

@@ -20,6 +20,7 @@ from api.github.request import ApiRequest
 from api.problems import KINDS, problem
 from node.access.numbers import number_of
 from node.access.reach import Reach
+from node.access.search import FIELDS, LENGTH_MAX, Search
 from node.access.terms import Term
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName, check_owner
@@ -42,6 +43,7 @@ _DETAILS = "createdAt:created_at updatedAt:updated_at pushedAt:pushed_at isFork:
 _RELEASE = """id:node_id databaseId:id name:name tagName:tag_name url:html_url isDraft:draft isPrerelease:prerelease
     createdAt:created_at publishedAt:published_at"""
 _NEW = "name:name description:description homepageUrl:homepage teamId:team_id"
+_ANY = Search()
 _QUALIFIERS = ("is:public", "is:private", "is:internal", "archived:true", "archived:false", "fork:true", "sort:updated-desc")
 
 
@@ -122,26 +124,36 @@ class Query:
         return {"members": {"nodes": [self._owner(each["login"]) for each in members]}}
 
     async def _search(self, query: str, first: int, after: str | None = None, **_: str) -> Json:
-        """Supports the qualifiers that ``gh repo list`` sends. Forks are always included."""
+        """Forks are always included. No index covers the parts of names, so a search of names needs an owner or a topic."""
         words = query.lower().split()
-        others = [word for word in words if word not in _QUALIFIERS]
-        if len(others) != 1 or not others[0].startswith("user:"):
-            raise problem("invalid-request", f"Cannot search for {query}: use user:NAME with any of {' '.join(_QUALIFIERS)}.")
-        owner = self._req.login if others[0] == "user:@me" else check_owner(others[0].removeprefix("user:"))
-        return await self._list(owner, words, first, after)
+        owners = [word.partition(":")[2] for word in words if word.startswith(("user:", "org:"))]
+        fields = frozenset(each for word in words if word.startswith("in:") for each in word[3:].split(",")) or FIELDS
+        rest = (word for word in words if word not in _QUALIFIERS and not word.startswith(("user:", "org:", "in:")))
+        search = Search.parse(" ".join(rest), fields)
+        is_known = fields <= FIELDS and not any(":" in text or text.startswith("-") for text in search.texts)
+        if len(query) > LENGTH_MAX or not is_known or len(owners) > 1 or not (owners or search.keys):
+            needs = f"in at most {LENGTH_MAX} characters, give one user:NAME, a topic:NAME, or words with in:description,topics"
+            raise problem("invalid-request", f"Cannot search for {query}: {needs}. You can add {' '.join(_QUALIFIERS)}.")
+        owner = "".join(self._req.login if each == "@me" else check_owner(each) for each in owners)
+        return await self._list(owner, [word for word in words if word in _QUALIFIERS], first, after, search)
 
-    async def _list(self, owner: str, qualifiers: list[str], first: int, after: str | None) -> Json:
+    async def _list(self, owner: str, qualifiers: list[str], first: int, after: str | None, search: Search = _ANY) -> Json:
         def matches(name: RepoId) -> bool:
             settings = self._req.snapshot.named(name)
             privacy = "privacy:public" if settings.public else "privacy:private"  # as on GitHub, this includes internal
             facts = f"is:{settings.visibility}", privacy, "archived:true" if settings.archived else "archived:false"
-            return all(word in facts for word in qualifiers if word.startswith(("is:", "privacy:", "archived:")))
+            has_facts = all(word in facts for word in qualifiers if word.startswith(("is:", "privacy:", "archived:")))
+            return has_facts and search.matches(name, settings)
 
         self.spend(PAGE_MAX)
         window = _window(first, after and after.partition(":")[0])
         only_public = "is:public" in qualifiers or "privacy:public" in qualifiers
         term = Term.INTERNAL if "is:internal" in qualifiers else Term.PUBLIC if only_public else None
-        wanted = listing.Filter(matches, Reach.having(self._req.snapshot, term) if term else None)
+        access = self._req.snapshot
+        within = Reach.having(access, term) if term else None
+        if search.keys:
+            within = search.narrowed(access, await self._req.service.directory.reach(access, self._req.who))
+        wanted = listing.Filter(matches, within)
         found, total, cursor = await listing.select(self._req, owner, wanted, window, after or "")
         nodes = [self._repository(summary(self._req, each), listed=True) for each in found]
         return _connection(nodes, window.start, total > window.stop, cursor) | {"totalCount": total, "repositoryCount": total}

@@ -57,6 +57,7 @@ FORMS = {
     "new": Form("/-/new", NEW, lambda records: records.repository("ada/shop").about == "The shop"),
     "make": Form("/-/account", TOKEN, lambda records: records.user("ada").tokens["laptop"].may == "read", (201, 409)),
     "revoke": Form("/-/account", {"do": "revoke", "name": "old"}, lambda records: "old" not in records.user("ada").tokens),
+    "topics": Form(SETTINGS, {"do": "topics", "topics": "go"}, lambda records: records.repository("ada/web").topics == ("go",)),
     "about": Form(SETTINGS, {"do": "about", "about": "Front"}, lambda records: records.repository("ada/web").about == "Front"),
     "branch": Form(SETTINGS, {"do": "branch", "branch": "next"}, lambda records: True),
     "protect": Form(
