@@ -18,14 +18,14 @@ from typing import Any
 
 from node.protocol.consensus.acceptor import SnapshotOp
 from node.protocol.model.change import Change
-from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
+from node.protocol.unset import Struct
 
 NOW = 0.0
 FAR = 1e6
 PAST = -1e6
 
-_PLAIN = (str, bytes, int, float, NoneType, Enum, frozenset, MappingProxyType, VoterSet)
+_PLAIN = (str, bytes, int, float, NoneType, Enum, frozenset, MappingProxyType, Struct)
 _FOR_PEOPLE = {("Doubt", "reason")}
 """Attributes with human-readable text. The protocol never reads them."""
 _REASONS = {"noes", "others"}
