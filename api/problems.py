@@ -16,6 +16,8 @@ from starlette.responses import Response
 
 CONTENT_TYPE = "application/problem+json"
 DETAIL_LENGTH_MAX = 400
+LOGIN_DETAIL_LENGTH_MAX = 4000
+"""The refusal of a login advises commands that contain the login's subject, and must not be cut short."""
 INSTANCE_LENGTH_MAX = 256
 
 _REQUEST_ID = re.compile(r"[A-Za-z0-9._-]{1,64}")
@@ -111,6 +113,11 @@ class Problem(Exception):
     fields: Mapping[str, Any] = field(default_factory=dict)
     headers: Mapping[str, str] = field(default_factory=dict)
 
+    @property
+    def short_detail(self) -> str:
+        length_max = LOGIN_DETAIL_LENGTH_MAX if self.kind.status == 401 else DETAIL_LENGTH_MAX
+        return shortened(self.detail or self.kind.advice, length_max)
+
     def response(self, *, path: str, request_id: str) -> Response:
         headers = dict(self.headers)
         if self.kind.retry_after_s is not None:
@@ -127,7 +134,7 @@ class Problem(Exception):
             "type": self.kind.type,
             "title": self.kind.title,
             "status": self.kind.status,
-            "detail": shortened(self.detail or self.kind.advice, DETAIL_LENGTH_MAX),
+            "detail": self.short_detail,
             "instance": shortened(path, INSTANCE_LENGTH_MAX),
             "request_id": request_id,
             **self.fields,

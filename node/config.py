@@ -121,6 +121,8 @@ class Issuer(BaseModel):
     groups: dict[str, dict[str, Literal["read", "write", "admin"]]] = Field(
         default={}, description="For each value of groups_claim, the groups that a sign-in fills, and the role in each."
     )
+    graph_url: str = Field(default="", description="Microsoft Graph's URL, for the groups that Entra ID leaves out of a token.")
+    claim_origins: tuple[str, ...] = Field(default=(), description="Further origins from which distributed claims are read.")
 
     @property
     def filled_groups(self) -> set[str]:
@@ -149,6 +151,21 @@ class Issuer(BaseModel):
         if not is_protected(value):
             raise ValueError(f"{value} must begin with https://: over HTTP, an attacker could replace the keys and sign in")
         return value
+
+    @field_validator("graph_url")
+    @classmethod
+    def _graph(cls, value: str) -> str:
+        if value and not (is_protected(value := _http_url(value)) and urlsplit(value).path):
+            raise ValueError("graph_url must be an https:// URL with a version, such as https://graph.microsoft.com/v1.0")
+        return value
+
+    @field_validator("claim_origins")
+    @classmethod
+    def _claim_origins(cls, value: tuple[str, ...]) -> tuple[str, ...]:
+        parts = [split_url(url) for url in value]
+        if any(path != "/" or not is_protected(origin) for origin, path in parts):
+            raise ValueError("an origin must have the form https://host or https://host:port")
+        return tuple(origin for origin, _ in parts)
 
 
 class Config(BaseSettings):

@@ -17,7 +17,7 @@ from api.github.pushes import UNKNOWN
 from api.github.request import PREFIX, ApiRequest, Backend, from_terraform
 from api.github.settings import routes as settings
 from api.hosts import check_host
-from api.problems import DETAIL_LENGTH_MAX, Problem, problem, shortened
+from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
 from api.request_log import RequestLog, log_entry_of
 from api.rest.bodies import check_media_type
@@ -175,8 +175,7 @@ def _explain(error: Exception, scope: Scope) -> Response:
     if isinstance(error, Problem) and error.kind is UNKNOWN:
         log_entry_of(scope).record("unknown")
     what = noted(error, scope)
-    kind, headers = what.kind, dict(what.headers)
-    detail = shortened(what.detail or kind.advice, DETAIL_LENGTH_MAX)
+    kind, headers, detail = what.kind, dict(what.headers), what.short_detail
     body = {"message": detail, "documentation_url": kind.type, "status": str(kind.status), **what.fields}
     if kind.slug == "repository-absent":
         body["message"] = "Not Found"

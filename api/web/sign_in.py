@@ -69,7 +69,7 @@ async def return_from_issuer(req: PageRequest) -> Page | Response:
         return _refused(req, "/", SignInRefused(reason))
     *attempt, back, confirms = words
     try:
-        by = await req.service.sign_ins.finish(issuer, Attempt(*attempt), req.request.query_params)
+        by = await req.service.sign_ins.finish(issuer, Attempt(*attempt), req.request.query_params, again=bool(confirms))
         if confirms and not (by.login and req.login_words == [by.login.issuer, by.login.subject]):
             raise SignInRefused(f"nothing was confirmed: your {issuer.name} login does not match your current session")
     except (SignInRefused, RecordRefused) as refused:

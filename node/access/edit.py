@@ -15,7 +15,7 @@ from typing import TypeVar
 
 import msgspec
 
-from node.access import parts, visibility
+from node.access import links, parts, visibility
 from node.access.entries import Entries, Field
 from node.access.hooks import PREFIX, Format, Hook, HookName
 from node.access.records import (
@@ -343,8 +343,9 @@ def _check_links(access: Snapshot, changed: Changed, name: str, subjects: set[tu
     for issuer, subject in subjects:
         for other in (set(access.subject_holders(issuer, subject)) | changed.keys()) - {name}:
             record = changed[other] if other in changed else access.records.get(other)
-            if isinstance(record, User) and record.links.get(issuer) == subject:
-                raise LoginTaken(f"{other} has this login already; to unlink it, run gitquorum user unlink {other} {issuer}")
+            if isinstance(record, User) and (issuer, subject) in subjects_of(record):
+                command = links.command(f"user unlink {other} {issuer}", subject)
+                raise LoginTaken(f"{other} has this login already; to unlink it, run {command} first")
 
 
 def _check_size(name: str, before: Record | None, after: Record | None) -> None:

@@ -14,6 +14,7 @@ import msgspec
 from node.access.entries import Entries, Field, Part, inline
 from node.access.entries import Role as Role
 from node.access.hooks import PREFIX, Hook, HookName, hook_name
+from node.access.links import in_force, is_further, issuer_of
 from node.access.ref_patterns import check_pattern, is_plain
 from node.access.ssh_keys import Key
 from node.access.tokens import Token
@@ -135,7 +136,7 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
     tokens: Mapping[str, Token] = {}
     keys: Mapping[str, Key] = {}
     links: Mapping[str, str] = {}
-    """Company logins, as a map from issuer to subject (``sub``). Names and e-mail addresses are avoided, as they get reused."""
+    """Company logins, as a map from label to subject (``links.py``)."""
     quota_bytes: Quota | None = None
     protect: Mapping[str, Protection] = {}
     """The rules for all of the account's repositories."""
@@ -143,7 +144,9 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
 
     def __post_init__(self) -> None:
         _check_rules(self.protect, "an account")
-        _check_labels(inline(self.tokens), self.keys, self.links)
+        _check_labels(inline(self.tokens), self.keys, set(map(issuer_of, self.links)))
+        if any(map(is_further, self.links)):
+            msgspec.structs.force_setattr(self, "links", in_force(self.links))
         for subject in self.links.values():
             _check_subject(subject)
 
@@ -289,6 +292,7 @@ def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]
     yield Feature.OWNER_RULES, "a rule for all repositories of an owner", isinstance(record, User | Group) and record.protect
     for rule in protect_of(record).values():
         yield Feature.REQUIRED_STATUSES, "requiring statuses", rule.statuses is not None or rule.strict or rule.bypass
+    yield Feature.FURTHER_LINKS, "a second link at one issuer", isinstance(record, User) and any(map(is_further, record.links))
     yield Feature.GITHUB_SETTINGS, "a team", isinstance(record, Group) and record.team
     yield Feature.WRITERS_CREATE, "letting writers create repositories", isinstance(record, Group) and record.writers_create
     if isinstance(record, RepositoryRecord):
@@ -412,7 +416,7 @@ def subjects_of(record: Record | None) -> set[tuple[str, str]]:
     """Returns the (issuer, subject) pairs of an account's logins, or of a repository's CI jobs."""
     match record:
         case User(links=links):
-            return set(links.items())
+            return {(issuer_of(label), subject) for label, subject in links.items()}
         case RepositoryRecord(jobs=jobs):
             return {(job.issuer, job.sub) for job in jobs.values()}
     return set()

@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from datetime import date, datetime
 from enum import Enum, IntEnum
-from shlex import quote
 from typing import NamedTuple
 
+from node.access import links
 from node.access.hooks import OPERATOR, PREFIX
 from node.access.records import ACCESS_REPOSITORY, RESERVED, SYSTEM, Group, Name, keys_of, tokens_of
 from node.access.snapshot import Snapshot
@@ -122,6 +122,16 @@ class Login:
     subject: str
     claims: frozenset[tuple[str, str]]
     """All string claims, as (name, value) pairs."""
+    user_id: str = ""
+    """What identifies the person in all tokens of an issuer whose subjects differ (``links.py``)."""
+
+
+class Link(NamedTuple):
+    """The link that admits a login to an account."""
+
+    account: str
+    label: str
+    subject: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -264,26 +274,32 @@ def _hook_of(access: Snapshot, maker: str) -> Who:
     return Who(f"{maker}/hook", Right.NONE if problem else Right.READ, maker, problem=problem)
 
 
+def link_of(access: Snapshot, login: Login) -> Link | None:
+    for subject in links.candidates(login.subject, login.user_id):
+        for name in access.subject_holders(login.issuer, subject):
+            if (user := access.user(name)) and (label := links.admitting(user.links, login.issuer, subject, login.user_id)):
+                return Link(name, label, subject)
+    return None
+
+
 def _signed_in(access: Snapshot, login: Login, on: Name, shown: str) -> Who:
     """Identifies a login as its linked account or, if no account is linked, as a matching CI job."""
     issuer, subject = login.issuer, login.subject
-    records = access.subject_holders(issuer, subject)
-    for name in records:
-        if access.user(name):
-            problem = _disabled(access, name)
-            return Who(f"{name}/{issuer}", Right.NONE if problem else RIGHTS["all"], name, problem=problem)
+    if link := link_of(access, login):
+        problem = _disabled(access, link.account)
+        return Who(f"{link.account}/{link.label}", Right.NONE if problem else RIGHTS["all"], link.account, problem=problem)
     jobs = [
         Who(f"{name}/{label}", RIGHTS[job.may], name)
-        for name in records
+        for name in access.subject_holders(issuer, subject)
         for label, job in access.named(name).jobs.items()
         if (job.issuer, job.sub) == (issuer, subject) and job.claims.items() <= login.claims
     ]
     if jobs:
         return max(jobs, key=lambda who: (who.holder == on, who.may))
-    command = f"gitquorum user link NAME {issuer} {quote(subject)}"
+    advice = links.advice(issuer, login.user_id or subject)
     if "/" in on:
-        command += f" (for a CI job: gitquorum repo job {shown} NAME {issuer} {quote(subject)})"
-    return Who("unknown", Right.NONE, problem=f"no account here has this login of {issuer}: ask an admin to run {command}")
+        advice += f" (for a CI job: {links.command(f'repo job {shown} NAME {issuer}', subject)})"
+    return Who("unknown", Right.NONE, problem=f"no account here has this login of {issuer}: {advice}")
 
 
 # ---------------------------------------------------------------- decisions

@@ -38,6 +38,7 @@ class Feature(Enum):
     PUSH_QUERIES = 4, "recognizing more repeated pushes"
     LAST_USE = 4, "the last use of tokens and keys on all nodes"
     RECORDS_ON_DISK = 4, "names and rights on disk at any size"
+    FURTHER_LINKS = 4, "several company logins of an account at one issuer"
     SHARED_TIME = 4, "taking the time from a peer"
     OWNED_HOOKS = 4, "webhooks that belong to repositories and owners, or are limited to refs"
     OWNER_RULES = 4, "protection rules for all repositories of an owner"

@@ -5,7 +5,9 @@ from unittest.mock import patch
 
 HOOK_ORIGIN = "https://ci.example.org"
 """The simulation delivers events in memory."""
-SETTINGS = {"client_requests_per_s": 0, "hook_targets": (HOOK_ORIGIN,), "join_packs": 48}
+ISSUER = {"name": "corp", "url": "http://127.0.0.1:1", "audience": "gitquorum"}
+"""No scenario signs in, so the issuer is never contacted."""
+SETTINGS = {"issuers": (ISSUER,), "client_requests_per_s": 0, "hook_targets": (HOOK_ORIGIN,), "join_packs": 48}
 
 STATUS_BYTES = 16 * 1024
 """The size of statuses that a repository keeps. The manual promises 100 MB."""

@@ -93,6 +93,8 @@ class Model:
     """The deleted repositories by ID."""
     trash_days: int = 7
     hooks: dict[str, dict[str, Any]] = field(default_factory=dict)
+    logins: set[str] = field(default_factory=set)
+    """The subjects that are linked to the admin's account."""
     unfinished: dict[str, Repository] = field(default_factory=dict)
     """The repositories that an interrupted restore has created, with the content that they must end up with."""
 

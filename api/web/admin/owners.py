@@ -12,6 +12,7 @@ from starlette.responses import Response
 from api.web import account, forms, paging, roles, rules
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import NotFound, Page, PageRequest
+from node.access import links
 from node.access.records import Group, User
 from node.access.rules import Right
 from node.access.terms import Term
@@ -118,17 +119,24 @@ async def _link(req: PageRequest, fields: Fields) -> None:
         raise NotDone("Not done: enter the subject.", at="subject")
     message = f"The person whose subject at {issuer} is {subject} can then sign in as {name}."
     forms.confirm(req, fields, f"Link {name} to {issuer}", message, opens=True)
-    await forms.edit(req, {"links": {issuer: subject}})
+    await forms.edit(req, {"links": links.adding(await _links(req), issuer, subject)})
 
 
 async def _unlink(req: PageRequest, fields: Fields) -> None:
     """Unlinks a login from its account. This can widen access: a disabled user might sign in again and get a new account."""
-    issuer = check_token_name(fields.get("issuer", ""))
+    issuer = check_token_name(links.issuer_of(label := fields.get("issuer", "")))
     opens = any(each.name == issuer and each.create_accounts for each in req.config.issuers)
     message = "The sessions of this login end. The account keeps its tokens and keys."
     message += " The person can then get a new account by signing in under another name." if opens else ""
     forms.confirm(req, fields, f"Unlink {req.parts['name']} from {issuer}", message, opens=opens)
-    await forms.edit(req, {"links": {issuer: None}})
+    linked = await _links(req)
+    await forms.edit(req, {"links": links.removing(linked, issuer, linked[label]) if label in linked else {}})
+
+
+async def _links(req: PageRequest) -> links.Links:
+    await req.service.access.refresh()
+    user = req.service.access.snapshot.user(req.parts["name"])
+    return user.links if user else {}
 
 
 async def _set_creators(req: PageRequest, fields: Fields) -> None:

@@ -1,4 +1,4 @@
-"""``gitquorum user add | list | link | unlink | disable | enable | remove``: manages the accounts of people and bots.
+"""``gitquorum user add | list | disable | enable | remove``: manages the accounts of people and bots.
 
 The name of a removed account cannot be reused, because old grants must not pass to a new holder.
 """
@@ -18,7 +18,6 @@ OUTDATED_S = 10
 """The default of ``access_max_age_s``."""
 
 Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]
-Issuer = Annotated[str, typer.Argument(help="Name of the issuer in node.toml.")]
 
 
 def add(
@@ -108,31 +107,6 @@ def show_list(url: NodeUrl, output: Output) -> None:
         for u in found
     ]
     output.result(found, table(("account", "state", "tokens", "groups"), rows) if found else "no accounts that you may edit")
-
-
-def link(
-    url: NodeUrl,
-    name: Account,
-    issuer: Issuer,
-    subject: Annotated[str, typer.Argument(help="The user's OIDC subject. A sign-in attempt without a link displays it.")],
-    output: Output,
-) -> None:
-    """Link an account to a single sign-on (OIDC) identity."""
-    _set_link(url, name, issuer, subject, output)
-
-
-def unlink(url: NodeUrl, name: Account, issuer: Issuer, output: Output) -> None:
-    """Unlink a single sign-on identity. Keeps the account and its tokens."""
-    _set_link(url, name, issuer, None, output)
-
-
-def _set_link(url: str, name: str, issuer: str, subject: str | None, output: Output) -> None:
-    """Links an account to the issuer's ``sub`` claim. A ``subject`` of ``None`` removes the link but keeps the tokens."""
-    account = owner_name(name)
-    failed = f"the login of {account} at {issuer} is unchanged"
-    changed = change(url, {account: {"links": {issuer: subject}}}, failed, check_with="gitquorum access export")
-    text = f"{account} can sign in with {issuer}" if subject else f"{account} can no longer sign in with {issuer}"
-    output.result({"account": account, "issuer": issuer, "subject": subject, "changed": changed}, text)
 
 
 def disable(url: NodeUrl, name: Account, output: Output) -> None:

@@ -8,26 +8,36 @@ import asyncio
 import re
 import secrets
 from base64 import b64encode
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 from urllib.parse import quote_plus, urlsplit
 
 import aiohttp
+import jwt
+import structlog
 from oauthlib.oauth2 import WebApplicationClient
 
 from node.access import logins
 from node.access.rules import Login
 from node.config import Issuer, is_protected
 from node.protocol.model.times import Now
-from node.service.access.issuers import BadAnswer, Issuers, KeysUnknown, Metadata, client_session, read_json
+from node.service.access.claims import ClaimSources, ClaimWithheld
+from node.service.access.issuer_http import FAILURES, client_session, decoded, read, reason_of
+from node.service.access.issuers import Issuers, KeysUnknown, Metadata
 
 REDEEM_S = 10.0
-"""The timeout for exchanging an authorization code for tokens, including the UserInfo request."""
+"""The timeout for exchanging an authorization code for tokens, including the requests for further claims."""
+BACKDATED_S = 300
+"""How far an issuer may backdate the timestamps of an ID token, as Entra ID does."""
+ASSERTION_S = 300
+"""The lifetime of a JWT with which the client authenticates."""
 
 Fields = Mapping[str, Any]
 """The fields of a URL query, of a response from the issuer, or of a token's claims."""
 
 _ERROR_CODE = re.compile(r"[a-z_]{1,40}")
+
+log = structlog.get_logger()
 
 
 class SignInRefused(Exception):
@@ -44,15 +54,23 @@ class Attempt(NamedTuple):
     issuer: str
     redirect_uri: str
     state: str
+    """A random value, after the time at which the attempt started."""
     nonce: str
     verifier: str
 
+    @property
+    def started_at_s(self) -> float:
+        """The time is infinite for an attempt of an earlier release, so that it confirms nothing."""
+        started, dot, _ = self.state.partition(".")
+        return float(started if dot else "inf")
 
-async def start(issuers: Issuers, issuer: Issuer, redirect_uri: str, *, again: bool) -> tuple[Attempt, str]:
+
+async def start(issuers: Issuers, issuer: Issuer, redirect_uri: str, now: Now, *, again: bool) -> tuple[Attempt, str]:
     """Returns a new attempt and the URL of the issuer's sign-in page. With ``again``, the issuer ignores its own session."""
     endpoint = urlsplit((await _metadata(issuers, issuer)).authorization_endpoint or "")
     client = WebApplicationClient(issuer.client_id)
-    attempt = Attempt(issuer.name, redirect_uri, secrets.token_urlsafe(), secrets.token_urlsafe(), secrets.token_urlsafe(48))
+    state = f"{now.latest_ms // 1000}.{secrets.token_urlsafe()}"
+    attempt = Attempt(issuer.name, redirect_uri, state, secrets.token_urlsafe(), secrets.token_urlsafe(48))
     url = client.prepare_request_uri(
         endpoint._replace(scheme="https").geturl(),  # oauthlib accepts only https, but an issuer on loopback may use http
         redirect_uri,
@@ -62,12 +80,23 @@ async def start(issuers: Issuers, issuer: Issuer, redirect_uri: str, *, again: b
         "S256",
         nonce=attempt.nonce,
         prompt="login" if again else None,
+        max_age="0" if again else None,
     )
     return attempt, endpoint._replace(query=urlsplit(url).query).geturl()
 
 
-async def finish(issuers: Issuers, issuer: Issuer, attempt: Attempt, query: Fields, now: Now) -> tuple[Login, Fields]:
-    """Redeems the code in the callback's ``query``. Returns the verified login and the person's claims."""
+async def finish(
+    issuers: Issuers,
+    issuer: Issuer,
+    attempt: Attempt,
+    query: Fields,
+    now: Now,
+    *,
+    again: bool,
+    needed: Callable[[Login], Iterable[str]],
+) -> tuple[Login, Fields]:
+    """Redeems the code in the callback's ``query``. Returns the verified login, and the ID token's claims with those that
+    ``needed`` names. With ``again``, the person must have authenticated during this attempt."""
     if attempt.issuer != issuer.name or not secrets.compare_digest(query.get("state", "").encode(), attempt.state.encode()):
         raise SignInRefused("this response does not belong to the last sign-in started in this browser: sign in again")
     if query.get("iss", issuer.url) != issuer.url:  # RFC 9207
@@ -75,21 +104,19 @@ async def finish(issuers: Issuers, issuer: Issuer, attempt: Attempt, query: Fiel
     if "error" in query or not query.get("code"):
         raise SignInRefused(f"{issuer.name} did not sign you in ({_error_code(query)})")
     metadata = await _metadata(issuers, issuer)
+    if metadata.authorization_response_iss_parameter_supported is True and "iss" not in query:
+        raise SignInRefused(f"this response does not come from {issuer.name}: sign in again")
     try:
         async with asyncio.timeout(REDEEM_S), client_session() as session:
-            tokens = await _redeem(session, issuer, metadata, attempt, query["code"])
-            login, claims = await _verify(issuers, issuer, attempt, str(tokens.get("id_token")), now)
-            needed = {issuer.name_claim: issuer.create_accounts, issuer.groups_claim: issuer.groups}
-            if metadata.userinfo_endpoint and any(used and claim not in claims for claim, used in needed.items()):
-                headers = {"Authorization": f"Bearer {tokens.get('access_token')}"}
-                more = await read_json(session, metadata.userinfo_endpoint, dict[str, Any], headers)
-                if more.get("sub") != login.subject:
-                    raise BadAnswer(f"{metadata.userinfo_endpoint} returned the claims of a different user")
-                claims = {**more, **claims}
-    except (BadAnswer, aiohttp.ClientError, OSError, ValueError) as error:  # TimeoutError is an OSError
-        reason = str(error) or "no answer in time"
-        raise SignInUnavailable(f"could not complete the sign-in with {issuer.name} ({reason}): try again") from error
-    return login, claims
+            tokens = await _redeem(session, issuer, metadata, attempt, query["code"], now)
+            login, claims = await _verify(issuers, issuer, attempt, str(tokens["id_token"]), now)
+            if again:
+                _check_auth_time(issuer, attempt, claims, now)
+            access_token = str(tokens.get("access_token"))
+            sources = ClaimSources(session, issuers, issuer, claims, access_token, metadata.userinfo_endpoint, now)
+            return login, {**claims, **{name: await _claim(sources, name) for name in needed(login)}}
+    except FAILURES as error:
+        raise SignInUnavailable(f"could not complete the sign-in with {issuer.name} ({reason_of(error)}): try again") from error
 
 
 async def _metadata(issuers: Issuers, issuer: Issuer) -> Metadata:
@@ -105,35 +132,79 @@ async def _metadata(issuers: Issuers, issuer: Issuer) -> Metadata:
     return metadata
 
 
-async def _redeem(session: aiohttp.ClientSession, issuer: Issuer, metadata: Metadata, attempt: Attempt, code: str) -> Fields:
-    """Exchanges the code for tokens. Sends the client secret with Basic authentication if the issuer supports that method."""
-    headers = {"Content-Type": "application/x-www-form-urlencoded"}
-    methods = metadata.token_endpoint_auth_methods_supported or ("client_secret_basic",)
-    if basic := bool(issuer.client_secret) and "client_secret_basic" in methods:
-        pair = f"{quote_plus(issuer.client_id)}:{quote_plus(issuer.client_secret)}"  # RFC 6749, section 2.3.1
-        headers["Authorization"] = f"Basic {b64encode(pair.encode()).decode()}"
-    body = WebApplicationClient(issuer.client_id).prepare_request_body(
-        code,
-        attempt.redirect_uri,
-        include_client_id=not basic,
-        code_verifier=attempt.verifier,
-        client_secret=None if basic else issuer.client_secret or None,
-    )
-    tokens = await read_json(session, metadata.token_endpoint or "", dict[str, Any], headers, body)
-    if "error" in tokens or "id_token" not in tokens:
+async def _redeem(
+    session: aiohttp.ClientSession, issuer: Issuer, metadata: Metadata, attempt: Attempt, code: str, now: Now
+) -> Fields:
+    """Exchanges the code for tokens. An issuer does not publish which authentication method a client is registered with, so
+    this function tries each method that the issuer supports."""
+    url, tokens = metadata.token_endpoint or "", dict[str, Any]()
+    for headers, fields in _authentications(issuer, metadata, now):
+        body = WebApplicationClient(issuer.client_id).prepare_request_body(
+            code, attempt.redirect_uri, include_client_id=not headers, code_verifier=attempt.verifier, **fields
+        )
+        form = {"Content-Type": "application/x-www-form-urlencoded", **headers}
+        tokens = decoded(url, await read(session, url, form, body, (200, 400, 401, 403)), dict[str, Any])
+        if tokens.get("error") not in ("invalid_client", "unauthorized_client"):
+            break
+    if tokens.get("error") or not tokens.get("id_token"):
         advice = "sign in again" if tokens.get("error") == "invalid_grant" else "ask an operator to check the client's settings"
         raise SignInRefused(f"{issuer.name} issued no ID token ({_error_code(tokens)}): {advice}")
     return tokens
 
 
+def _authentications(issuer: Issuer, metadata: Metadata, now: Now) -> Iterator[tuple[dict[str, str], dict[str, str]]]:
+    """Yields the headers and form fields of each way to authenticate the client (OpenID Connect Core 1.0, section 9)."""
+    client, secret = issuer.client_id, issuer.client_secret
+    if not secret:
+        yield {}, {}
+        return
+    methods = metadata.token_endpoint_auth_methods_supported or ("client_secret_basic", "client_secret_post")
+    asserts = "client_secret_jwt" in methods and len(secret.encode()) >= 32  # RFC 7518, section 3.2
+    if "client_secret_basic" in methods:
+        pair = f"{quote_plus(client)}:{quote_plus(secret)}"  # RFC 6749, section 2.3.1
+        yield {"Authorization": f"Basic {b64encode(pair.encode()).decode()}"}, {}
+    if "client_secret_post" in methods or not (asserts or "client_secret_basic" in methods):
+        yield {}, {"client_secret": secret}
+    for audience in (issuer.url, metadata.token_endpoint) if asserts else ():  # editions of the standard differ on this
+        times = {"iat": now.best_ms // 1000, "exp": now.best_ms // 1000 + ASSERTION_S}
+        claims = {"iss": client, "sub": client, "aud": audience, "jti": secrets.token_urlsafe(), **times}
+        kind = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
+        yield {}, {"client_assertion_type": kind, "client_assertion": jwt.encode(claims, secret, "HS256")}
+
+
 async def _verify(issuers: Issuers, issuer: Issuer, attempt: Attempt, id_token: str, now: Now) -> tuple[Login, Fields]:
     """Validates an ID token (OpenID Connect Core 1.0, section 3.1.3.7)."""
+    if id_token.count(".") == 4:
+        raise SignInRefused(f"{issuer.name} encrypted the ID token: ask an operator to turn that off for this client")
     by, claimed = await issuers.credential(id_token, now, id_token_of=issuer), logins.claimed(id_token)
     if by.login is None or claimed is None:
         raise SignInUnavailable(by.unsure) if by.unsure else SignInRefused(by.flaw)
-    if claimed.claims.get("nonce") != attempt.nonce or claimed.claims.get("azp", issuer.client_id) != issuer.client_id:
+    if claimed.claims.get("nonce") != attempt.nonce or claimed.claims.get("azp") not in (None, issuer.client_id):
         raise SignInRefused(f"{issuer.name} issued this ID token for another sign-in: sign in again")
     return by.login, claimed.claims
+
+
+def _check_auth_time(issuer: Issuer, attempt: Attempt, claims: Fields, now: Now) -> None:
+    """Requires an authentication during the attempt. Whoever controls the browser can remove ``max_age`` from the request."""
+    at_s = claims.get("auth_time")
+    if not isinstance(at_s, int | float):
+        problem = f"{issuer.name} did not say when you signed in"
+        raise SignInRefused(f"nothing was confirmed, because {problem}: ask an operator to add auth_time to its ID tokens")
+    since_s = min(attempt.started_at_s, max(claims["iat"], attempt.started_at_s - BACKDATED_S))
+    if not since_s - logins.CLOCKS_S <= at_s <= now.latest_ms / 1000 + logins.CLOCKS_S:
+        raise SignInRefused(
+            f"nothing was confirmed, because {issuer.name} reused an earlier sign-in: sign out there, and try again"
+        )
+
+
+async def _claim(sources: ClaimSources, name: str) -> object:
+    try:
+        return await sources.claim(name)
+    except ClaimWithheld as error:
+        issuer, subject = sources.issuer.name, sources.id_token["sub"]
+        log.warning("claim of an issuer not read", issuer=issuer, subject=subject, claim=name, advice=str(error))
+        problem = f"{issuer} left the claim {name} out of your login, so your account and groups are unchanged"
+        raise SignInRefused(f"{problem}: ask an operator to {error}") from error
 
 
 def _error_code(answer: Fields) -> str:

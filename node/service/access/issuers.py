@@ -6,19 +6,18 @@ reports that it cannot verify the login instead of refusing it, because git forg
 
 import asyncio
 from collections.abc import Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
-import aiohttp
 import msgspec
 import structlog
-from jwt import PyJWK
 
 from node.access import logins
 from node.access.rules import Credential
 from node.common.tasks import Tasks
-from node.config import Issuer, is_protected
+from node.config import Issuer
 from node.ports.system import Clock
 from node.protocol.model.times import Now
+from node.service.access.issuer_http import FAILURES, BadAnswer, client_session, decoded, read, reason_of
 
 REFRESH_S = 600.0
 KEPT_S = 24 * 3600.0
@@ -27,21 +26,18 @@ AGAIN_S = 60.0
 """The minimum interval between two requests to an issuer. Clients cannot trigger requests more often."""
 ANSWER_S = 5.0
 """The timeout for fetching both the discovery document and the key set."""
-ANSWER_BYTES_MAX = 64 * 1024
 
 DISCOVERY = "/.well-known/openid-configuration"
 
 log = structlog.get_logger()
-
-_T = TypeVar("_T")
 
 
 class KeysUnknown(Exception):
     """This node could not fetch the issuer's keys, so it cannot tell whether a key exists."""
 
 
-class BadAnswer(Exception):
-    """An issuer's answer cannot be used."""
+class KeyAbsent(logins.BadSignature):
+    """Even a fresh download of the issuer's key set lacks the key that a JWT names."""
 
 
 class Metadata(msgspec.Struct):
@@ -53,6 +49,14 @@ class Metadata(msgspec.Struct):
     token_endpoint: str | None = None
     userinfo_endpoint: str | None = None
     token_endpoint_auth_methods_supported: tuple[str, ...] | None = None
+    authorization_response_iss_parameter_supported: object = False
+    id_token_signing_alg_values_supported: object = None
+
+    @property
+    def signs_with_secret(self) -> bool:
+        """Whether the issuer offers to sign ID tokens with the client secret. Such an issuer may publish no key."""
+        offered = self.id_token_signing_alg_values_supported
+        return isinstance(offered, list) and any(name in offered for name in logins.SECRET_ALGORITHMS)
 
 
 class _KeySet(msgspec.Struct):
@@ -81,13 +85,36 @@ class Issuers:
             return Credential(flaw="the issuer of this login is not in this node's configuration: use a token")
         issuer, keys = self._by_url[id_token_of.url if id_token_of else claimed.issuer]
         try:
-            key = await keys.find(claimed.key_id)
+            await keys.check_signature(secret, claimed, fetched=bool(id_token_of))
         except KeysUnknown:
             return Credential(unsure=f"this node does not have the keys of {issuer.name} now: try again in a minute")
-        if key is None:
+        except KeyAbsent:
             return Credential(flaw=f"this login was not signed with a current key of {issuer.name}: sign in again")
+        except logins.BadSignature as error:
+            return logins.refused(issuer.name, error)
         audience = issuer.client_id if id_token_of else issuer.audience
-        return logins.credential(secret, issuer.name, issuer.url, audience, key, now)
+        return logins.credential(secret, issuer.name, issuer.url, audience, now, any_lifetime=bool(id_token_of))
+
+    async def signed_claims(self, token: str, now: Now, *, for_client_of: Issuer | None = None) -> Mapping[str, Any]:
+        """Verifies a JWT that only carries claims, and returns them. Any configured issuer may have signed it, unless it is a
+        UserInfo response, which ``for_client_of`` must have signed for this client. Raises ``BadAnswer``."""
+        if (claimed := logins.claimed(token)) is None:
+            raise BadAnswer("the claims are neither JSON nor a signed JWT")
+        url = for_client_of.url if for_client_of else str(claimed.issuer)
+        if url not in self._by_url:
+            raise BadAnswer(f"the claims come from {url[:200]!r}, which is not among the issuers in node.toml")
+        issuer, keys = self._by_url[url]
+        try:
+            await keys.check_signature(token, claimed, fetched=bool(for_client_of))
+        except (KeysUnknown, logins.BadSignature) as error:
+            raise BadAnswer(f"the claims are not signed with a known key of {issuer.name}") from error
+        audience = claimed.claims.get("aud", issuer.client_id)
+        audiences = audience if isinstance(audience, list) else [audience]
+        if for_client_of and (claimed.issuer not in (None, url) or issuer.client_id not in audiences):
+            raise BadAnswer("the claims were not issued for this client")
+        if logins.has_ended(claimed.claims, now):
+            raise BadAnswer("the claims have expired")
+        return claimed.claims
 
 
 class IssuerKeys:
@@ -97,20 +124,37 @@ class IssuerKeys:
         self._issuer = issuer
         self._clock = clock
         self._tasks = tasks
-        self._keys: logins.Keys = {}
+        self._keys: logins.Keys = ()
         self._metadata: Metadata | None = None
         self._loaded_at = self._tried_at = float("-inf")
         self._loading: asyncio.Task[None] | None = None
 
-    async def find(self, key_id: str) -> PyJWK | None:
-        """Return the key, or ``None`` if even a fresh download of the key set lacks it. Raises ``KeysUnknown``."""
+    async def check_signature(self, token: str, claimed: logins.Claimed, *, fetched: bool) -> None:
+        """Raises ``BadSignature`` or ``KeysUnknown``. ``fetched`` means that this node got the JWT from the issuer itself."""
+        if fetched and self._issuer.client_secret and claimed.algorithm in logins.SECRET_ALGORITHMS:
+            key = logins.secret_key(self._issuer.client_secret, claimed.algorithm)
+            return logins.check_signature(token, claimed.algorithm, [key])
+        if claimed.algorithm not in logins.ALGORITHMS:
+            raise logins.BadSignature(logins.NOT_ALLOWED)
         asked_at = self._clock.now()
-        if key_id not in self._keys or asked_at - self._loaded_at > REFRESH_S:
+        if asked_at - self._loaded_at > REFRESH_S:
             await self._load()
-        key = self._keys.get(key_id)
-        if self._clock.now() - self._loaded_at > KEPT_S or (key is None and self._loaded_at < asked_at):
+        try:
+            return self._check(token, claimed)
+        except logins.BadSignature:
+            if claimed.key_id and any(key.key_id == claimed.key_id for key in self._keys):
+                raise
+        await self._load()  # no known key id rules out that the issuer has a new key
+        if self._loaded_at < asked_at:
             raise KeysUnknown
-        return key
+        return self._check(token, claimed)
+
+    def _check(self, token: str, claimed: logins.Claimed) -> None:
+        if self._clock.now() - self._loaded_at > KEPT_S:
+            raise KeysUnknown
+        if not (keys := logins.named(self._keys, claimed.key_id)):
+            raise KeyAbsent
+        logins.check_signature(token, claimed.algorithm, keys)
 
     async def metadata(self) -> Metadata:
         if self._clock.now() - self._loaded_at > REFRESH_S:
@@ -131,45 +175,22 @@ class IssuerKeys:
     async def _fetch(self, now: float) -> None:
         try:
             async with asyncio.timeout(ANSWER_S):
-                self._metadata, self._keys = await _discover(self._issuer.url)
+                self._metadata, self._keys = await _discover(self._issuer)
             self._loaded_at = now
-        except (BadAnswer, aiohttp.ClientError, OSError, ValueError) as error:  # TimeoutError is an OSError
-            log.warning("keys of an issuer not loaded", issuer=self._issuer.name, reason=str(error) or "no answer in time")
+        except FAILURES as error:
+            log.warning("keys of an issuer not loaded", issuer=self._issuer.name, reason=reason_of(error))
         finally:
             self._loading = None
 
 
-async def _discover(url: str) -> tuple[Metadata, logins.Keys]:
+async def _discover(issuer: Issuer) -> tuple[Metadata, logins.Keys]:
+    url, discovery = issuer.url, issuer.url.rstrip("/") + DISCOVERY
     async with client_session() as session:
-        metadata = await read_json(session, url.rstrip("/") + DISCOVERY, Metadata)
+        metadata = decoded(discovery, await read(session, discovery), Metadata)
         if metadata.issuer != url:
             raise BadAnswer(f"{url} identifies itself as {metadata.issuer!r}: if that is correct, use it as the issuer's url")
-        keys = logins.usable((await read_json(session, metadata.jwks_uri, _KeySet)).keys)
-    if not keys:
+        key_set = decoded(metadata.jwks_uri, await read(session, metadata.jwks_uri), _KeySet)
+    keys = await asyncio.to_thread(logins.usable, key_set.keys)
+    if not keys and not (issuer.client_secret and metadata.signs_with_secret):
         raise BadAnswer(f"{metadata.jwks_uri} has no usable key")
     return metadata, keys
-
-
-def client_session() -> aiohttp.ClientSession:
-    """Returns a session without decompression, because a small response could expand into a large one."""
-    return aiohttp.ClientSession(auto_decompress=False, headers={"Accept-Encoding": "identity"})
-
-
-async def read_json(
-    session: aiohttp.ClientSession, url: str, kind: type[_T], headers: Mapping[str, str] | None = None, form: str | None = None
-) -> _T:
-    """Sends a GET, or a POST of ``form``. An error response to a POST is decoded too, as OAuth puts the reason in the body."""
-    if not is_protected(url):
-        raise BadAnswer(f"{url} does not begin with https://")
-    async with session.request("POST" if form else "GET", url, headers=headers, data=form, allow_redirects=False) as response:
-        if response.status not in ((200, 400, 401) if form else (200,)):
-            raise BadAnswer(f"{url} answered {response.status}")
-        body = bytearray()
-        async for piece in response.content.iter_any():
-            body += piece
-            if len(body) > ANSWER_BYTES_MAX:
-                raise BadAnswer(f"the response from {url} has more than {ANSWER_BYTES_MAX} bytes")
-    try:
-        return msgspec.json.decode(body, type=kind)
-    except (msgspec.MsgspecError, RecursionError) as error:
-        raise BadAnswer(f"{url}: {error}") from error

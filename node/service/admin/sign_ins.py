@@ -1,21 +1,22 @@
 """Company login in the browser: runs the authorization code flow, and updates the account and its groups as configured.
 
-A login is matched to an account only by its subject. A name from a claim is used only to name a new account, because people
+A login is matched to an account only by its links. A name from a claim is used only to name a new account, because people
 can often choose that name themselves.
 """
 
 import asyncio
-from collections.abc import Mapping
-from shlex import quote
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+from functools import partial
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
 import structlog
 
-from node.access import logins
+from node.access import links, logins
 from node.access.edit import edited
 from node.access.records import RESERVED, Group
-from node.access.rules import CLUSTER, RIGHTS, SELF, Credential, Login, Right, Ruling
+from node.access.rules import CLUSTER, RIGHTS, SELF, Credential, Login, Right, Ruling, link_of
 from node.access.snapshot import Snapshot
 from node.config import Config, Issuer
 from node.ports.errors import AccessRefused
@@ -49,14 +50,15 @@ class SignIns:
     async def start(self, issuer: Issuer, redirect_uri: str, *, again: bool) -> tuple[Attempt, str]:
         """Returns a new attempt, and the URL to which the browser must go."""
         self._check_level()
-        return await code_flow.start(self._access.issuers, issuer, redirect_uri, again=again)
+        return await code_flow.start(self._access.issuers, issuer, redirect_uri, self._access.time, again=again)
 
-    async def finish(self, issuer: Issuer, attempt: Attempt, query: Mapping[str, str]) -> Credential:
+    async def finish(self, issuer: Issuer, attempt: Attempt, query: Mapping[str, str], *, again: bool) -> Credential:
         """Completes a sign-in, and returns the credential if the account is enabled. May raise like ``AccessEdits.edit``."""
         if self._redeeming.locked():
             raise SignInUnavailable(f"{REDEEMING_MAX} sign-ins are in progress: try again in a moment")
+        issuers, now, needed = self._access.issuers, self._access.time, partial(self._needed_claims, issuer)
         async with self._redeeming:
-            login, claims = await code_flow.finish(self._access.issuers, issuer, attempt, query, self._access.time)
+            login, claims = await code_flow.finish(issuers, issuer, attempt, query, now, again=again, needed=needed)
         if issuer.create_accounts or issuer.groups:
             await self._enroll(issuer, login, claims)
         return await self._admit(Credential(login=login))
@@ -68,6 +70,12 @@ class SignIns:
         self._check_level()
         by = await self._admit(await self._access.credential(secret))
         return Credential(Credential.of(secret).sha256, login=by.login)
+
+    def _needed_claims(self, issuer: Issuer, login: Login) -> Iterator[str]:
+        if issuer.create_accounts and not _account_of(self._access.snapshot, login):
+            yield issuer.name_claim
+        if issuer.groups:
+            yield issuer.groups_claim
 
     def _check_level(self) -> None:
         if refusal := Feature.BROWSER_LOGIN.refusal("company login in the browser", self._levels.current.active):
@@ -81,6 +89,8 @@ class SignIns:
             raise SignInRefused(decision.reason)
         if by.login and "/" in decision.who.holder:
             raise SignInRefused("cannot sign in: the login belongs to a CI job, not a person; use a token")
+        if by.login and (link := link_of(self._access.snapshot, by.login)):  # a session names only the linked subject
+            return replace(by, login=replace(by.login, subject=link.subject))
         return by
 
     async def _enroll(self, issuer: Issuer, login: Login, claims: Mapping[str, Any]) -> None:
@@ -89,15 +99,17 @@ class SignIns:
         await self._access.refresh()
         snapshot, name = self._access.snapshot, ""
         if issuer.create_accounts and not _account_of(snapshot, login):
+            _check_no_account(snapshot, login, map(claims.get, (issuer.name_claim, "preferred_username", "email")))
             name = await self._new_name(issuer, login, claims.get(issuer.name_claim))
         for group in issuer.filled_groups:
             if not isinstance(snapshot.records.get(group, Group()), Group):
                 log.warning("group of an issuer not filled", issuer=issuer.name, group=group)
         roles = _roles(issuer, claims.get(issuer.groups_claim))
-        if _patch(snapshot, login, name, roles):
-            outcome = await self._edits.change(
-                by, {CLUSTER: Right.ADMIN}, lambda access, _: edited(access, _patch(access, login, name, roles))
-            )
+        # Nodes of earlier releases know no user IDs.
+        subject = (Feature.FURTHER_LINKS.allowed_at(self._levels.current.active) and login.user_id) or login.subject
+        patch = partial(_patch, login=login, new_name=name, new_subject=subject, roles=roles)
+        if patch(snapshot):
+            outcome = await self._edits.change(by, {CLUSTER: Right.ADMIN}, lambda access, _: edited(access, patch(access)))
             if outcome is not None and outcome.kind is not OutcomeKind.COMMITTED:
                 raise SignInUnavailable("too few nodes confirmed the change to your account: sign in again")
             await self._access.refresh()
@@ -121,7 +133,14 @@ class SignIns:
 
 
 def _account_of(access: Snapshot, login: Login) -> str:
-    return min((name for name in access.subject_holders(login.issuer, login.subject) if access.user(name)), default="")
+    return link.account if (link := link_of(access, login)) else ""
+
+
+def _check_no_account(access: Snapshot, login: Login, names: Iterable[object]) -> None:
+    """Refuses a new account if one of the person's ``names`` is linked, as the subject of Okta's access tokens may be. The
+    new account would take over that person's access with git."""
+    if any(isinstance(name, str) and _account_of(access, replace(login, subject=name)) for name in names):
+        raise _not_created(login, "an account is linked to your login name")
 
 
 def _roles(issuer: Issuer, claim: object) -> Mapping[str, str | None]:
@@ -132,8 +151,8 @@ def _roles(issuer: Issuer, claim: object) -> Mapping[str, str | None]:
     return {**dict.fromkeys(issuer.filled_groups), **dict(given)}
 
 
-def _patch(access: Snapshot, login: Login, new_name: str, roles: Mapping[str, str | None]) -> Patch:
-    """Returns the changes that a sign-in causes. ``new_name`` is used only if no account has the login."""
+def _patch(access: Snapshot, login: Login, new_name: str, new_subject: str, roles: Mapping[str, str | None]) -> Patch:
+    """Returns the changes that a sign-in causes. The new name and subject are used only if no account has the login."""
     patch: dict[str, object] = {}
     account = _account_of(access, login)
     if not account and new_name:
@@ -141,7 +160,7 @@ def _patch(access: Snapshot, login: Login, new_name: str, roles: Mapping[str, st
             raise SignInUnavailable("this node cannot read every access record: ask an operator")
         if new_name in access.records:
             raise _not_created(login, f"the name {new_name} is taken")
-        account, patch[new_name] = new_name, {"kind": "user", "links": {login.issuer: login.subject}}
+        account, patch[new_name] = new_name, {"kind": "user", "links": {login.issuer: new_subject}}
     if not account or ((user := access.user(account)) and user.disabled):
         return {}
     for group, role in roles.items():
@@ -151,5 +170,5 @@ def _patch(access: Snapshot, login: Login, new_name: str, roles: Mapping[str, st
 
 
 def _not_created(login: Login, reason: str) -> SignInRefused:
-    command = f"gitquorum user link NAME {login.issuer} {quote(login.subject)}"
-    return SignInRefused(f"no account was created, because {reason}: ask an admin to run {command}")
+    advice = links.advice(login.issuer, login.user_id or login.subject)
+    return SignInRefused(f"no account was created, because {reason}: {advice}")

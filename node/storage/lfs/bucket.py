@@ -22,6 +22,7 @@ from botocore.awsrequest import AWSRequest  # type: ignore[import-untyped]
 from botocore.credentials import Credentials  # type: ignore[import-untyped]
 from yarl import URL
 
+from node.common.proxies import BadProxy, proxy_options
 from node.config import Config
 from node.ports.errors import BucketFailed, BucketUnavailable
 from node.protocol.model.ids import Digest
@@ -165,6 +166,10 @@ class S3Bucket:
                 if answer.status not in expected:
                     raise await _refusal(answer)
                 yield answer
+        except BadProxy as error:
+            raise BucketFailed(str(error)) from error
+        except aiohttp.ClientHttpProxyError as error:
+            raise BucketUnavailable(f"the proxy in HTTPS_PROXY answers {error.status}") from error
         except (TimeoutError, aiohttp.ClientError) as error:
             raise BucketUnavailable(f"the bucket does not answer: {type(error).__name__}") from error
 
@@ -185,7 +190,8 @@ class S3Bucket:
             timeout = aiohttp.ClientTimeout(connect=SILENCE_S, sock_connect=CONNECT_S, sock_read=SILENCE_S)
             connector = aiohttp.TCPConnector(limit=0)  # no limit is needed: ``connections_max`` caps the clients
             self._session = aiohttp.ClientSession(connector=connector, timeout=timeout, cookie_jar=aiohttp.DummyCookieJar())
-        return await self._session.request(method, URL(url, encoded=True), data=body, headers=sent, allow_redirects=False)
+        target, proxy = URL(url, encoded=True), proxy_options(url)
+        return await self._session.request(method, target, data=body, headers=sent, allow_redirects=False, **proxy)
 
 
 async def _retried(send: Callable[[], Awaitable[aiohttp.ClientResponse]]) -> aiohttp.ClientResponse:

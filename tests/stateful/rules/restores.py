@@ -4,7 +4,7 @@ import time
 from copy import deepcopy
 from dataclasses import replace
 
-from tests.stateful.rules import backups, refs, repositories, rule, settings, situation
+from tests.stateful.rules import backups, logins, refs, repositories, rule, settings, situation
 from tests.stateful.scenario import NoEffect, require
 from tests.support.interruptions import killed_before
 
@@ -121,6 +121,7 @@ def _restore(s, arguments):
             require(name in hooks or f"webhook {name}" in report["left_out"], f"the webhook {name} is left out silently")
             if hooks.get(name) == hook:
                 model.hooks[name] = deepcopy(hook)
+        logins.check_restored(s, s.backups.saved[report["number"]], report["left_out"])
     backups.note_recovered(s)
     return result
 

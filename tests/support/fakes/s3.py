@@ -1,5 +1,6 @@
 """A fake S3 server in a thread, with fault injection. It supports only the calls used by nodes, and ignores signatures."""
 
+import ssl
 import threading
 from base64 import b64encode
 from collections import Counter
@@ -43,8 +44,10 @@ class Bucket(ThreadingHTTPServer):
 
 
 @contextmanager
-def bucket() -> Iterator[Bucket]:
+def bucket(tls: ssl.SSLContext | None = None) -> Iterator[Bucket]:
     with Bucket() as server:
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
         (thread := threading.Thread(target=server.serve_forever, args=(0.02,))).start()
         try:
             yield server

@@ -93,7 +93,8 @@ class WebSite:
         await self.edit({name: {"kind": "user", "admin": admin}})
         made = await self.service.edits.create_token(OPERATOR, TokenRequest(name, token, may, None, False))
         visitor = Visitor(self.apps[A], token=made.secret)
-        assert (await visitor.post("/-/sign-in", {"token": made.secret})).status == 303
+        origin = f"{self.cluster.config(A).client_url.partition(':')[0]}://{HOST}"
+        assert (await visitor.post("/-/sign-in", {"token": made.secret}, origin)).status == 303
         return visitor
 
     async def create(self, name: str, files: Files | None = None, **record: object) -> str:

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 import pytest_asyncio
 from aiohttp import web
+from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from node.access.rules import Credential, Right, Ruling, decide
@@ -87,6 +88,8 @@ ATTACKS: dict[str, tuple[Callable[[FakeIssuer], str], str]] = {
     "HS256 with the public key": (signed_with_what_is_public, "alg value is not allowed"),
     "another key": (lambda corp: corp.signs(key=other_key(), algorithm="ES256"), "not allowed"),
     "another algorithm": (lambda corp: corp.signs(algorithm="PS256"), "not allowed"),
+    "an empty subject": (lambda corp: corp.signs(sub=""), "cannot be printed"),
+    "a number as subject": (lambda corp: corp.signs(sub=7), "must be a string"),
     "changed": (lambda corp: corp.signs(sub="00u2")[:-8] + "AAAAAAAA", "Signature verification failed"),
     "another audience": (lambda corp: corp.signs(aud="wiki"), "Audience"),
     "another issuer": (lambda corp: corp.signs(iss="https://evil.example.org"), "not in this node's configuration"),
@@ -181,6 +184,36 @@ async def test_unusable_keys_do_not_prevent_a_node_from_using_the_other_keys(nod
     secret = {"kty": "oct", "k": "c2VjcmV0", "kid": "first"}
     node.corp.keys = [*strange, *node.corp.keys, secret, jwk(KEY, "first", use="enc", alg="PS256")]
     assert await node.answer(node.corp.signs()) is Ruling.ALLOWED
+
+
+async def test_every_asymmetric_algorithm_is_accepted_with_keys_that_name_none(node):
+    curves = {"ES256": ec.SECP256R1, "ES256K": ec.SECP256K1, "ES384": ec.SECP384R1, "ES512": ec.SECP521R1}
+    keys = [(name, ec.generate_private_key(curve())) for name, curve in curves.items()]
+    keys += [("EdDSA", ed25519.Ed25519PrivateKey.generate()), ("EdDSA", ed448.Ed448PrivateKey.generate())]
+    node.corp.keys = [jwk(key, "first", key_ops=["verify"]) for key in (KEY, *(key for _, key in keys))]  # all share one id
+    for algorithm, key in keys + [(f"{kind}{bits}", KEY) for kind in ("RS", "PS") for bits in (256, 384, 512)]:
+        assert await node.answer(node.corp.signs(key=key, algorithm=algorithm)) is Ruling.ALLOWED, algorithm
+
+
+@pytest.mark.parametrize(("published", "named"), [(None, None), ("first", None), (None, "first")])
+async def test_keys_without_an_id_are_accepted_and_can_be_replaced(node, published, named):
+    old, new = other_key(), other_key()
+    before, after = (node.corp.signs(key=key, key_id=named, algorithm="ES256") for key in (old, new))
+    node.corp.keys = [jwk(old, published), jwk(other_key(), None), jwk(new, published, key_ops=["encrypt"])]
+    assert await node.answer(before) is Ruling.ALLOWED
+    node.clock.at += AGAIN_S
+    assert await node.answer(after) is Ruling.UNIDENTIFIED
+    node.corp.keys = [jwk(new, published)]
+    node.clock.at += 1
+    assert await node.answer(after) is Ruling.UNKNOWN
+    node.clock.at += AGAIN_S
+    assert (await node.answer(after), await node.answer(before)) == (Ruling.ALLOWED, Ruling.UNIDENTIFIED)
+
+
+async def test_optional_forms_of_claims_and_a_large_key_set_are_accepted(node):
+    node.corp.keys = [jwk(KEY, "first", x5c=["x" * 100_000])]
+    for claims in ({"iat": NOW_S - 0.5, "exp": NOW_S + 60.5}, {"aud": ["wiki", "gitquorum"], "azp": "gcm"}, {"jti": 7}):
+        assert await node.answer(node.corp.signs(**claims)) is Ruling.ALLOWED
 
 
 async def test_a_token_of_an_entra_managed_identity_is_accepted(node):

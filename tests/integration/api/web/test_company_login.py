@@ -2,14 +2,9 @@
 
 import re
 import tomllib
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from html import unescape
-from http.cookies import SimpleCookie
 from pathlib import Path
-from typing import Any
-from urllib.parse import urlencode
 
 import pytest
 
@@ -20,85 +15,11 @@ from node.protocol.model.names import RepositoryName
 from node.service.access import code_flow
 from node.service.admin import sign_ins
 from node.service.read.reads import Consistency
-from tests.support.asgi import Answer, ask
-from tests.support.fakes.issuer import FakeIssuer, issuer, other_key
+from tests.support.fakes.issuer import other_key
+from tests.support.in_process.company import GROUPS, PUBLIC, SECRET, world
 from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import OPERATOR, A, B, C
-from tests.support.in_process.site import BROWSER, WebSite, site, words
-
-ORIGIN = "https://example.org"
-PUBLIC = f"{ORIGIN}/git"
-SECRET = "the client's: secret+"
-GROUPS = {"Staff": {"acme": "read"}, "Web team": {"acme": "write", "web": "admin"}}
-
-
-class Browser:
-    """A browser with several cookies, behind a load balancer that sends each request to the next node."""
-
-    def __init__(self, here: WebSite, corp: FakeIssuer) -> None:
-        self.here, self.corp = here, corp
-        self.cookies: dict[str, str] = {}
-        self._nodes = list(here.apps)
-
-    async def send(self, url: str, fields: dict[str, str] | None = None) -> Answer:
-        self._nodes.append(node := self._nodes.pop(0))
-        headers = {**BROWSER, "Cookie": "; ".join(map("=".join, self.cookies.items())), "Origin": ORIGIN}
-        method, body = ("POST", urlencode(fields).encode()) if fields else ("GET", b"")
-        answer = await ask(self.here.apps[node], method, url.removeprefix(ORIGIN), body, headers)
-        for name, value in answer.events[0]["headers"]:
-            for cookie in SimpleCookie(value.decode()).values() if name == b"set-cookie" else ():
-                assert not cookie.value or (cookie["secure"], cookie["httponly"], cookie["path"]) == (True, True, "/git")
-                self.cookies[cookie.key] = cookie.value
-        assert SECRET not in unescape(f"{answer.body.decode()}{answer.headers}")
-        return answer
-
-    def times(self, lifetime_s: int = 600) -> dict[str, int]:
-        now_s = self.here.cluster[A].clock.wall_ms() // 1000
-        return {"iat": now_s, "exp": now_s + lifetime_s}
-
-    async def callback(self, url: str = "/git/-/sign-in/corp", **claims: Any) -> str:
-        return self.corp.authorize((await self.send(url)).headers["location"], **{**self.times(), **claims})
-
-    async def sign_in(self, url: str = "/git/-/sign-in/corp", **claims: Any) -> Answer:
-        return await self.send(await self.callback(url, **claims))
-
-    async def account(self) -> str:
-        """Returns the name of the account that is signed in, or an empty string."""
-        found = re.search(r'/-/account">(\w+)<', (await self.send("/git/")).body.decode())
-        return found[1] if found else ""
-
-
-@dataclass
-class World:
-    here: WebSite
-    corp: FakeIssuer
-
-    def browser(self) -> Browser:
-        return Browser(self.here, self.corp)
-
-    def roles(self, name: str) -> dict[str, str]:
-        snapshot = self.here.service.access.snapshot
-        return {group: snapshot.members(group)[name] for group in snapshot.groups_of(name)}
-
-    async def refusal(self, status: int = 422, **claims: Any) -> str:
-        """Expects a sign-in to fail, and returns the text of the page."""
-        browser = self.browser()
-        answer = await browser.sign_in(**claims)
-        assert (answer.status, browser.cookies.get("gitquorum")) == (status, None), words(answer)
-        return words(answer)
-
-
-@asynccontextmanager
-async def world(folder: Path, nodes: tuple[Any, ...] = (A,), **options: Any) -> AsyncIterator[World]:
-    async with issuer() as corp:
-        corp.client = "web", options.get("client_secret", "")
-        issuers = (
-            Issuer(name="corp", url=corp.url, audience="gitquorum", client_id="web", **options),
-            Issuer(name="ci", url=f"{corp.url}/ci", audience="gitquorum"),
-        )
-        async with site(folder, nodes, issuers=issuers, public_url=PUBLIC) as here:
-            await here.edit({"bob": {"kind": "user", "links": {"corp": "00u1"}}})
-            yield World(here, corp)
+from tests.support.in_process.site import words
 
 
 async def test_a_sign_in_starts_on_one_node_and_ends_on_another(tmp_path: Path) -> None:
@@ -272,6 +193,9 @@ def test_issuer_options_are_validated() -> None:
     plain = {"name": "corp", "url": "https://login.example.org", "audience": "gitquorum"}
     for options, said in (
         ({"create_accounts": True}, "needs client_id"),
+        ({"graph_url": "http://graph.example.org/v1.0"}, "must be an https:// URL"),
+        ({"graph_url": "https://graph.example.org"}, "with a version"),
+        ({"claim_origins": ["https://claims.example.org/groups"]}, "must have the form"),
         ({"client_id": "web", "scopes": "profile"}, "must include openid"),
         ({"client_id": "web", "groups": {"Staff": {"admin": "read"}}}, "is reserved"),
         ({"client_id": "web", "groups": {"Staff": {"Acme": "read"}}}, "lower case"),

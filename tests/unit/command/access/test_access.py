@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.access.edit import merged
-from node.command.access import groups, jobs, log, protect, records, settings, tokens, transfer, users
+from node.command.access import groups, jobs, links, log, protect, records, settings, tokens, transfer, users
 from node.command.access.records import change
 from node.command.access.tokens import Holder, whose
 from node.command.client import NodeSilent, acting_with
@@ -151,12 +151,12 @@ def test_admin_status_can_be_granted_and_revoked(node: AccessNode) -> None:
 
 
 def test_a_company_login_can_be_linked_to_an_account_and_unlinked(node: AccessNode, capsys: Capture) -> None:
-    users.link(node.url, "bob", "corp", "00u1", Output())
+    links.link(node.url, "bob", "corp", "00u1", Output())
     assert capsys.readouterr().out == "bob can sign in with corp\n"
     assert node.record("bob")["links"] == {"corp": "00u1"}
     with refused(Exit.USAGE, "bob has this login already"):
-        users.link(node.url, "ada", "corp", "00u1", Recorder())
-    users.link(node.url, "bob", "corp", None, Output())
+        links.link(node.url, "ada", "corp", "00u1", Recorder())
+    links.unlink(node.url, "bob", "corp", Output())
     assert "links" not in node.record("bob")
 
 

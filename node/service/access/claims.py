@@ -1,0 +1,128 @@
+"""Finds the claims that an ID token lacks: at the UserInfo endpoint, in aggregated and distributed claims (OpenID Connect Core
+1.0, sections 5.3 and 5.6.2), or in Microsoft Graph.
+
+A claim that no source mentions is absent. A claim that is said to be elsewhere is never taken as absent: it is either read or
+reported as an error. The person's access token goes only to the UserInfo endpoint and to the configured ``graph_url``.
+"""
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import aiohttp
+import msgspec
+
+from node.access import logins
+from node.access.hooks import split_url
+from node.access.links import GUID
+from node.config import Issuer
+from node.protocol.model.times import Now
+from node.service.access.issuer_http import BadAnswer, decoded, read
+from node.service.access.issuers import Issuers
+
+Claims = Mapping[str, Any]
+
+
+class ClaimWithheld(Exception):
+    """The issuer has left out a claim, and the configuration does not allow reading it. The message names the way out."""
+
+
+class _MemberObjects(msgspec.Struct):
+    """Microsoft Graph's answer to ``getMemberObjects``."""
+
+    value: list[str]
+    next_page: str | None = msgspec.field(default=None, name="@odata.nextLink")
+
+
+@dataclass(slots=True)
+class ClaimSources:
+    """The sources of one person's claims during a sign-in."""
+
+    session: aiohttp.ClientSession
+    issuers: Issuers
+    issuer: Issuer
+    id_token: Claims
+    access_token: str
+    userinfo_endpoint: str | None
+    now: Now
+    _user_info: Claims | None = None
+
+    async def claim(self, name: str) -> object:
+        """Returns a claim, or ``None`` if it is absent. Raises ``ClaimWithheld``, and the errors of a request."""
+        if (value := await self._within(self.id_token, name)) is not None or not self.userinfo_endpoint:
+            return value
+        self._user_info = self._user_info or await self._read_user_info(self.userinfo_endpoint)
+        return await self._within(self._user_info, name)
+
+    async def _within(self, claims: Claims, name: str) -> object:
+        if claims.get(name) is not None:
+            return claims[name]
+        reference = _object(claims.get("_claim_names")).get(name)
+        if reference is None and not (name == "groups" and claims.get("hasgroups")):
+            return None
+        source = _object(_object(claims.get("_claim_sources")).get(str(reference)))
+        if "JWT" in source:
+            token = str(source["JWT"])
+        elif name == self.issuer.groups_claim and (self.issuer.graph_url or "tid" in self.id_token):
+            return await self._groups_in_graph()
+        else:
+            token = await self._distributed(name, source)
+        if (value := (await self.issuers.signed_claims(token, self.now)).get(name)) is None:
+            raise BadAnswer(f"the source of the claim {name} did not return it")
+        return value
+
+    async def _read_user_info(self, url: str) -> Claims:
+        answer = await read(self.session, url, _bearer(self.access_token))
+        claims: Claims
+        if answer.lstrip().startswith(b"{"):
+            claims = decoded(url, answer, dict[str, Any])
+        else:
+            claims = await self.issuers.signed_claims(answer.decode().strip(), self.now, for_client_of=self.issuer)
+        if claims.get("sub") != self.id_token["sub"]:
+            raise BadAnswer(f"{url} returned the claims of a different user")
+        return claims
+
+    async def _distributed(self, name: str, source: Claims) -> str:
+        """Returns the JWT from a claim's endpoint, which is sent only the token that came with the claim."""
+        endpoint = str(source.get("endpoint", ""))
+        origin = _origin(endpoint)
+        if origin and origin in (_origin(self.issuer.url), *self.issuer.claim_origins):
+            answer = await read(self.session, endpoint, _bearer(source["access_token"]) if "access_token" in source else None)
+            if logins.claimed(token := answer.decode(errors="replace").strip()):
+                return token
+            ways = [f"make {origin} return the claim as a JWT"]
+        else:
+            ways = [f"add {origin} to the issuer's claim_origins"] if origin else []
+        raise ClaimWithheld(", or ".join([*ways, "make the issuer put the claim into the ID token"]))
+
+    async def _groups_in_graph(self) -> list[str]:
+        """Asks Microsoft Graph. Entra ID advises against the claim's endpoint, which may belong to a retired API."""
+        if not self.issuer.graph_url:
+            raise ClaimWithheld("set the issuer's graph_url, or make Entra ID send only the groups assigned to the application")
+        if not all(map(GUID.fullmatch, self.issuer.groups)):
+            raise ClaimWithheld("list the issuer's groups by object ID, because Microsoft Graph returns no names")
+        url = f"{self.issuer.graph_url}/me/getMemberObjects"
+        headers = {**_bearer(self.access_token), "Content-Type": "application/json"}
+        answer = await read(self.session, url, headers, json.dumps({"securityEnabledOnly": False}), (200, 401, 403))
+        if "error" in decoded(url, answer, dict[str, Any]):
+            raise ClaimWithheld("add User.Read to the issuer's scopes, because Microsoft Graph refused the access token")
+        groups = decoded(url, answer, _MemberObjects)
+        if groups.next_page:
+            raise BadAnswer(f"{url} returned only some of the groups")
+        return groups.value
+
+
+def _object(value: object) -> Claims:
+    return value if isinstance(value, dict) else {}
+
+
+def _bearer(token: object) -> dict[str, str]:
+    return {"Authorization": f"Bearer {token}"}
+
+
+def _origin(url: str) -> str:
+    try:
+        return split_url(url)[0]
+    except ValueError:
+        return ""

@@ -1,0 +1,151 @@
+"""Requests to issuers and buckets go through the proxy that the environment names. All hosts are on loopback."""
+
+import asyncio
+import socket
+import ssl
+from base64 import b64encode
+from contextlib import suppress
+from datetime import timedelta
+
+import aiohttp
+import pytest
+import pytest_asyncio
+from structlog.testing import capture_logs
+
+from node.common.proxies import BadProxy, proxy_options
+from node.ports.errors import BucketFailed
+from node.storage.lfs.bucket import S3Bucket
+from tests.support.fakes.issuer import issuer
+from tests.support.fakes.s3 import bucket
+from tests.support.in_process.company import World
+from tests.support.in_process.patience import _wait_for_records  # noqa: F401
+from tests.support.in_process.runtime import A, InProcessCluster
+from tests.support.in_process.site import site, words
+from tests.support.values.certificates import certify
+
+
+class Proxy:
+    """Answers CONNECT for one user, and connects every host to loopback."""
+
+    def __init__(self):
+        self.hosts, self.port, self.tasks = [], 0, []
+
+    def url(self, password="p%40ss"):
+        return f"http://node:{password}@127.0.0.1:{self.port}"
+
+    async def serve(self, reader, writer):
+        self.tasks.append(asyncio.current_task())
+        head = await reader.readuntil(b"\r\n\r\n")
+        host, port = head.split()[1].decode().split(":")
+        if b"Proxy-Authorization: Basic " + b64encode(b"node:p@ss") not in head:
+            writer.write(b"HTTP/1.1 407 Proxy Authentication Required\r\nContent-Length: 0\r\n\r\n")
+            return writer.close()
+        self.hosts.append(host)
+        answers, requests = await asyncio.open_connection("127.0.0.1", int(port))
+        writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
+        return await asyncio.gather(relay(reader, requests), relay(answers, writer))
+
+
+async def relay(reader, writer):
+    with suppress(ConnectionError):
+        while piece := await reader.read(65536):
+            writer.write(piece)
+    writer.close()
+
+
+@pytest.fixture(autouse=True)
+def _no_proxy_settings(monkeypatch):
+    for name in ("https_proxy", "http_proxy", "no_proxy"):
+        monkeypatch.delenv(name, raising=False)
+        monkeypatch.delenv(name.upper(), raising=False)
+
+
+@pytest.fixture
+def tls(tmp_path, monkeypatch):
+    """Returns a server's context for the host ``login.test``, which resolves to loopback and which clients trust."""
+    certificate, key = certify(tmp_path, timedelta(days=1), "login.test")
+    monkeypatch.setattr(aiohttp.connector, "_SSL_CONTEXT_VERIFIED", ssl.create_default_context(cafile=certificate))
+    monkeypatch.setattr(aiohttp.connector, "DefaultResolver", aiohttp.ThreadedResolver)
+    resolve = socket.getaddrinfo
+    monkeypatch.setattr(socket, "getaddrinfo", lambda _, *rest, **more: resolve("127.0.0.1", *rest, **more))
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.load_cert_chain(certificate, key)
+    return context
+
+
+@pytest_asyncio.fixture
+async def proxy(monkeypatch):
+    made = Proxy()
+    async with await asyncio.start_server(made.serve, "127.0.0.1", 0) as server:
+        made.port = server.sockets[0].getsockname()[1]
+        monkeypatch.setenv("HTTPS_PROXY", made.url())
+        yield made
+        await asyncio.gather(*made.tasks)
+
+
+async def test_a_sign_in_reaches_the_issuer_through_the_proxy(tmp_path, monkeypatch, proxy, tls):
+    async with issuer(tls=tls) as corp:
+        issuers = [{"name": "corp", "url": corp.url, "audience": "gitquorum", "client_id": "web", "create_accounts": True}]
+        async with site(tmp_path, issuers=issuers, public_url="https://example.org/git") as here:
+            corp.user_info, browser = {"sub": "00u1", "preferred_username": "bob"}, World(here, corp).browser()
+            await browser.sign_in()
+            assert (await browser.account(), proxy.hosts) == ("bob", ["login.test"] * 2)  # for the keys, and for the code
+            monkeypatch.setenv("HTTPS_PROXY", proxy.url("wrong-password"))
+            with capture_logs() as logged:
+                refused = words(await browser.sign_in())
+            assert "407" in refused
+            assert "wrong-password" not in f"{refused}{logged}"
+            monkeypatch.setenv("NO_PROXY", ".test")
+            assert ((await browser.sign_in()).status, len(proxy.hosts)) == (303, 2)
+
+
+async def test_a_node_reaches_its_bucket_through_the_proxy(monkeypatch, proxy, tls):
+    with bucket(tls) as server:
+        settings = {**server.settings, "lfs_endpoint": f"https://login.test:{server.server_port}"}
+        store = S3Bucket(InProcessCluster((A,), **settings).config(A))
+        try:
+            await store.check()
+            assert (set(proxy.hosts), len(server.objects)) == ({"login.test"}, 1)
+            for address, said in (
+                (proxy.url("wrong"), "HTTPS_PROXY answers 407"),
+                ("socks5://127.0.0.1:1", "must have the form"),
+            ):
+                monkeypatch.setenv("HTTPS_PROXY", address)
+                with pytest.raises(BucketFailed, match=said):
+                    await store.check()
+            monkeypatch.setenv("NO_PROXY", "login.test")
+            proxy.hosts.clear()
+            await store.check()
+            assert not proxy.hosts
+        finally:
+            await store.close()
+
+
+@pytest.mark.parametrize(
+    ("url", "no_proxy", "proxied"),
+    [
+        ("https://a.example.org", "", True),
+        ("http://a.example.org", "", False),
+        ("https://localhost", "", False),
+        ("https://a.example.org", "*", False),
+        ("https://a.example.org", "other, Example.org", False),
+        ("https://a.example.org", "*.example.org", False),
+        ("https://badexample.org", "example.org", True),
+        ("https://a.example.org", "a.example.org:443", False),
+        ("https://a.example.org:8443", "a.example.org:443", True),
+        ("https://192.0.2.7", "192.0.2.0/24", False),
+        ("https://192.0.2.7", "198.51.100.0/24,::1", True),
+        ("https://[2001:db8::1]:9000", "[2001:db8::1]:9000", False),
+    ],
+)
+def test_no_proxy_lists_hosts_domains_ports_and_networks(monkeypatch, url, no_proxy, proxied):
+    monkeypatch.setenv("https_proxy", "127.0.0.1:3128")
+    monkeypatch.setenv("no_proxy", no_proxy)
+    assert proxy_options(url) == ({"proxy": "http://127.0.0.1:3128"} if proxied else {})
+
+
+def test_the_refusal_of_a_proxy_setting_does_not_reveal_its_password(monkeypatch):
+    monkeypatch.setenv("HTTPS_PROXY", "http://node:hunter2/x@127.0.0.1:3128")
+    with pytest.raises(BadProxy) as refused:
+        proxy_options("https://example.org")
+    assert "hunter2" not in str(refused.value)

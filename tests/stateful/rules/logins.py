@@ -1,0 +1,35 @@
+"""The company logins that are linked to an account."""
+
+from tests.stateful.rules import cluster_check, rule
+from tests.stateful.scenario import require
+
+SUBJECTS = ("00u1", "ada@example.org", "-pairwise")
+
+
+@rule(1)
+def change_logins(s):
+    for _ in range(3):
+        subject, logins = s.pick(SUBJECTS), s.model.logins
+        if subject in logins and s.chance(0.7):
+            words, s.model.logins = ("unlink",), logins - {subject}
+        elif s.chance(0.8):
+            words, s.model.logins = ("link", "--add"), logins | {subject}
+        else:
+            words, s.model.logins = ("link",), {subject}
+        s.cluster.must("user", *words, "ada", "corp", "--", subject)
+
+
+def check_restored(s, saved, left_out):
+    """A restore must bring each saved login back, or list it."""
+    s.model.logins = _shown(s)
+    for subject in saved.logins - s.model.logins:
+        require(any(f"({subject})" in each for each in left_out), f"the login {subject} is left out silently")
+
+
+@cluster_check
+def check_logins(s):
+    require((shown := _shown(s)) == s.model.logins, f"ada has the logins {shown}, not {s.model.logins}")
+
+
+def _shown(s):
+    return set(s.read("/access")["records"]["ada"].get("links", {}).values())
