@@ -94,9 +94,10 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("POST", "/tokens"): ANYBODY,  # rights depend on the token's holder, which is in the request body
     ("GET", "/-/last-use"): ANYBODY,  # rights depend on the holder, which is in the query
     ("GET", "/-/quotas/{owner}"): ANYBODY,  # shows only data that the caller may read
-    ("GET", "/hooks"): ANYBODY,  # filtered to the caller's own hooks
+    ("GET", "/hooks"): ANYBODY,  # filtered to what the caller administers
     ("POST", "/hooks"): ANYBODY,  # rights depend on the repositories in the request body
-    ("DELETE", "/hooks/{hook}"): ANYBODY,  # rights depend on who created the hook
+    ("DELETE", "/hooks/{hook}"): ANYBODY,  # rights depend on the hook's repositories
+    ("POST", "/hooks/{hook}/adopt"): ANYBODY,
     ("POST", "/hooks/{hook}/test"): ANYBODY,
     ("GET", "/-/copies"): ADMIN,
     ("GET", "/-/copies/{owner}/{repo}"): ADMIN,

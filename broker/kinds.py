@@ -104,7 +104,7 @@ DIRECT_REQUESTS = (
     Kind(m.DownloadFile, "download-file", 16 * _KIB),
     Kind(m.Enrol, "enrol", 16 * _KIB, ("enrolment",)),
     Kind(m.AcceptorRecords, "acceptor-records", 512 * _KIB, ("acceptor-page",)),
-    Kind(m.HookCursors, "hook-marks", 16 * _KIB, ("hook-mark-page",)),
+    Kind(m.HookCursors, "hook-marks", 512 * _KIB, ("hook-mark-page",)),
     Kind(m.Uploads, "uploads", 16 * _KIB, ("upload-page",)),
     Kind(UseQuery, "use-query", 256 * _KIB, ("use-report",)),
 )

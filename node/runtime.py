@@ -81,6 +81,7 @@ from node.service.access.authorizer import Access
 from node.service.access.last_uses import LastUses
 from node.service.admin.access_edits import AccessEdits
 from node.service.admin.access_log import AccessLogReader
+from node.service.admin.hook_upkeep import HookUpkeep
 from node.service.admin.hooks import HookService
 from node.service.admin.lists import ListWriter
 from node.service.admin.part_removal import PartRemoval
@@ -247,6 +248,7 @@ class Runtime:
         spawn(supervisor("the bucket monitor", self.service.bucket.watch))
         spawn(supervisor("the outposts", self.admin.outposts.run))
         spawn(supervisor("the webhooks", self.hooks.run))
+        spawn(supervisor("the upkeep of webhooks", self.admin.hook_upkeep.run))
         if self.env.config.otlp_url:
             spawn(supervisor("the traces", self.base.traces.run))
         await self.membership.start()
@@ -439,6 +441,7 @@ class Administration:
         self.carrier = Carrier(env, storage.store, activity.files, replicas, distributor, relays, writes, git.pushes)
         for_outposts = ReconcilerServices(replicas, access, reads, self.carrier, git.protector, self.names.transitions)
         self.outposts = Scheduler(env, storage, cluster, for_outposts)
+        self.hook_upkeep = HookUpkeep(config.me, env.clock, cluster.peers, storage.journal.levels, access, writer)
         self.node_list = NodeListKeeper(env, storage.fence, cluster, writer)
         self.shared_keys = SharedKeyService(config, cluster.nodes, env.signer, self.node_list)
         self.probe = probe or (lambda node, _: cluster.peers.request(node, Ping(), timeout_s=config.suspect_after_s))
@@ -500,7 +503,7 @@ def _client_service(
         snapshots=NodeSnapshots(env, storage, cluster, transfers, replicas, reads, writes),
         edits=edits,
         access_log=AccessLogReader(journal, replicas, reads),
-        hooks=HookService(env.clock, cluster, access, edits, placement.hooks),
+        hooks=HookService(env.clock, journal.levels, access, edits, placement.hooks),
         overview=NodeOverview(env, journal, cluster, activity, replicas, records, disk, housekeeping.usage),
         nodes=NodeService(env, storage, cluster, transfers, writer, admin.node_list, disk, health.readiness, admin.probe),
         upgrade=replication.membership.upgrade,

@@ -3,13 +3,14 @@
 from typing import Annotated, Literal
 
 import msgspec
-from fastapi import Path, Request, Response
+from fastapi import Path, Query, Request, Response
 
 from api.authorization import by
 from api.rest.access import changed_answer, not_committed
-from api.rest.answers import answer
+from api.rest.answers import answer, link_next
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
+from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
 from api.rest.schemas.access import AccessChanged
 from api.rest.schemas.common import at
@@ -17,13 +18,16 @@ from api.rest.schemas.hooks import HookList, HookMade, HookShown, HookTested
 from api.rest.schemas.outcomes import Unsettled
 from api.rest.tagged import TaggedRoute
 from node.access.hooks import PATTERNS_MAX, URL_LENGTH_MAX
+from node.access.ref_patterns import LIMIT_PATTERNS_MAX
 from node.config import Config
 from node.facade import Service
-from node.service.admin.hooks import HookState
+from node.service.admin.hook_states import HookState
+from node.service.admin.hooks import PAGE
 
 NAME_PATTERN = "^[a-z0-9][a-z0-9._-]{0,63}$"
 
 HookPath = Annotated[str, Path(description="The hook's name.", examples=["ci"])]
+Repository = Annotated[str, Query(max_length=200, description="Only the hooks that cover this repository, on one page.")]
 
 
 class _HookBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
@@ -31,6 +35,7 @@ class _HookBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     url: str
     repos: Annotated[tuple[str, ...], msgspec.Meta(min_length=1, max_length=PATTERNS_MAX)]
     format: Literal["gitquorum", "github", "slack"] = "gitquorum"
+    refs: Annotated[tuple[str, ...], msgspec.Meta(max_length=LIMIT_PATTERNS_MAX)] = ()
 
 
 HOOK_BODY = {
@@ -49,6 +54,12 @@ HOOK_BODY = {
             "description": "acme/web, acme/* or *, in lower case. The caller needs admin on each.",
         },
         "format": {"enum": ["gitquorum", "github", "slack"], "description": "The payload format. Default: gitquorum."},
+        "refs": {
+            "type": "array",
+            "items": {"type": "string"},
+            "maxItems": LIMIT_PATTERNS_MAX,
+            "description": "The only refs that are reported, such as refs/heads/main or refs/tags/v*. Default: all.",
+        },
     },
     "example": {"name": "ci", "url": "https://ci.example.org/git-events", "repos": ["alice/*"]},
 }
@@ -62,7 +73,9 @@ class HookRoutes:
         named = ("bad-name", "hook-absent", "no-such-path", *READ_PROBLEMS)
         refused = ("bad-name", "bad-record", "hook-exists", "repository-absent", *BODY_PROBLEMS, *READ_PROBLEMS)
         add = self.router.add
-        add("GET", "/hooks", self.show, "listHooks", documented({200: HookList}, READ_PROBLEMS))
+        listed = documented({200: HookList}, ("bad-name", *READ_PROBLEMS), headers={200: ("Link",)})
+        changed = documented({200: AccessChanged, 202: Unsettled}, (*named, "bad-record", *WRITE_PROBLEMS))
+        add("GET", "/hooks", self.show, "listHooks", listed, query=["repository", "cursor", "limit"])
         add(
             "POST",
             "/hooks",
@@ -71,31 +84,33 @@ class HookRoutes:
             documented({201: HookMade, 202: Unsettled}, (*refused, *WRITE_PROBLEMS)),
             body=HOOK_BODY,
         )
-        add(
-            "DELETE",
-            "/hooks/{hook}",
-            self.remove,
-            "removeHook",
-            documented({200: AccessChanged, 202: Unsettled}, (*named, *WRITE_PROBLEMS)),
-        )
-        add("POST", "/hooks/{hook}/test", self.test, "testHook", documented({200: HookTested}, named))
+        add("DELETE", "/hooks/{hook}", self.remove, "removeHook", changed)
+        add("POST", "/hooks/{hook}/adopt", self.adopt, "adoptHook", changed)
+        add("POST", "/hooks/{hook}/test", self.test, "testHook", documented({200: HookTested}, (*named, "bad-record")))
 
-    async def show(self, request: Request) -> Response:
-        """List the caller's hooks with their delivery status. Cluster admins see all hooks."""
-        return answer(HookList(hooks=[_shown(state) for state in await self._service.hooks.states(by(request))]))
+    async def show(self, request: Request, repository: Repository = "", cursor: Cursor = None, limit: Limit = PAGE) -> Response:
+        """List the hooks of the repositories and owners that the caller administers, with their status. A page may be empty."""
+        states = await self._service.hooks.states(by(request), repository, read_cursor(cursor), limit)
+        following = states.next and write_cursor(states.next)
+        headers = link_next(request, cursor=following, limit=limit) if following else None
+        return answer(HookList(hooks=[_shown(state) for state in states], next=following), headers=headers)
 
     async def add(self, request: Request) -> Response:
         """Add a hook. Its signing secret is shown only in this response."""
         wish = await read_json(request, _HookBody, self._config)
         format_ = None if wish.format == "gitquorum" else wish.format
-        made = await self._service.hooks.add(by(request), wish.name, wish.url, wish.repos, format_)
+        made = await self._service.hooks.add(by(request), wish.name, wish.url, wish.repos, format_, refs=wish.refs)
         if refused := not_committed(made.outcome):
             return refused
         return answer(HookMade(name=wish.name, target=made.hook.target, repos=list(made.hook.repos), secret=made.secret), 201)
 
     async def remove(self, request: Request, hook: HookPath) -> Response:
-        """Remove a hook. Pending events are discarded."""
+        """Remove a hook from the repositories that the caller administers. Pending events are discarded."""
         return changed_answer(await self._service.hooks.remove(by(request), hook))
+
+    async def adopt(self, request: Request, hook: HookPath) -> Response:
+        """Take over a hook from its creator. It then belongs to its repositories, all of which the caller must administer."""
+        return changed_answer(await self._service.hooks.adopt(by(request), hook))
 
     async def test(self, request: Request, hook: HookPath) -> Response:
         """Send a test event from this node, and wait up to 10 s for the receiver."""
@@ -109,6 +124,10 @@ def _shown(state: HookState) -> HookShown:
         name=state.name,
         target=hook.target,
         repos=list(hook.repos),
+        trashed=list(hook.trashed),
+        refs=list(hook.refs),
+        owned=bool(hook.owned),
+        stopped=state.stopped,
         format=hook.format or "gitquorum",
         chosen_secret=bool(hook.secret),
         active=hook.active,

@@ -10,10 +10,10 @@ import msgspec
 from starlette.responses import Response
 
 from api.web import account, forms, keys, paging, roles, rules
+from api.web.admin.hooks import adopt as adopt_hook
 from api.web.admin.hooks import remove as remove_hook
 from api.web.forms import ROWS_MAX, UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
-from node.access.hooks import patterns_of
 from node.access.protect import rules_of
 from node.access.records import SYSTEM, RepositoryRecord
 from node.access.rules import Right, roles_of
@@ -29,9 +29,9 @@ _READERS = {
 
 
 async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
-    """Shows the settings, with the same hooks that REST lists: the viewer's own hooks, or all hooks for a cluster admin."""
+    """Shows the settings, with the same hooks that REST lists for the repository."""
     access, key = req.service.access, req.name.key
-    hooks = await req.service.hooks.states(req.by)  # this asks a majority for the newest records
+    hooks = await req.service.hooks.states(req.by, forms.record_of(req))  # this asks a majority for the newest records
     await access.require(req.by, Right.ADMIN, key)
     snapshot, now, refs = access.snapshot, access.now, req.register.refs
     holders = await asyncio.to_thread(lambda: list(islice(roles_of(snapshot, key, now), ROWS_MAX + 1)))
@@ -48,7 +48,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         branches=branches,
         rules=rules_of(snapshot, key),
         roles=holders,
-        hooks=[each for each in hooks if set(each.hook.repos) & set(patterns_of(forms.record_of(req)))][:ROWS_MAX],
+        hooks=hooks[:ROWS_MAX],
         grants=paging.entries(req, "grants", snapshot.repository(key).grants),
         tokens=tokens,
         uses=await req.service.last_uses.of({**dict(tokens.rows), **snapshot.repository(key).keys}),
@@ -130,6 +130,7 @@ _OF_THE_RECORD: dict[str, forms.Change] = {
     "topics": _set_topics,
     "visibility": _set_visibility,
     "hook": remove_hook,
+    "adopt": adopt_hook,
     "revoke": account.CHANGES["revoke"],
     **roles.CHANGES,
     **rules.CHANGES,

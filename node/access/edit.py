@@ -17,7 +17,8 @@ import msgspec
 
 from node.access import links, parts, visibility
 from node.access.entries import Entries, Field
-from node.access.hooks import PREFIX, Format, Hook, HookName
+from node.access.hook_rights import of_pattern
+from node.access.hooks import IMPORTED_MAX, PREFIX, Format, Hook, HookName
 from node.access.records import (
     RECORD_BYTES_MAX,
     RESERVED,
@@ -61,8 +62,6 @@ CHANGED_ENTRIES_MAX = 20_000
 CHANGED_MAX = 500
 CHANGED_BYTES_MAX = 256 * 1024
 """Limits the total size of the records changed by one request, because all nodes read those records at the same moment."""
-HOOKS_MAX, MAKER_HOOKS_MAX = 500, 20
-"""The maximum number of hooks per cluster, and per creator."""
 
 Given = TypeVar("Given", Job, Key)
 Changed = dict[str, Record | None]
@@ -78,7 +77,7 @@ class HookExists(RecordRefused):
 
 
 class HookAbsent(RecordRefused):
-    """There is no hook of that name, or it belongs to another account."""
+    """There is no hook of that name, or the caller may not see it."""
 
     def __init__(self, name: str) -> None:
         super().__init__(f"there is no hook {name}, or it is not yours")
@@ -143,9 +142,8 @@ def new_hook(
         hook = Hook(url, tuple(dict.fromkeys(repos)), by, now_ms, format_)
     except ValueError as error:
         raise RecordRefused(str(error)) from error
-    if name in access.hooks or tag_of(name) in access.unreadable:
+    if ((old := access.hook(name)) and not old.ended) or tag_of(name) in access.unreadable:
         raise HookExists(f"a hook {name.removeprefix(PREFIX)} exists already: choose another name, or remove the old hook")
-    _check_hooks(access, {name: hook})
     return hook
 
 
@@ -306,11 +304,16 @@ def _check_mentions(access: Snapshot, changed: Changed, name: str, before: Recor
             raise RecordRefused(f"{name} cannot refer to {other}, because there is no such {words}: {advice}")
 
 
+def new_patterns(access: Snapshot, changed: Changed) -> list[str]:
+    """Returns the patterns that the change adds to hooks, once for each hook."""
+    hooks = ((hook, access.hook(name)) for name, hook in changed.items() if isinstance(hook, Hook))
+    return [each for hook, old in hooks for each in hook.repos if not (old and each in old.repos)]
+
+
 def _check_hooks(access: Snapshot, changed: Changed) -> None:
-    makers = Counter(hook.by for hook in {**access.hooks, **changed}.values() if isinstance(hook, Hook))
-    for hook in changed.values():
-        if isinstance(hook, Hook) and (makers.total() > HOOKS_MAX or makers[hook.by] > MAKER_HOOKS_MAX):
-            raise RecordRefused(f"cannot exceed {MAKER_HOOKS_MAX} hooks per account or {HOOKS_MAX} per cluster: remove a hook")
+    for pattern, added in Counter(new_patterns(access, changed)).items():
+        if len(of_pattern(access, pattern)) + added > IMPORTED_MAX:
+            raise RecordRefused(f"{pattern} cannot have more than {IMPORTED_MAX} hooks: remove a hook")
 
 
 def _check_keys(access: Snapshot, changed: Changed) -> None:

@@ -27,6 +27,10 @@ ALL = "*"
 
 URL_LENGTH_MAX = 2048
 PATTERNS_MAX = 20
+HOOKS_MAX = 20
+"""The maximum number of hooks that can be added for one repository, for one owner, or for ``*``."""
+IMPORTED_MAX = 500
+"""The same limit for the records that a cluster admin imports. Earlier releases allowed this many hooks in all."""
 SECRET_BYTES_MAX = 1024
 
 _URL = re.compile(

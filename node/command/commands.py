@@ -94,6 +94,7 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
             add="access.hooks:add",
             list="access.hooks:show_list",
             test="access.hooks:test",
+            adopt="access.hooks:adopt",
             remove="access.hooks:remove",
             rotate="rotation.rotate:rotate_hook",
         ),

@@ -6,16 +6,14 @@ the same way, and sends one event at a time.
 """
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from itertools import islice
 from math import inf
 
 from node.access.hooks import Hook
-from node.ports.hooks import RETRY_AFTER_S_MAX
-from node.protocol.messages import HookPause
-from node.protocol.model.ids import RepoId
-from node.protocol.model.times import AGREE_MS
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.quorum import VoterSet
 
 AT_ONCE = 4
 PAUSE_S, PAUSE_S_MAX = 1.0, 600.0
@@ -40,11 +38,25 @@ class Failing:
         return self.last_at + min(PAUSE_S_MAX, max(PAUSE_S, PAUSE_SHARE * (self.last_at - self.first_at)))
 
 
+@dataclass(slots=True, weakref_slot=True)
+class Copy:
+    """This node's copy of a repository with undelivered events. All backlogs that queue the repository share it."""
+
+    voters: VoterSet
+    holders: frozenset[NodeId]
+    """The nodes that have been voters while events were waiting."""
+    sequence: int
+    """A journal sequence number that precedes the repository's last change."""
+    has_left: bool = False
+    """Whether the repository has moved to other nodes."""
+
+
 @dataclass(slots=True)
 class Waiting:
     """A repository with undelivered events."""
 
     version: int
+    copy: Copy
     since_at: float
     failing: Failing | None = None
 
@@ -61,8 +73,9 @@ class Backlog:
         """The repositories whose events may be sent now, each paired with the last version to report."""
         self.trouble = ""
         """The error message of the last failed event. It is cleared when an event of the same repository has been handled."""
-        self.pause = HookPause(self.id)
-        """The latest pause that any node has reported."""
+        self.peer_trouble = ""
+        """The ``trouble`` of a peer, as of the last query."""
+        self.sent_at = -inf
         self._troubled: RepoId | None = None
         self._resting: dict[RepoId, float] = {}
         self._failing: Failing | None = None
@@ -74,38 +87,38 @@ class Backlog:
         """Whether the receiver failed to accept the last event."""
         return self._failing is not None
 
-    def paused(self, now_ms: int) -> str:
-        """Returns why the receiver has paused the hook, or an empty string."""
-        until_ms, longest_ms = self.pause.until_ms, 1000 * RETRY_AFTER_S_MAX + AGREE_MS  # only a fast clock sets a later end
-        return self.pause.reason if until_ms is None or 0 < until_ms - now_ms <= longest_ms else ""
+    def is_idle(self, now: float) -> bool:
+        """Whether nothing is waiting, and every repository may have its next event."""
+        return not (self.waiting or self.sending or any(until > now for until in self._resting.values()))
 
-    def set_pause(self, now_ms: int, until_ms: int | None, reason: str) -> None:
-        self.merge_pause(HookPause(self.id, max(now_ms, self.pause.at_ms + 1), until_ms, reason))
-
-    def merge_pause(self, pause: HookPause) -> None:
-        if pause.at_ms > self.pause.at_ms:
-            self.pause = pause
-
-    def moved(self, repository: RepoId, version: int, now: float) -> None:
-        self.waiting.setdefault(repository, Waiting(version, now)).version = version
-
-    def forget(self, repository: RepoId) -> None:
-        """Removes a repository from the queue after it has moved to other nodes."""
-        if self.waiting.pop(repository, None) and repository == self._troubled:
-            self.trouble = ""
+    def moved(self, repository: RepoId, version: int, copy: Copy, now: float) -> None:
+        waiting = self.waiting.setdefault(repository, Waiting(version, copy, now))
+        waiting.version, waiting.copy = version, copy
 
     def seen(self, repository: RepoId, version: int, now: float) -> None:
         """Records that some node has handled all events up to this version."""
         waiting = self.waiting.pop(repository, None)
         self._resting[repository] = now + PAUSE_S
         if waiting is not None and waiting.version > version:
-            self.waiting[repository] = Waiting(waiting.version, now)
+            self.waiting[repository] = Waiting(waiting.version, waiting.copy, now)
         if repository == self._troubled:
             self.trouble = ""
 
-    def due(self, mine: Callable[[RepoId], bool], now: float, limit: int) -> list[tuple[RepoId, int]]:
-        """Examines the next ``limit`` repositories, and returns the ones that are due for delivery by this node. Repositories
-        without a failure come first. The rest are ordered by their last failure, oldest first."""
+    def next_page(self, limit: int) -> list[RepoId]:
+        """Returns the next page of the queue, continuing where the last call ended and wrapping around at the end. Repositories
+        that have moved to other nodes are removed from the queue."""
+        first = self._cursor if len(self.waiting) > max(limit, self._cursor) else 0
+        page = dict(islice(self.waiting.items(), first, first + limit))
+        for repository in [repository for repository, waiting in page.items() if waiting.copy.has_left]:
+            del self.waiting[repository], page[repository]
+            if repository == self._troubled:
+                self.trouble = ""
+        self._cursor = first + len(page)
+        return list(page)
+
+    def due(self, page: Iterable[RepoId], mine: Callable[[RepoId, VoterSet], bool], now: float) -> list[tuple[RepoId, int]]:
+        """Returns the repositories of ``page`` that are due for delivery by this node. Repositories without a failure come
+        first. The rest are ordered by their last failure, oldest first."""
         self._resting = {repository: until for repository, until in self._resting.items() if until > now}
         away = self._failing if self._away else None
         if away and (self.sending or now < away.last_at + PAUSE_S):
@@ -113,17 +126,12 @@ class Backlog:
         paused = away is not None and now < away.again_at
         found = [
             (waiting.failing.last_at if waiting.failing else -inf, repository, waiting.version)
-            for repository, waiting in self._next(limit)
+            for repository in page
+            if (waiting := self.waiting.get(repository))
             if waiting.failing is None or (not paused and now >= waiting.failing.again_at)
-            if repository not in self._resting and repository not in self.sending and mine(repository)
+            if repository not in self._resting and repository not in self.sending and mine(repository, waiting.copy.voters)
         ]
         return [(repository, version) for _, repository, version in sorted(found, key=lambda each: each[0])]
-
-    def _next(self, limit: int) -> list[tuple[RepoId, Waiting]]:
-        """Returns the next page of the queue, continuing where the last call ended and wrapping around at the end."""
-        first = self._cursor if len(self.waiting) > max(limit, self._cursor) else 0
-        self._cursor = first + limit
-        return list(islice(self.waiting.items(), first, self._cursor))
 
     def next_turn(self) -> tuple[RepoId, int] | None:
         """Returns the next event to send. After sending the event, the caller must remove it from ``sending``."""

@@ -1,94 +1,106 @@
 """Cursors record each hook's delivery progress for each repository. Nodes exchange them, and the higher version wins.
 
-A cursor is set only after the receiver has answered. So losing a cursor can repeat an event, but can never drop one.
+A cursor is set only after the receiver has answered. So losing a cursor can repeat an event, but can never drop one. Cursors
+are read from their file on demand, and only those that have not been saved yet stay in memory.
 """
 
 import asyncio
-import secrets
-from collections.abc import Collection, Iterable
-from itertools import takewhile
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager
 
 import structlog
 
 from node.ports.errors import StorageError
-from node.ports.hooks import CursorFile
-from node.protocol.messages import HookCursor, HookCursorPage, HookCursors
-from node.protocol.model.ids import RepoId, digest_of
+from node.ports.hooks import Checkpoint, CursorFile, CursorKey
+from node.protocol.messages import HookCursor
 
-PAGE = 500
+PRUNED_MAX = 1000
+"""The number of hooks that one call of ``prune`` examines."""
 
 log = structlog.get_logger()
 
 
 class Cursors:
-    """Holds one node's cursors in memory, and saves them to a file shortly afterwards."""
+    """One node's cursors. A failure of the file is logged, and never raised."""
 
     def __init__(self, file: CursorFile) -> None:
-        self.hooks_digest = ""
-        """The digest of the hooks whose cursors are loaded."""
         self._file = file
-        self._hooks: Collection[str] = ()
-        self._cursors: dict[tuple[str, RepoId], tuple[int, HookCursor]] = {}
-        """The cursors, each paired with the sequence number of its last change, and sorted by that number."""
-        self._run = secrets.token_hex(8)
-        """A random ID for this process. Peers use it to detect a restart, which invalidates the sequence numbers."""
-        self._number = self._saved = 0
+        self._unsaved: dict[CursorKey, HookCursor] = {}
+        self._turn = asyncio.Lock()
+        self._pruned = ""
         self._failing = False
 
-    def of(self, hook: str, repository: RepoId) -> HookCursor:
-        found = self._cursors.get((hook, repository))
-        return found[1] if found else HookCursor(hook, repository, 0, 0)
+    async def of(self, keys: Collection[CursorKey]) -> dict[CursorKey, HookCursor]:
+        """Returns a cursor for each key. A cursor that was never set is at version 0."""
+        async with self._turn:
+            return await self._read(keys)
 
-    def merge(self, cursors: Iterable[HookCursor]) -> list[HookCursor]:
-        """Returns the cursors that have advanced. Cursors of unknown hooks are ignored."""
-        risen = []
-        for cursor in cursors:
-            old = self.of(cursor.hook, cursor.repository)
-            new = HookCursor(cursor.hook, cursor.repository, max(old.taken, cursor.taken), max(old.seen, cursor.seen))
-            if new != old and cursor.hook in self._hooks:
-                self._number += 1
-                self._cursors.pop((cursor.hook, cursor.repository), None)
-                self._cursors[cursor.hook, cursor.repository] = self._number, new
-                risen.append(new)
-        return risen
+    async def everything(self) -> list[HookCursor]:
+        async with self._turn:
+            stored: Sequence[HookCursor] = ()
+            with self._logged():
+                stored = await self._file.read(None)
+            return [*stored, *self._unsaved.values()]
 
-    def page(self, asked: HookCursors) -> HookCursorPage:
-        """Returns the cursors that have advanced since a peer's last query."""
-        since = asked.since if asked.run == self._run else 0
-        newer = self._after(since)
-        found = newer[:PAGE]
-        reached = found[-1][0] if found else since
-        return HookCursorPage(self._run, reached, tuple(cursor for _, cursor in found), len(newer) > PAGE, self.hooks_digest)
-
-    async def keep(self, hooks: Collection[str]) -> None:
-        """Keeps only the cursors of the given hooks, and loads their stored cursors from disk."""
-        self._hooks = hooks
-        self._cursors = {key: found for key, found in self._cursors.items() if key[0] in hooks}
-        try:
-            stored = await self._file.load(hooks)
-            for first in range(0, len(stored), PAGE):
-                self.merge(stored[first : first + PAGE])
-                await asyncio.sleep(0)  # there may be 100,000 cursors
-        except StorageError as error:
-            self._failed(error)
-        self.hooks_digest = digest_of(*sorted(hooks))
+    async def merge(self, cursors: Collection[HookCursor]) -> list[HookCursor]:
+        """Returns the cursors that have advanced."""
+        async with self._turn:
+            known, risen = await self._read([key_of(cursor) for cursor in cursors]), []
+            for cursor in cursors:
+                if (new := higher(known[key := key_of(cursor)], cursor)) != known[key]:
+                    self._unsaved[key] = known[key] = new
+                    risen.append(new)
+            return risen
 
     async def save(self) -> None:
-        number = self._number
-        if number == self._saved:
-            return
+        async with self._turn:
+            if self._unsaved:
+                with self._logged():
+                    await self._file.save(list(self._unsaved.values()))
+                    self._unsaved, self._failing = {}, False
+
+    async def prune(self, exists: Callable[[str], bool]) -> bool:
+        """Deletes the cursors of removed hooks, from where the last call ended. Returns whether more hooks remain."""
+        async with self._turn:
+            after, self._pruned = self._pruned, ""
+            with self._logged():
+                hooks = await self._file.hooks(after, PRUNED_MAX)
+                if removed := [hook for hook in hooks if not exists(hook)]:
+                    await self._file.remove(removed)
+                self._pruned = hooks[-1] if len(hooks) == PRUNED_MAX else ""
+            return bool(self._pruned)
+
+    async def checkpoint(self) -> Checkpoint | None:
+        found = None
+        with self._logged():
+            found = await self._file.checkpoint()
+        return found
+
+    async def save_checkpoint(self, checkpoint: Checkpoint) -> None:
+        async with self._turn:
+            with self._logged():
+                await self._file.save_checkpoint(checkpoint)
+
+    async def _read(self, keys: Collection[CursorKey]) -> dict[CursorKey, HookCursor]:
+        found = {key: self._unsaved.get(key) or HookCursor(*key, 0, 0) for key in keys}
+        if stored := [key for key in found if key not in self._unsaved]:
+            with self._logged():
+                found |= {key_of(cursor): cursor for cursor in await self._file.read(stored)}
+        return found
+
+    @contextmanager
+    def _logged(self) -> Iterator[None]:
         try:
-            await self._file.save([cursor for _, cursor in self._after(self._saved)])
+            yield
         except StorageError as error:
-            self._failed(error)
-        else:
-            self._saved, self._failing = number, False
+            if not self._failing:
+                log.warning("hook marks not stored", reason=str(error))
+            self._failing = True
 
-    def _after(self, number: int) -> list[tuple[int, HookCursor]]:
-        return list(takewhile(lambda found: found[0] > number, reversed(self._cursors.values())))[::-1]
 
-    def _failed(self, error: StorageError) -> None:
-        """Handles a storage error. The file may be replaced before the next save, so that save will write all cursors."""
-        if not self._failing:
-            log.warning("hook marks not stored", reason=str(error))
-        self._saved, self._failing = 0, True
+def key_of(cursor: HookCursor) -> CursorKey:
+    return cursor.hook, cursor.repository
+
+
+def higher(one: HookCursor, other: HookCursor) -> HookCursor:
+    return HookCursor(one.hook, one.repository, max(one.taken, other.taken), max(one.seen, other.seen))

@@ -14,7 +14,7 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from node.access import rules
+from node.access import hook_rights, rules
 from node.access.hooks import PREFIX, Hook, patterns_of, split_url
 from node.access.rules import Credential, Right, Ruling
 from node.access.snapshot import Snapshot
@@ -29,6 +29,7 @@ from node.ports.hooks import HookEdges, Reception
 from node.protocol.model.ids import ZERO_OID, RepoId
 from node.protocol.model.metadata_refs import count_without_metadata
 from node.protocol.model.reasons import Reason
+from node.protocol.model.refs import RefTable
 from node.protocol.model.register import Register
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.reads import Reader
@@ -42,6 +43,7 @@ class AccessRecords(Protocol):
     """The methods of ``service/access/authorizer.py`` that webhooks need. That module belongs to a higher layer."""
 
     snapshot: Snapshot
+    refs: RefTable
 
     @property
     def known(self) -> bool: ...
@@ -108,10 +110,9 @@ class Delivery:
         config = self._config
         return "" if hook.target in config.hook_targets else f"the target {hook.target} is not in hook_targets of {config.me}"
 
-    def ruling(self, hook: Hook, on: str) -> Ruling:
-        """Decides from the local records whether the hook's creator may read this repository."""
-        access = self._access
-        return rules.decide(access.snapshot, Credential(maker=hook.by), access.now, Right.READ, RepoId(on)).answer
+    def ruling(self, hook: Hook, repository: RepoId, deleted_at: int = 0) -> Ruling:
+        """Decides from the local records whether the hook may report this repository."""
+        return hook_rights.ruling(self._access.snapshot, hook, repository, deleted_at, self._access.now)
 
     async def deliver(self, name: str, hook: Hook, repository: RepoId, taken: int, version: int) -> DeliveryResult | None:
         """Sends the changes after version ``taken``, or since the hook's creation if it is 0. Returns ``None`` if none exist.
@@ -127,7 +128,7 @@ class Delivery:
             return DeliveryResult(Reception(204, "the hook is inactive"), version)
         past = EventHistory(self._storage.journal, repository)
         start = taken or await past.version_at(hook.since, version)
-        if start >= version or not self._may_read(hook, repository):
+        if start >= version or not self._may_read(hook, repository, version):
             return None
         listing, is_foreign = self._cluster.catalog.get(repository), partial(self._is_foreign, hook, repository, taken > 0)
         if listing and listing.last and listing.pending and is_foreign(listing.last.previous):
@@ -143,16 +144,16 @@ class Delivery:
                 start = arrival
         if start >= end:
             return None
-        moved = await past.movement(start if taken or start >= deleted_at else 0, end, deleted_at)
+        moved = await past.movement(start if taken or start >= deleted_at else 0, end, deleted_at, hook.refs)
         if not self._cluster.catalog.lists.is_live(repository):
-            if not await self._reports_deletion(past, repository, moved):
-                return None
+            if hook.format == "github" or not await self._reports_deletion(past, repository, moved):
+                return None  # the pushes that are still waiting are sent if the repository leaves the trash
             moved.exists, moved.refs, moved.changes_left_out = False, {}, 0
-        if self._access.snapshot.hooks.get(name) != hook:
+        if self._access.snapshot.hook(name) != hook:
             raise Superseded
-        if not moved.is_event or not self._may_read(hook, repository):
+        if not (moved.is_event or hook.refs) or not self._may_read(hook, repository, 0 if register.exists else deleted_at):
             return None
-        if not replace(moved, changes_left_out=0).is_event and moved.exists:  # status changes alone are not reported
+        if not replace(moved, changes_left_out=0).is_event and moved.exists:  # statuses and other refs are not read again
             return DeliveryResult(Reception(204, "there was nothing to send"), version - moved.changes_left_out)
         if hook.format == "github":  # GitHub's format cannot report that changes were omitted, so a later event sends them
             return DeliveryResult(await self._send_each_ref(name, hook, register, moved), version - moved.changes_left_out)
@@ -192,17 +193,18 @@ class Delivery:
         the owner is unchanged, the hook already had an event for the repository, or the hook's creator may read the old
         owner's repositories.
         """
+        access = self._access
         name, owner = self._cluster.catalog.name_of(repository).lower(), previous.lower().partition("/")[0]
         if name.startswith(f"{owner}/") or not set(hook.repos).isdisjoint(patterns_of(previous.lower())):
             return False
-        return not (name in hook.repos and (has_heard or self.ruling(hook, owner) is Ruling.ALLOWED))
+        creator = rules.decide(access.snapshot, Credential(maker=hook.by), access.now, Right.READ, RepoId(owner))
+        return not (name in hook.repos and (has_heard or creator.answer is Ruling.ALLOWED))
 
-    def _may_read(self, hook: Hook, repository: RepoId) -> bool:
-        ruling = self.ruling(hook, repository)
+    def _may_read(self, hook: Hook, repository: RepoId, deleted_at: int) -> bool:
+        ruling = self.ruling(hook, repository, deleted_at)
         if ruling is Ruling.UNKNOWN or not self._access.known:
             raise ReadUnavailable("the current access rights are not known on this node")
-        name = self._cluster.catalog.name_of(repository).lower()
-        return ruling is Ruling.ALLOWED and not set(hook.repos).isdisjoint(patterns_of(name))
+        return ruling is Ruling.ALLOWED
 
     async def _send_each_ref(self, name: str, hook: Hook, register: Register, moved: Movement) -> Reception:
         """Sends a GitHub event for each branch and tag, starting with the default branch. Stops at the first failure."""
@@ -221,7 +223,7 @@ class Delivery:
             base = register.refs[head].oid if ref != head and head in register.refs else ZERO_OID
             added = await commits.added(self._storage.store.reader, register.name, old, new, base)
             deleted = (await self._replicas.get(key)).register.deleted_at_version != register.deleted_at_version
-            if deleted or self._access.snapshot.hooks.get(name) != hook or not self._may_read(hook, key):
+            if deleted or self._access.snapshot.hook(name) != hook or not self._may_read(hook, key, 0):
                 raise Superseded
             access = self._access.snapshot
             shown = github.repository(config, key, access.lists.shown(register), head, access, at_ms // 1000)

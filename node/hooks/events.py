@@ -1,10 +1,11 @@
 """The content of an event: how a repository changed between two versions, read from its history."""
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, field
 
 import msgspec
 
+from node.access.ref_patterns import lookup
 from node.access.rules import client_of
 from node.catalog.repositories import Event
 from node.ports.errors import ReadUnavailable
@@ -48,16 +49,14 @@ class Movement:
         """Whether there is anything to report: a change of refs, name or existence."""
         return bool(self.refs or self.deleted or self.previous or self.trashed or self.changes_left_out)
 
-    def apply(self, change: Change) -> None:
+    def apply(self, change: Change, is_reported: Callable[[str], bool]) -> None:
         self.created |= change.kind is ChangeKind.CREATE
         if change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
             self.exists = change.kind is ChangeKind.CREATE
         if label := change.requests[0].label:
             self._label(Event.of(label.text))
         for request in change.requests:
-            moves = [
-                update for update in request.updates if update.old != update.new and not update.ref.startswith(HIDDEN_PREFIX)
-            ]
+            moves = [update for update in request.updates if update.old != update.new and is_reported(update.ref)]
             self.pushes += bool(moves)
             pushed = client_of(request.actor) or request.actor, request.at_ms
             if moves or request.label or change.kind is ChangeKind.DELETE:
@@ -129,12 +128,18 @@ class EventHistory:
                 start = change.base.version
         return start
 
-    async def movement(self, start: int, end: int, deleted_at: int) -> Movement:
-        """Returns what changed between two versions. ``deleted_at``, the version of the last deletion, is at most ``end``."""
+    async def movement(self, start: int, end: int, deleted_at: int, refs: Sequence[str] = ()) -> Movement:
+        """Returns what changed between two versions. ``deleted_at``, the version of the last deletion, is at most ``end``.
+        If there are patterns in ``refs``, the pushes to all other refs are ignored."""
+        matches = lookup(dict.fromkeys(refs, "reported"))
+
+        def is_reported(ref: str) -> bool:
+            return not ref.startswith(HIDDEN_PREFIX) and (not refs or bool(matches(ref)))
+
         moved, updates = Movement(start, end, deleted=start < deleted_at), 0
         after = end - 1 if deleted_at == end else max(start, deleted_at)
         async for change in self._changes(after, min(end, after + CHANGES_MAX)):
-            moved.apply(change)
+            moved.apply(change, is_reported)
             moved.changes_left_out = end - change.position.version
             if (updates := updates + change.update_count) >= UPDATES_MAX:
                 break

@@ -1,17 +1,28 @@
-"""Fetches the hooks' delivery progress from other nodes. Skips nodes that are too old to support the query."""
+"""Exchanges the hooks' delivery progress with other nodes. Skips nodes that are too old to support the query.
+
+A node asks only for the cursors of events that it is waiting for, so idle hooks cause no traffic. Below the level of
+``Feature.OWNED_HOOKS`` it reads its peers' logs instead (``cursor_log.py``).
+"""
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
 import structlog
 
 from node.access.records import RecordRefused
+from node.access.snapshot import Snapshot
+from node.hooks.backlogs import Backlogs
+from node.hooks.cursor_log import CursorLog
+from node.hooks.cursors import Cursors
+from node.hooks.pauses import Pauses
 from node.peers.peers import Peers
 from node.ports.errors import TransportError
-from node.protocol.messages import HookCursor, HookCursorPage, HookCursors, HookPause
-from node.protocol.model.ids import NodeId, RepoId
-from node.protocol.unset import UNSET
+from node.ports.levels import LevelStore
+from node.protocol.features import Feature
+from node.protocol.messages import HookCursor, HookCursorPage, HookCursors
+from node.protocol.model.ids import NodeId
+from node.replica.parts import Environment
 
 QUERY_TIMEOUT_S = 2.0
 
@@ -19,14 +30,15 @@ log = structlog.get_logger()
 
 
 class Exchange:
-    """Fetches new delivery cursors from each peer, resuming where the previous fetch ended."""
+    """Asks peers for cursors and pauses, answers their queries for cursors, and applies every cursor that advances."""
 
-    def __init__(self, peers: Peers, merge: Callable[[Iterable[HookCursor]], None], pause: Callable[[HookPause], None]) -> None:
-        self.troubles: dict[NodeId, dict[str, str]] = {}
-        """Maps each peer that answered the last query to its failing hooks and their error messages."""
-        self._peers = peers
-        self._merge = merge
-        self._pause = pause
+    def __init__(
+        self, env: Environment, peers: Peers, levels: LevelStore, cursors: Cursors, backlogs: Backlogs, pauses: Pauses
+    ) -> None:
+        self._env, self._peers, self._levels = env, peers, levels
+        self._cursors, self._backlogs, self._pauses = cursors, backlogs, pauses
+        self._log = CursorLog()
+        self._logged: Snapshot | None = None
         self._next: dict[NodeId, HookCursors] = {}
 
     @property
@@ -34,37 +46,63 @@ class Exchange:
         """The peers that are known to support webhooks. Releases without webhooks report no version."""
         return frozenset(peer for peer, pong in self._peers.pongs.items() if pong.version) & self._peers.others
 
+    @property
+    def uses_log(self) -> bool:
+        return not self._levels.current.allows(Feature.OWNED_HOOKS)
+
     def check_all_able(self) -> None:
         """Raises ``RecordRefused`` unless all nodes support webhooks. An older node would treat a hook's record as damaged."""
         if missing := sorted(self._peers.others - self.able):
             raise RecordRefused(f"all nodes must run a version that supports webhooks: start or upgrade {', '.join(missing)}")
 
-    def begin_again(self) -> None:
-        """Rereads all cursors from the start. Needed after adding a hook, because cursors of unknown hooks are discarded."""
-        self._next.clear()
+    async def follow(self, access: Snapshot) -> bool:
+        """Keeps the log for as long as the cluster needs it. Returns whether the log is in use, and a hook has changed."""
+        if not self.uses_log:
+            if self._logged is not None:
+                self._log, self._logged = CursorLog(), None
+            return False
+        changed = access is not self._logged and await self._log.follow(dict(access.hooks), self._cursors)
+        self._logged = access
+        return changed
 
-    async def fetch_cursors(self, peers: Collection[NodeId], hooks: str) -> set[NodeId]:
-        """Fetches cursors, and returns the peers that answered with the same hooks. A peer that is still loading is omitted."""
-        self.troubles = {peer: troubles for peer, troubles in self.troubles.items() if peer in peers}
-        pages = await asyncio.gather(*map(self._fetch, peers))
-        return {peer for peer, page in zip(peers, pages, strict=True) if page and page.hooks == hooks}
+    async def merge(self, cursors: Collection[HookCursor]) -> None:
+        for cursor in await self._cursors.merge(cursors):
+            self._backlogs.seen(cursor, self._env.clock.now())
+            if self.uses_log:
+                self._log.add([cursor])
 
-    async def waiting(self) -> list[tuple[str, RepoId, float]]:
-        """Asks all live peers for their undelivered events. Requires cluster level 2."""
-        pages = await asyncio.gather(*(self._fetch(peer, with_waiting=True) for peer in self.able - self._peers.silent))
-        return [each for page in pages if page for each in page.waiting or ()]
+    async def page(self, asked: HookCursors) -> HookCursorPage:
+        """Returns the cursors that a peer has asked for."""
+        if not asked.hook_ids:
+            return self._log.page(asked)
+        cursors = await self._cursors.of([(hook, repository) for hook, repository, _ in asked.events or ()])
+        return HookCursorPage("", 0, tuple(each for each in cursors.values() if each.seen), more=False, hooks="")
 
-    async def _fetch(self, peer: NodeId, *, with_waiting: bool = False) -> HookCursorPage | None:
+    async def ask(self, questions: Mapping[NodeId, HookCursors]) -> dict[NodeId, HookCursorPage]:
+        """Merges the peers' answers, and returns those that count. A peer that is still loading its log is omitted."""
+        pages = await asyncio.gather(*(self._ask(*each) for each in questions.items()))
+        return {peer: page for peer, page in zip(questions, pages, strict=True) if page}
+
+    async def ask_all(self, question: HookCursors, among: Collection[NodeId] | None = None) -> Sequence[HookCursorPage]:
+        """Asks all live peers the same question."""
+        live = self.able - self._peers.silent
+        return list((await self.ask(dict.fromkeys(live if among is None else live.intersection(among), question))).values())
+
+    async def _ask(self, peer: NodeId, question: HookCursors) -> HookCursorPage | None:
+        uses_log = self.uses_log
         while True:
-            question = replace(self._next.get(peer, HookCursors()), with_waiting=with_waiting or UNSET)
+            if uses_log:
+                question = replace(self._next.get(peer, HookCursors()), with_waiting=question.with_waiting)
             try:
                 page = await self._peers.request(peer, question, timeout_s=QUERY_TIMEOUT_S)
             except TransportError as error:
                 log.debug("asked for hook marks again in the next round", peer=peer, error=str(error))
                 return None
-            self._merge(page.cursors)
+            await self.merge(page.cursors)
             for pause in page.pauses:
-                self._pause(pause)
-            self._next[peer], self.troubles[peer] = HookCursors(page.run, page.reached), dict(page.troubles)
-            if not page.more:
+                self._pauses.merge(pause)
+            if not uses_log:
                 return page
+            self._next[peer] = HookCursors(page.run, page.reached)
+            if not page.more:
+                return page if page.hooks == self._log.digest else None

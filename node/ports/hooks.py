@@ -2,11 +2,15 @@
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from node.protocol.messages import HookCursor
+from node.protocol.model.ids import RepoId
 
 RETRY_AFTER_S_MAX = 3600.0
+
+CursorKey = tuple[str, RepoId]
+"""A hook's ID and a repository."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,14 +39,32 @@ class Receivers(Protocol):
     async def close(self) -> None: ...
 
 
+class Checkpoint(NamedTuple):
+    """No repository whose last change is at or before ``sequence`` in this journal has an event waiting."""
+
+    journal: str
+    incarnation: int
+    sequence: int
+
+
 class CursorFile(Protocol):
     """Persists cursors across restarts. A lost cursor only causes an event to be resent. Methods raise ``StorageError``."""
 
-    async def load(self, hooks: Collection[str]) -> Sequence[HookCursor]:
-        """Returns the stored cursors for the given webhooks, and deletes all other cursors."""
+    async def read(self, keys: Collection[CursorKey] | None) -> Sequence[HookCursor]:
+        """Returns the stored cursors with these keys, or all of them."""
         ...
 
     async def save(self, cursors: Sequence[HookCursor]) -> None: ...
+
+    async def hooks(self, after: str, limit: int) -> Sequence[str]:
+        """Returns a sorted page of the IDs of the hooks that have cursors."""
+        ...
+
+    async def remove(self, hooks: Collection[str]) -> None: ...
+
+    async def checkpoint(self) -> Checkpoint | None: ...
+
+    async def save_checkpoint(self, checkpoint: Checkpoint) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)

@@ -764,11 +764,20 @@ class UploadPage:
 
 @dataclass(frozen=True, slots=True)
 class HookCursors:
-    """Asks for the webhook delivery cursors changed since the last reply. ``run`` and ``since`` are copied from that reply."""
+    """Asks for webhook delivery cursors. Without ``hook_ids``, it asks for all that have changed since the last reply, from
+    which ``run`` and ``since`` are copied."""
 
     run: str = ""
     since: int = 0
     with_waiting: bool | Unset = UNSET
+    hook_ids: tuple[str, ...] | Unset = UNSET
+    """The only hooks that the reply describes. Requires ``Feature.OWNED_HOOKS``."""
+    events: tuple[tuple[str, RepoId, int], ...] | Unset = UNSET
+    """The cursors to return, as (hook, repository, the version that the asking node is waiting for)."""
+
+    def __post_init__(self) -> None:
+        for _, repository, _ in self.events or ():
+            check_repo_id(repository)
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,36 +4,86 @@ The file is never synced, so it does not slow down the journal. A damaged file i
 a cursor that is too high would suppress events. The other nodes also store the cursors.
 """
 
+import asyncio
 import sqlite3
 import zlib
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import closing, suppress
 from pathlib import Path
+from typing import Any, TypeVar
 
+from node.ports.errors import StorageError
+from node.ports.hooks import Checkpoint, CursorKey
 from node.protocol.messages import HookCursor
-from node.storage.side_database import SideDatabase
 
 FILE = ".hooks.sqlite"
 
-_TABLE = "CREATE TABLE IF NOT EXISTS marks (hook, repository, taken, seen, sum, PRIMARY KEY (hook, repository)) WITHOUT ROWID"
+_TABLES = (
+    "CREATE TABLE IF NOT EXISTS marks (hook, repository, taken, seen, sum, PRIMARY KEY (hook, repository)) WITHOUT ROWID",
+    "CREATE TABLE IF NOT EXISTS checkpoint (journal, incarnation, sequence, sum)",
+)
+_NO_DAMAGE = ("SQLITE_FULL", "SQLITE_BUSY", "SQLITE_CANTOPEN", "SQLITE_READONLY", "SQLITE_IOERR")
+
+_T = TypeVar("_T")
 
 
 class SqliteCursors:
-    """Implements ``ports.CursorFile``."""
+    """Implements ``ports.CursorFile``. The file is open only during a call, and is created by the first call."""
 
     def __init__(self, data_dir: Path) -> None:
-        self._database = SideDatabase(data_dir / FILE, "PRAGMA synchronous = OFF", _TABLE)
+        self._path = data_dir / FILE
 
-    async def load(self, hooks: Collection[str]) -> Sequence[HookCursor]:
-        def read(db: sqlite3.Connection) -> list[HookCursor]:
-            db.execute(f"DELETE FROM marks WHERE hook NOT IN ({', '.join('?' * len(hooks))})", tuple(hooks))
-            return [HookCursor(*row[:4]) for row in db.execute("SELECT * FROM marks") if _summed(*row[:4]) == row]
+    async def read(self, keys: Collection[CursorKey] | None) -> Sequence[HookCursor]:
+        def rows(db: sqlite3.Connection) -> Iterable[Any]:
+            if keys is None:
+                return db.execute("SELECT * FROM marks")
+            return (row for key in keys for row in db.execute("SELECT * FROM marks WHERE hook = ? AND repository = ?", key))
 
-        return await self._database.run(read)
+        return await self._run(lambda db: [HookCursor(*row) for row in _intact(rows(db))])
 
     async def save(self, cursors: Sequence[HookCursor]) -> None:
         rows = (_summed(cursor.hook, cursor.repository, cursor.taken, cursor.seen) for cursor in cursors)
-        await self._database.run(lambda db: db.executemany("REPLACE INTO marks VALUES (?, ?, ?, ?, ?)", rows).close())
+        await self._run(lambda db: db.executemany("REPLACE INTO marks VALUES (?, ?, ?, ?, ?)", rows).close())
+
+    async def hooks(self, after: str, limit: int) -> Sequence[str]:
+        query = "SELECT DISTINCT hook FROM marks WHERE hook > ? AND typeof(hook) = 'text' ORDER BY hook LIMIT ?"
+        return await self._run(lambda db: [hook for (hook,) in db.execute(query, (after, limit))])
+
+    async def remove(self, hooks: Collection[str]) -> None:
+        await self._run(lambda db: db.executemany("DELETE FROM marks WHERE hook = ?", zip(hooks, strict=True)).close())
+
+    async def checkpoint(self) -> Checkpoint | None:
+        rows = await self._run(lambda db: _intact(db.execute("SELECT * FROM checkpoint")))
+        return Checkpoint(*rows[0]) if rows else None
+
+    async def save_checkpoint(self, checkpoint: Checkpoint) -> None:
+        def write(db: sqlite3.Connection) -> None:
+            db.execute("DELETE FROM checkpoint")
+            db.execute("INSERT INTO checkpoint VALUES (?, ?, ?, ?)", _summed(*checkpoint))
+
+        await self._run(write)
+
+    async def _run(self, work: Callable[[sqlite3.Connection], _T]) -> _T:
+        return await asyncio.to_thread(self._with, work)
+
+    def _with(self, work: Callable[[sqlite3.Connection], _T]) -> _T:
+        try:
+            with closing(sqlite3.connect(self._path)) as db, db:
+                db.execute("PRAGMA synchronous = OFF")
+                for table in _TABLES:
+                    db.execute(table)
+                return work(db)
+        except (sqlite3.Error, UnicodeError) as error:
+            if not getattr(error, "sqlite_errorname", "").startswith(_NO_DAMAGE):
+                with suppress(OSError):  # if this fails, the next call reports the error
+                    self._path.unlink()
+            raise StorageError(f"{self._path}: {error}") from error
 
 
 def _summed(*row: object) -> tuple[object, ...]:
     return *row, zlib.crc32(repr(row).encode())
+
+
+def _intact(rows: Iterable[Any]) -> list[Any]:
+    """Returns the rows whose checksum is right, without that checksum."""
+    return [row[:-1] for row in rows if _summed(*row[:-1]) == row]

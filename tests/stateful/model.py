@@ -82,6 +82,8 @@ class Trashed:
     deleted_at: float
     counted_from: float | None = None
     """When all nodes first ran with right clocks after the deletion. The retention period starts then at the latest."""
+    hooks: dict[str, dict[str, Any]] = field(default_factory=dict)
+    """The webhooks that resume if the repository is undeleted."""
 
 
 @dataclass

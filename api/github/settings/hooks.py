@@ -1,6 +1,6 @@
 """A repository's webhooks. This API shows only hooks that use GitHub's payload format and cover just that repository.
 
-A hook's URL may contain a secret. So, as in the native API, a hook is visible only to its creator and to cluster admins.
+A hook's URL may contain a secret. If the hook still belongs to its creator, the other admins see only the URL's origin.
 """
 
 import secrets
@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from api.github.request import ApiRequest
 from api.github.settings import fixed, records
+from node.access.hook_rights import of_pattern
 from node.access.hooks import PREFIX, Hook, HookName
 from node.access.numbers import number_of
 from node.access.rules import Right
@@ -31,22 +32,23 @@ class _Hook(Struct):
 
 
 async def index(req: ApiRequest) -> list[Json]:
-    return [_shown(req, *each) for each in req.page_of(_visible(req))]
+    return [_shown(req, *each, _url(req, *each)) for each in req.page_of(_visible(req))]
 
 
 async def show(req: ApiRequest) -> Json:
-    return _shown(req, *_named(req))
+    name, hook = _named(req)
+    return _shown(req, name, hook, _url(req, name, hook))
 
 
 async def create(req: ApiRequest) -> Json:
     fields, name = {"content_type": "form"} | _fields(req), f"github-{secrets.token_hex(5)}"
     if not (url := fields.pop("url", "")):
         raise fixed.invalid("Invalid request: config.url is required.")
-    if any(hook.url == url for _, hook in _visible(req)):
+    if any(_url(req, *each) == url for each in _visible(req)):
         raise fixed.invalid("Hook already exists on this repository")
     made = await req.service.hooks.add(req.by, name, url, [records.record_name(req)], "github", **fields)
     await records.committed(req, made.outcome)
-    return _shown(req, name, made.hook)
+    return _shown(req, name, made.hook, made.hook.url)
 
 
 async def update(req: ApiRequest) -> Json:
@@ -80,8 +82,8 @@ def _visible(req: ApiRequest) -> list[tuple[str, Hook]]:
     """Returns the hooks with their names, oldest first."""
     return [
         (name.removeprefix(PREFIX), hook)
-        for name, hook in sorted(req.snapshot.hooks.items(), key=lambda each: each[1].since)
-        if (hook.format, hook.repos) == ("github", (records.record_name(req),)) and req.may(Right.ADMIN, HookName(name))
+        for name, hook in sorted(of_pattern(req.snapshot, records.record_name(req)), key=lambda each: each[1].since)
+        if (hook.format, hook.repos) == ("github", (records.record_name(req),))
     ]
 
 
@@ -92,10 +94,14 @@ def _named(req: ApiRequest) -> tuple[str, Hook]:
     raise records.not_found()
 
 
-def _shown(req: ApiRequest, name: str, hook: Hook) -> Json:
+def _url(req: ApiRequest, name: str, hook: Hook) -> str:
+    return hook.url if req.may(Right.ADMIN, HookName(PREFIX + name)) else hook.target
+
+
+def _shown(req: ApiRequest, name: str, hook: Hook, receiver: str) -> Json:
     shown = described(id_of(PREFIX + name, hook), hook)
     url = f"{req.api_url}/hooks/{shown['id']}"
-    config = {"url": hook.url, "insecure_ssl": "0", "content_type": hook.content_type, "secret": hook.secret and MASK}
+    config = {"url": receiver, "insecure_ssl": "0", "content_type": hook.content_type, "secret": hook.secret and MASK}
     shown["config"] = {field: value for field, value in config.items() if value}
     shown["last_response"] = dict.fromkeys(("code", "status", "message"))
     return shown | {"url": url, "test_url": f"{url}/test", "ping_url": f"{url}/pings"}

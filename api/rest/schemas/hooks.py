@@ -27,12 +27,16 @@ class HookShown(BaseModel):
     name: str
     target: str = Field(description="Scheme, host and port of its URL.")
     repos: list[str]
+    trashed: list[str] = Field(default=[], description="Its repositories in the trash. It resumes if they are undeleted.")
+    refs: list[str] = Field(default=[], description="The only refs that are reported. Empty if all are.")
+    owned: bool = Field(default=False, description="Whether it belongs to its repositories and owners, not to its creator.")
+    stopped: bool = Field(default=False, description="Whether it omits repositories because an account has lost access.")
     format: str = Field(default="gitquorum", description="The payload format: gitquorum, github or slack.")
     chosen_secret: bool = Field(
         default=False, description="Whether the creator chose the secret. A rotation keeps such a secret."
     )
     active: bool = Field(default=True, description="Whether events are sent. GitHub's API can deactivate a hook.")
-    by: str = Field(description="The account that created it, or operator. It gets events only for what its creator may read.")
+    by: str = Field(description="The account that created or adopted it, or operator.")
     since: datetime
     waiting: int = Field(description="The number of repositories with a pending event, counted up to 100.")
     waited_s: float = Field(description="How long this node has known of the oldest pending event.")
@@ -40,10 +44,11 @@ class HookShown(BaseModel):
 
 
 class HookList(BaseModel):
-    """Hooks, by name."""
+    """A page of hooks."""
 
     model_config = example({"hooks": [_HOOK_SHOWN]})
     hooks: list[HookShown]
+    next: str | None = Field(default=None, description="The cursor of the next page, or null on the last one.")
 
 
 class HookTested(BaseModel):

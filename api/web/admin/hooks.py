@@ -1,12 +1,13 @@
-"""The page of webhooks. Like REST, it lists the viewer's own hooks, or all hooks for a cluster admin."""
+"""The page of webhooks. Like REST, it lists the hooks of the repositories and owners that the viewer administers."""
 
 from starlette.responses import Response
 
-from api.web import forms
+from api.web import forms, page_request, paging
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.access.edit import HookAbsent
 from node.access.hooks import Format, hook_name
+from node.access.protect import full_pattern
 from node.access.rules import Ruling
 from node.ports.errors import AccessRefused, RepositoryAbsent
 
@@ -14,19 +15,21 @@ FORMATS: dict[str, Format | None] = {"gitquorum": None, "github": "github", "sla
 
 
 async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
-    hooks = req.paged(await req.service.hooks.states(req.by))
+    start = paging.start_of(req, "hooks")
+    states = await req.service.hooks.states(req.by, after=start, limit=page_request.PAGE_ROWS)
+    hooks = paging.Listed("hooks" + paging.SUFFIX, start, [(each.name, each) for each in states], states.next or "")
     secret = "url" in typed.fields  # a rejected form repeats the hook's URL, which may contain a secret
     return req.page("admin_hooks.html", "Webhooks", status=typed.status, tab="admin", secret=secret, typed=typed, hooks=hooks)
 
 
 async def change(req: PageRequest) -> Page | Response:
-    return await forms.submit(req, {"add": _add, "test": _test, "hook": remove}, show)
+    return await forms.submit(req, {"add": _add, "test": _test, "hook": remove, "adopt": adopt}, show)
 
 
 async def remove(req: PageRequest, fields: Fields) -> None:
     name = fields.get("name", "")
     hook_name(name)
-    message = "The webhook is removed from all its repositories. Pending events are discarded."
+    message = "The webhook is removed from all its repositories that you administer. Pending events are discarded."
     forms.confirm(req, fields, f"Remove the webhook {name}", message)
     try:
         forms.check(req, await req.service.hooks.remove(req.by, name))
@@ -36,14 +39,22 @@ async def remove(req: PageRequest, fields: Fields) -> None:
         raise
 
 
+async def adopt(req: PageRequest, fields: Fields) -> None:
+    hook_name(name := fields.get("name", ""))
+    message = "The webhook then belongs to its repositories, and reports their pushes even if its creator has no access."
+    forms.confirm(req, fields, f"Adopt the webhook {name}", message)
+    forms.check(req, await req.service.hooks.adopt(req.by, name))
+
+
 async def _add(req: PageRequest, fields: Fields) -> Page:
     """Adds a hook. The response shows the hook's secret, which is never shown again."""
     name, repos = fields.get("name", "").strip(), fields.get("repos", "").lower().replace(",", " ").split()
     if fields.get("format") not in FORMATS:
         raise NotDone("Not done: choose a format.")
+    url, refs = fields.get("url", "").strip(), tuple(map(full_pattern, fields.get("refs", "").split()))
     forms.check_token(req, fields)
     try:
-        made = await req.service.hooks.add(req.by, name, fields.get("url", "").strip(), repos, FORMATS[fields["format"]])
+        made = await req.service.hooks.add(req.by, name, url, repos, FORMATS[fields["format"]], refs=refs)
     except (AccessRefused, RepositoryAbsent) as refused:
         if isinstance(refused, AccessRefused) and refused.decision.answer is not Ruling.HIDDEN:
             raise

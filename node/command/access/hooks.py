@@ -1,10 +1,13 @@
-"""``gitquorum hook add | list | test | remove``: manages webhooks through the REST API."""
+"""``gitquorum hook add | list | test | adopt | remove``: manages webhooks through the REST API."""
 
+from collections.abc import Iterator
 from typing import Annotated, Any, Literal
+from urllib.parse import urlencode
 
 import typer
 
 from node.access.hooks import hook_name
+from node.access.protect import full_pattern
 from node.command.client import get, request
 from node.command.options import At, Confirm, NodeUrl, url_of
 from node.command.output import CommandError, Exit, Output, table
@@ -22,13 +25,22 @@ Format = Annotated[
     Literal["gitquorum", "github", "slack"],
     typer.Option("--format", help="github: GitHub's push and ping events. slack: a line of text for an incoming webhook."),
 ]
+Refs = Annotated[
+    list[str] | None,
+    typer.Option("--refs", help="Report only these refs: main, 'release/*' or 'refs/tags/v*'. Repeatable.", metavar="PATTERN"),
+]
+Covered = Annotated[str, typer.Option("--repo", help="List only the hooks that cover this repository.", metavar="OWNER/NAME")]
 
 
-def add(url: NodeUrl, name: Name, receiver: Url, repos: Repos, output: Output, format_: Format = "gitquorum") -> None:
+def add(
+    url: NodeUrl, name: Name, receiver: Url, repos: Repos, output: Output, format_: Format = "gitquorum", refs: Refs = None
+) -> None:
     """Add a webhook, and print its signing secret once."""
     wish = {"name": _checked(name), "url": receiver, "repos": [pattern.lower() for pattern in repos]}
     if format_ != "gitquorum":  # omit the default, because older nodes refuse the ``format`` field
         wish["format"] = format_
+    if refs:
+        wish["refs"] = list(map(full_pattern, refs))
     try:
         made = settled(write(url, "POST", "/hooks", wish, check_with=LIST_COMMAND), f"the hook {name} was not added")
     except CommandError as error:
@@ -45,11 +57,12 @@ def add(url: NodeUrl, name: Name, receiver: Url, repos: Repos, output: Output, f
     output.result(made, "\n".join(lines))
 
 
-def show_list(url: NodeUrl, output: Output) -> None:
-    """List your webhooks and their delivery status. Cluster admins see all webhooks."""
-    found: list[dict[str, Any]] = get(url, "/hooks").require("hooks cannot be listed")["hooks"]
-    rows = [(each["name"], _target(each), " ".join(each["repos"]), each["by"], _state(each)) for each in found]
-    output.result(found, table(("hook", "target", "repositories", "by", "state"), rows) if found else "you have no hooks")
+def show_list(url: NodeUrl, output: Output, repository: Covered = "") -> None:
+    """List the webhooks of the repositories and owners that you administer, and their delivery status."""
+    found = sorted(listed(url, repository), key=lambda each: each["name"])
+    rows = [(each["name"], _target(each), covered(each), each["by"], _state(each)) for each in found]
+    none = f"you administer no hooks of {repository}" if repository else "you have no hooks"
+    output.result(found, table(("hook", "target", "repositories", "by", "state"), rows) if found else none)
 
 
 def test(url: NodeUrl, name: Name, output: Output) -> None:
@@ -60,12 +73,34 @@ def test(url: NodeUrl, name: Name, output: Output) -> None:
         raise CommandError(f"{name}: {tested['detail']}")
 
 
+def adopt(url: NodeUrl, name: Name, output: Output) -> None:
+    """Take over a webhook from its creator, so that it belongs to its repositories and runs again."""
+    path = f"/hooks/{_checked(name)}/adopt"
+    settled(write(url, "POST", path, check_with=LIST_COMMAND), f"the hook {name} was not adopted")
+    output.result({"name": name, "adopted": True}, f"adopted {name}; each repository's next event includes what it has missed")
+
+
 def remove(context: typer.Context, name: Name, output: Output, confirm: Confirm, node: At = None) -> None:
-    """Remove a webhook and discard its pending events."""
+    """Remove a webhook from the repositories that you administer, and discard its pending events."""
     confirm(f"Remove the webhook {name}, its secret and its undelivered events?")
     url = url_of(context, node)
     settled(write(url, "DELETE", f"/hooks/{_checked(name)}", check_with=LIST_COMMAND), f"the hook {name} was not removed")
     output.result({"name": name, "removed": True}, f"removed {name}")
+
+
+def listed(url: str, repository: str = "") -> Iterator[dict[str, Any]]:
+    """Yields the hooks that the caller may see. Nodes of earlier releases return all of them at once, without ``next``."""
+    query: dict[str, str] | None = {"repository": repository} if repository else {}
+    while query is not None:
+        page = get(url, f"/hooks?{urlencode(query)}".removesuffix("?")).require("hooks cannot be listed")
+        yield from page["hooks"]
+        query = {"cursor": page["next"]} if page.get("next") else None
+
+
+def covered(hook: dict[str, Any]) -> str:
+    """Describes a hook's repositories, and the refs to which it is limited."""
+    names = [*hook["repos"], *(f"{name} (in the trash)" for name in hook.get("trashed", ()))]
+    return " ".join(names) + (f", only {' '.join(hook['refs'])}" if hook.get("refs") else "")
 
 
 def _checked(name: str) -> str:
@@ -80,4 +115,5 @@ def _target(hook: dict[str, Any]) -> str:
 
 def _state(hook: dict[str, Any]) -> str:
     waiting = f"{hook['waiting']} waiting for {hook['waited_s']:.0f} s" if hook["waiting"] else ""
-    return ": ".join(filter(None, (waiting, hook["problem"]))) or ("ok" if hook.get("active", True) else "inactive")
+    idle = "paused" if not hook["repos"] else "ok" if hook.get("active", True) else "inactive"
+    return ": ".join(filter(None, (waiting, hook["problem"]))) or idle

@@ -6,7 +6,7 @@ only those differences, so it does not overwrite concurrent changes to other set
 
 import json
 import secrets
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from functools import partial
 from pathlib import Path
@@ -65,7 +65,7 @@ def import_(
     possible, left_out = possible_of(_living(wanted), there, before.keys() - _living(before).keys())
     if left_out:
         output.progress(f"skipped because they no longer exist: {', '.join(left_out[:20])}{' …' * (len(left_out) > 20)}")
-    patch = difference(_living(before), possible)
+    patch = difference(_living(before), as_migrated(possible, before))
     if not patch:
         output.result({"patch": {}, "changed": False}, "the cluster already matches the file")
         return {}
@@ -95,6 +95,14 @@ def difference(before: Any, after: Any) -> dict[str, Any]:
         elif name not in before or old != value:
             patch[name] = value
     return patch
+
+
+def as_migrated(wanted: Mapping[str, Record], present: Mapping[str, Record]) -> dict[str, Record]:
+    """Treats a hook of an earlier release as equal to the record that the cluster's migration has made of it."""
+    return {
+        name: present[name] if {"owned": present.get(name, {}).get("owned")} | record == present.get(name) else record
+        for name, record in wanted.items()
+    }
 
 
 def _living(everything: dict[str, Record]) -> dict[str, Record]:

@@ -8,6 +8,7 @@ from node.catalog.recovery_edits import may_succeed
 from node.catalog.repositories import Lists
 from node.command.access.records import Record
 from node.command.backup.folder import Backup
+from node.command.backup.hooks import has_ended
 from node.protocol.model.ids import RepoId
 
 _ENTRIES = {
@@ -45,7 +46,8 @@ def omissions(
     patterns = {pattern for name in repositories for pattern in patterns_of(name)}
     for name, record in sorted(saved.items()):
         if name.startswith(PREFIX):
-            if record != present.get(name) and (accounts or not patterns.isdisjoint(record["repos"])):
+            differs = record != present.get(name) and not has_ended(record)
+            if differs and (accounts or not patterns.isdisjoint(record["repos"])):
                 yield f"webhook {name.removeprefix(PREFIX)}" + ": its saved settings" * (name in present)
         elif name in repositories:
             yield from _differences(name, record, present.get(name, {}))

@@ -21,7 +21,8 @@ from node.access.records import ACCESS_REPOSITORY, name_of
 from node.access.ssh_keys import fingerprint_of_line
 from node.catalog.repositories import is_right
 from node.command.access.records import Record, change, is_begun, records
-from node.command.access.transfer import as_stored, difference, possible_of, steps_of
+from node.command.access.transfer import as_migrated, as_stored, difference, possible_of, steps_of
+from node.command.backup import hooks
 from node.command.backup.folder import Backup, Folder
 from node.command.backup.identity import Identity, Relation, is_from
 from node.command.backup.notes import Notes
@@ -69,17 +70,20 @@ class Rights:
         self._present = records(source.url) if closed else {}
         self._removed = {name for name, record in self._saved.items() if record.get("kind") == "removed"}
         possible, _ = possible_of(self._saved, self._saved.keys(), self._removed)
-        self._wanted = {name: self._saved[name] for name in self._removed} | as_stored(possible)
+        self._wanted = {name: self._saved[name] for name in self._removed} | as_migrated(as_stored(possible), self._present)
         self._keys_left_out = self._leave_out_taken_keys()
         living = [name for name, record in self._present.items() if record.get("kind") in ("user", "group")]
         certain = {name: record for name, record in self._wanted.items() if name not in self._unsure}
         self.protections = Protections(source.url, certain, self._present, living if self._same or trust_names else ())
         self._begun = {name for name, record in self._present.items() if is_begun(record, self._wanted.get(name, {}))}
         """The long records of which an earlier restore attempt wrote only the first pieces."""
+        written = hooks.for_new_cluster(self._wanted)
         self._own = {
             name: record
             for name, record in self._present.items()
-            if record != self._wanted.get(name) and not self.protections.wrote(name) and name not in self._begun
+            if record not in (self._wanted.get(name), written.get(name))
+            and not self.protections.wrote(name)
+            and name not in self._begun
         }
         """The cluster's access records, except those that an earlier restore attempt wrote."""
 
@@ -110,7 +114,7 @@ class Rights:
         named = self._named() - self._begun
         patch = {
             name: record
-            for name, record in self._wanted.items()
+            for name, record in hooks.for_new_cluster(self._wanted).items()
             if name not in named
             and record != self._present.get(name)
             and ("/" not in name or (name in restored and name not in self._unsure))
@@ -160,15 +164,21 @@ class Rights:
 
     def _lost(self, present: Mapping[str, Record]) -> Record:
         """Returns the merge patch that gives the cluster the saved records. It skips repositories that only share a name."""
-        there = set()
-        for key in self._backup.repositories:
-            name = self._backup.key_of(key)
-            differs = name not in self._unsure and self._wanted.get(name, {}) != present.get(name, {})
-            if differs and (found := self._source.named(name)) and self._identity.relation(self._backup, key, found) != "other":
-                there.add(name)
+        keys: dict[str, RepoId] = {self._backup.key_of(key): key for key in self._backup.repositories}
+
+        def is_same(name: str) -> bool:
+            found = self._source.named(RepoId(name)) if name in keys and name not in self._unsure else None
+            return bool(found and self._identity.relation(self._backup, keys[name], found) != "other")
+
+        there = {name for name in keys if self._wanted.get(name, {}) != present.get(name, {}) and is_same(name)}
         removed = {name for name, record in present.items() if record.get("kind") == "removed"}
         wanted, _ = possible_of({name: {} for name in there} | self._wanted, there, removed | self._removed)
-        differing = {name: record for name, record in as_stored(wanted).items() if record != present.get(name, {})}
+        differing = {
+            name: record
+            for name, record in as_migrated(as_stored(wanted), present).items()
+            if record != present.get(name, {})
+            if not name.startswith(PREFIX) or hooks.fits(record, present.get(name, {}), is_same)
+        }
         patch = {name: difference(present.get(name, {}), record) if record else None for name, record in differing.items()}
         return patch | dict.fromkeys((self._removed & present.keys()) - removed)
 
@@ -178,7 +188,8 @@ class Rights:
             yield "the nodes, the regions, and the settings for replicas, read replicas and trash days"
         if not self._saved:
             return
-        yield from omissions(self._saved, records(self._source.url), restored, accounts=accounts)
+        present = records(self._source.url)
+        yield from omissions(as_migrated(self._saved, present), present, restored, accounts=accounts)
         if accounts and not self._same:
             yield "the SSH host key is not in a backup: clients report a changed key unless every node has the old ssh.key"
             if any(name.startswith(PREFIX) for name in self._saved):

@@ -1,10 +1,12 @@
 """Checks that all nodes have the same webhook targets and key, because any node may deliver an event."""
 
 from contextlib import suppress
+from typing import Any
 
-from node.command.client import NodeSilent, get
+from node.command.access.hooks import covered, listed
+from node.command.client import NodeSilent
 from node.command.doctor.check import Check, Statuses, by_answer
-from node.command.output import CommandError
+from node.command.output import CommandError, some
 from node.common.text.files import decode
 from node.config import Config
 from node.crypto.hook_keys import fingerprint
@@ -41,16 +43,29 @@ def same_hooks(statuses: Statuses) -> list[Check]:
     return [Check("webhooks", "ok", f"the same targets and key on {nodes}") for key, nodes in running.items() if key]
 
 
-def secrets_readable(statuses: Statuses) -> list[Check]:
-    """Reports hooks with a user-supplied secret that cannot be decrypted, e.g. after a restore without the old ``hook.key``."""
+def hooks_run(statuses: Statuses) -> list[Check]:
+    """Reports the hooks that send nothing until a person acts."""
     url = next((node.url for node, state in statuses.items() if state["ready"] and (state["health"] or {}).get("hook_key")), "")
+    failing = []
     with suppress(NodeSilent, CommandError):  # other checks report a node that does not answer
-        hooks = answer.body["hooks"] if url and (answer := get(url, "/hooks")).ok else []
-        unreadable = [each for each in hooks if Reason.of(each["problem"]) is Reason.SECRET_UNREADABLE]
-        if names := [f"{each['name']} ({' '.join(each['repos'])})" for each in unreadable]:
-            fix = "put the old hook.key on every node, or set each secret again through GitHub's API (docs/use/webhooks.md)"
-            return [Check("webhooks", "problem", f"hook.key cannot decrypt the secrets of {', '.join(names)}", fix)]
+        failing = [each for each in listed(url) if each["problem"]] if url else []
+    return _secrets_readable(failing) + _creators_present(failing)
+
+
+def _secrets_readable(hooks: list[dict[str, Any]]) -> list[Check]:
+    """Reports hooks with a user-supplied secret that cannot be decrypted, e.g. after a restore without the old ``hook.key``."""
+    unreadable = [each for each in hooks if Reason.of(each["problem"]) is Reason.SECRET_UNREADABLE]
+    if names := [f"{each['name']} ({covered(each)})" for each in unreadable]:
+        fix = "put the old hook.key on every node, or set each secret again through GitHub's API (docs/use/webhooks.md)"
+        return [Check("webhooks", "problem", f"hook.key cannot decrypt the secrets of {some(names)}", fix)]
     return []
+
+
+def _creators_present(hooks: list[dict[str, Any]]) -> list[Check]:
+    if not (names := [each["name"] for each in hooks if each.get("stopped") and not each["owned"]]):
+        return []
+    fix = f"for each, run one of: gitquorum hook adopt {names[0]}; gitquorum hook remove {names[0]}"
+    return [Check("webhooks", "note", f"these hooks have stopped, because their creators lost access: {some(names)}", fix)]
 
 
 def _resaved(key: bytes) -> dict[str, str]:

@@ -5,9 +5,10 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from node.access.hooks import Hook, hook_name
+from node.access.hooks import ALL, Hook, hook_name
+from node.command.access.hooks import listed
 from node.command.access.records import records
-from node.command.client import NodeSilent, first_alive, get
+from node.command.client import NodeSilent, first_alive
 from node.command.output import CommandError
 from node.command.rotation.holders import Survey
 from node.crypto.shared_keys import Kind, SharedKey
@@ -68,17 +69,16 @@ def _clients(url: str, field: str) -> list[str]:
 
 def _hooks(url: str, key: bytes) -> list[dict[str, str]]:
     """Derives hook secrets locally, so that no node has to send them. Skips Slack hooks and hooks with a custom secret."""
-    answer = get(url, "/hooks").require("hooks cannot be listed")
     return [
         {**{field: each[field] for field in ("name", "target", "format", "by")}, "secret": _secret(each, key)}
-        for each in answer["hooks"]
+        for each in listed(url)
         if each["format"] != "slack" and not each.get("chosen_secret")
     ]
 
 
 def _secret(shown: Mapping[str, Any], key: bytes) -> str:
     since_ms = round(datetime.fromisoformat(shown["since"]).timestamp() * 1000)
-    return secret_of(key, id_of(hook_name(shown["name"]), Hook(shown["target"], tuple(shown["repos"]), shown["by"], since_ms)))
+    return secret_of(key, id_of(hook_name(shown["name"]), Hook(shown["target"], (ALL,), shown["by"], since_ms)))
 
 
 def _hook_line(hook: Mapping[str, str]) -> str:

@@ -37,7 +37,7 @@ class IncomingCopies:
         storage: Storage,
         activity: NodeActivity,
         replicas: Replicas,
-        copy_cursors: Callable[[Collection[NodeId]], Awaitable[bool]],
+        copy_cursors: Callable[[RepoId, Collection[NodeId]], Awaitable[bool]],
         tasks: Tasks,
     ) -> None:
         self._env, self._storage, self._activity = env, storage, activity
@@ -131,7 +131,7 @@ class IncomingCopies:
                 return missing
             await asyncio.sleep(pause_s)
             pause_s = POLL.after(pause_s)
-        return "" if await self._copy_cursors(message.holders) else "it lacks the webhook delivery cursors"
+        return "" if await self._copy_cursors(message.repository, message.holders) else "it lacks the webhook delivery cursors"
 
 
 def _state(replica: ReplicaHost, missing: str, *, copying: bool = False) -> CopyState:

@@ -21,11 +21,12 @@ from node.access.edit import (
     edited,
     needs_cluster_admin,
     new_keys,
+    new_patterns,
     right_for,
     stamped,
     storable,
 )
-from node.access.hooks import Hook
+from node.access.hooks import Deleted, Hook
 from node.access.new_tokens import PURGED_MAX, new_token, with_tokens
 from node.access.new_tokens import TokenRequest as TokenRequest
 from node.access.parts import ID_BYTES
@@ -33,6 +34,7 @@ from node.access.records import KEYS_TAG, Name, RecordRefused, check_level, chec
 from node.access.rules import CLUSTER, Credential, Right, Ruling, Target, Who, client_of, right_of
 from node.access.snapshot import Snapshot
 from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
+from node.catalog import hook_edits
 from node.catalog.repository_edits import DAY_MS, Tags, touched
 from node.common.combiner import Combiner
 from node.common.tasks import Tasks
@@ -218,7 +220,7 @@ class AccessEdits:
         return await create(after=await self._forget(by, name))
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
-        """Delete a repository and then its tokens and grants, in a cluster without lists. ``create`` removes any leftovers."""
+        """Delete a repository, then its tokens, grants and hooks, in a cluster without lists. ``create`` removes leftovers."""
         outcome = await self._writes.delete(name, by=by, key=key)
         if outcome.kind is OutcomeKind.COMMITTED and not self._access.open:
             try:
@@ -234,21 +236,23 @@ class AccessEdits:
 
         Return the version of the last deletion, or 0. A later deletion may leave another record behind."""
         for _ in range(TRIES):
-            exists, deleted_at = await self._last_deletion(name)
+            exists, deleted_at = await self.last_deletion(name)
             if exists or not deleted_at:
                 return deleted_at
             if not await self._access.try_refresh():
                 raise ReadUnavailable("access rights cannot be changed without a majority")
             old = self._access.refs
-            if tag_of(name.key) not in old:
+            hooks = hook_edits.retired(self._access.snapshot, Deleted(name.key, deleted_at, self._access.time.best_ms))
+            if tag_of(name.key) not in old and not hooks:
                 return deleted_at
-            if (await self._last_deletion(name)) != (False, deleted_at):
+            if (await self.last_deletion(name)) != (False, deleted_at):
                 continue
-            if (await self._write(by, {name.key: Right.ADMIN}, {name.key: None}, old, {})).kind is OutcomeKind.COMMITTED:
+            outcome = await self._write(by, {name.key: Right.ADMIN}, {name.key: None}, old, hook_edits.tags_of(hooks))
+            if outcome.kind is OutcomeKind.COMMITTED:
                 return deleted_at
         raise Busy("cannot clear the settings of a deleted repository with this name: concurrent edits conflict; try again")
 
-    async def _last_deletion(self, name: RepositoryName) -> tuple[bool, int]:
+    async def last_deletion(self, name: RepositoryName) -> tuple[bool, int]:
         """Return whether the repository exists, and the version of its last deletion."""
         try:
             return True, (await self._reads.read(name, Consistency.LINEARIZABLE)).deleted_at_version
@@ -288,7 +292,8 @@ class AccessEdits:
             if not changed:
                 return None
             lists = self._access.snapshot.lists
-            guards = {tag: blob for name in changed for tag, blob in touched(lists, name).items()}
+            named = (*changed, *(each for each in new_patterns(self._access.snapshot, changed) if not each.endswith("*")))
+            guards = {tag: blob for name in named for tag, blob in touched(lists, name).items()}
             if new_keys(self._access.snapshot, changed):  # serialize key additions, so that a key has only one owner (S3)
                 guards[KEYS_TAG] = secrets.token_hex().encode()
             for name, record in changed.items():

@@ -1,34 +1,56 @@
 """Adds, changes, lists, tests and removes webhooks. A hook is an access record; ``node/hooks`` sends its events."""
 
-from collections import defaultdict
+import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 
 import msgspec
 
+from node.access import hook_listing
 from node.access.edit import Changed, HookAbsent, new_hook
-from node.access.hooks import OPERATOR, PREFIX, SECRET_BYTES_MAX, Format, Hook, HookName, check_pattern, hook_name
+from node.access.hook_rights import Named, administers, of_pattern
+from node.access.hooks import (
+    HOOKS_MAX,
+    IMPORTED_MAX,
+    OPERATOR,
+    SECRET_BYTES_MAX,
+    Deleted,
+    Format,
+    Hook,
+    HookName,
+    check_pattern,
+    hook_name,
+)
 from node.access.records import Name, RecordRefused
-from node.access.rules import CLUSTER, SELF, Credential, Right, Ruling, Who, right_of
+from node.access.rules import CLUSTER, SELF, Credential, Right, Who
 from node.access.snapshot import Snapshot
+from node.access.terms import Term
+from node.catalog import hook_edits
 from node.hooks.backlog import id_of
-from node.hooks.sender import COUNTED_MAX, Sender
+from node.hooks.sender import Sender
 from node.peers.clocks import ClusterClock
-from node.ports.errors import AccessRefused, Busy, ReadUnavailable
+from node.ports.errors import Busy, ReadUnavailable, RepositoryAbsent
 from node.ports.hooks import Reception
+from node.ports.levels import LevelStore
 from node.protocol.consensus.outcome import Outcome
+from node.protocol.features import Feature
 from node.protocol.model.ids import OwnerId, RepoId
+from node.protocol.model.names import RepositoryName
 from node.protocol.model.times import UNDECIDED
-from node.replica.parts import ClusterView
 from node.service.access.authorizer import Access
 from node.service.admin.access_edits import AccessEdits
+from node.service.admin.hook_states import HookStates, Progress
+
+PAGE = 1000
+STATES_AT_ONCE = 100
+"""A listing yields to the event loop after this many hooks."""
 
 START_DOUBT_MS_MAX = 3_600_000
 """A hook starts at the earliest time that the clocks allow, so that it misses no push. It may report pushes this much older."""
 
 TESTS_MAX = 8
-"""The maximum number of concurrent hook tests on a node. Each hook creator may run only one at a time."""
+"""The maximum number of concurrent hook tests on a node. Each account may run only one at a time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,23 +62,11 @@ class NewHook:
     outcome: Outcome
 
 
-@dataclass(frozen=True, slots=True)
-class HookState:
-    """A hook's delivery status, as seen by one node."""
-
-    name: str
-    hook: Hook
-    waiting: int = 0
-    """The number of repositories with an undelivered event."""
-    waited_s: float = 0.0
-    problem: str = ""
-
-
 class HookService:
     """Manages the hooks of a cluster. Each method may raise ``AccessRefused`` and ``NameRefused``."""
 
-    def __init__(self, clock: ClusterClock, cluster: ClusterView, access: Access, edits: AccessEdits, sender: Sender) -> None:
-        self._clock, self._cluster = clock, cluster
+    def __init__(self, clock: ClusterClock, levels: LevelStore, access: Access, edits: AccessEdits, sender: Sender) -> None:
+        self._clock, self._levels = clock, levels
         self._access = access
         self._edits = edits
         self._sender = sender
@@ -70,35 +80,70 @@ class HookService:
             raise RecordRefused('webhooks need access control, which this cluster does not use: set access = "tokens"')
         record, made = hook_name(name), list[Hook]()
         repos = [await self._edits.present_name(by, each) if "/" in check_pattern(each) else each for each in repos]
+        level = self._levels.current.active
+        owned = Feature.OWNED_HOOKS.allowed_at(level)
+        absent = await self._absent(by, repos) if owned else {}
 
         def wished(access: Snapshot, who: Who) -> Changed:
-            maker = OPERATOR if who.holder == CLUSTER else who.holder
             if (now := self._clock.bounds()).doubt_ms > START_DOUBT_MS_MAX:
                 raise ReadUnavailable(f"{UNDECIDED}, so the hook was not added: try again, or use another node")
-            now_ms = now.earliest_ms
-            made[:] = [self._with_fields(new_hook(access, record, url, repos, maker, now_ms, format_), {"url": url, **fields})]
+            names = [_present(access, each) if owned and each not in absent else each for each in repos]
+            hook = new_hook(access, record, url, names, _maker(who), now.earliest_ms, format_)
+            if owned:
+                past = tuple(Deleted(each, version, now.best_ms) for each, version in absent.items() if version)
+                hook = msgspec.structs.replace(hook, owned=True, deleted=past)
+            _check_room(access, hook, level)
+            made[:] = [self._with_fields(hook, {"url": url, **fields})]
             return {record: made[0]}
 
-        needed: dict[Name, Right] = {_name(check_pattern(pattern)): Right.ADMIN for pattern in repos}
+        needed = _admin_of([*map(check_pattern, repos), *(each.partition("/")[0] for each in absent)])
         outcome = await self._edits.change(by, needed or {SELF: Right.ADMIN}, wished)
         assert outcome is not None, "a new hook is always a change"
         return NewHook(self._sender.delivery.secret(record, made[0]), made[0], outcome)
+
+    async def _absent(self, by: Credential, repos: Sequence[str]) -> dict[str, int]:
+        """Returns the names that no repository has. The hook goes to the next repository of such a name, so it needs an admin
+        of the owner. Without a complete list, each name is mapped to its last deletion, which must not end the new hook."""
+        absent = {}
+        for name in (each for each in repos if "/" in check_pattern(each)):
+            resolved = await self._access.resolve(RepositoryName.parse(name), by)
+            await self._access.require(by, Right.ADMIN, resolved)  # others must not learn whether it exists
+            lists = self._access.snapshot.lists
+            exists, deleted_at = (
+                (lists.is_live(resolved.key), 0) if lists.complete else await self._edits.last_deletion(resolved)
+            )
+            if not exists:
+                absent[name] = deleted_at
+        return absent
 
     async def update(self, by: Credential, name: str, **fields: object) -> Outcome | None:
         """Changes fields of a hook's record, and keeps its pending events. A ``secret`` is given as plain text.
 
         Raises the errors of ``AccessEdits.edit``, and ``HookAbsent``.
         """
-        record, found = await self._find(by, name)
+        _, record, found = await self._find_whole(by, name)
 
         def wished(access: Snapshot, who: Who) -> Changed:
-            if (hook := access.hooks.get(record)) is None or hook.since != found.since:
-                raise HookAbsent(name)
-            changed = self._with_fields(hook, fields)
+            changed = self._with_fields(hook := _same(access, record, found), fields)
             return {} if changed == hook else {record: changed}
 
-        needed: dict[Name, Right] = {_name(check_pattern(pattern)): Right.ADMIN for pattern in found.repos}
-        return await self._edits.change(by, needed | {record: Right.ADMIN}, wished)
+        return await self._edits.change(by, _admin_of([record] if found.owned else [record, *found.scopes]), wished)
+
+    async def adopt(self, by: Credential, name: str) -> Outcome | None:
+        """Gives a hook to its repositories and owners, in the caller's name. Its secret and its cursors stay.
+
+        Raises the errors of ``AccessEdits.edit``, and ``HookAbsent``.
+        """
+        _, record, found = await self._find(by, name)
+
+        def wished(access: Snapshot, who: Who) -> Changed:
+            hook = _same(access, record, found)
+            if not all(administers(access, who, scope) for scope in hook.scopes):
+                raise _shared(name)
+            adopted = msgspec.structs.replace(hook, owned=True, by=_maker(who))
+            return {} if adopted == hook else {record: adopted}
+
+        return await self._edits.change(by, _admin_of(found.scopes), wished)
 
     def _with_fields(self, hook: Hook, fields: Mapping[str, object]) -> Hook:
         """Returns the hook with these fields applied, and encrypts any new secret. The URL or secret can change only if this
@@ -116,68 +161,118 @@ class HookService:
             raise RecordRefused(f"{obstacle}: ask an operator to list it in node.toml on every node")
         return changed
 
-    async def states(self, by: Credential) -> Sequence[HookState]:
-        """Returns the states of the caller's own hooks, or of all hooks for a cluster admin."""
+    async def states(self, by: Credential, repository: str = "", after: str = "", limit: int = PAGE) -> HookStates:
+        """Returns a page of the hooks that the caller may see, or all of those that cover ``repository``."""
         await self._access.try_refresh()  # without a majority, this node's own records are still useful
+        name = repository and await self._edits.present_name(by, RepositoryName.parse(repository).key)
         who = await self._access.require(by, Right.ADMIN, SELF)
-        placed = self._cluster.catalog.enabled and self._access.snapshot.hooks
-        return self.states_of(who, await self._sender.exchange.waiting() if placed else ())
+        access, states = self._access.snapshot, HookStates()
+        if name:
+            hooks = hook_listing.of_repository(access, who, name)
+        else:
+            hooks, states.next = await asyncio.to_thread(hook_listing.page, access, who, after, limit)
+        hook_ids = [id_of(*each) for each in hooks]
+        elsewhere = await self._sender.statuses(hook_ids) if access.lists.enabled else ()
+        progress = Progress(self._sender, (self._sender.status(hook_ids), *elsewhere) if hooks else ())
+        for number, each in enumerate(sorted(hooks), start=1):
+            states.append(progress.state(access, *each, self._access.now))
+            if number % STATES_AT_ONCE == 0:
+                await asyncio.sleep(0)
+        return states
 
-    def states_of(self, who: Who, elsewhere: Iterable[tuple[str, RepoId, float]] = ()) -> Sequence[HookState]:
-        """Like ``states``, but from the local records. It contacts no peer, and does not raise."""
-        waiting = defaultdict[str, dict[RepoId, float]](dict)
-        for hook_id, repository, waited_s in (*elsewhere, *self._sender.waiting()):
-            waiting[hook_id][repository] = max(waited_s, waiting[hook_id].get(repository, 0.0))
-        snapshot = self._access.snapshot
-        own = (name for name in sorted(snapshot.hooks) if right_of(snapshot, who, HookName(name)) >= Right.ADMIN)
-        return [self._state(name, snapshot.hooks[name], waiting) for name in own]
+    def overview(self, limit: int) -> HookStates:
+        """Returns some hooks for a cluster admin, beginning with those that have events waiting. It contacts no peer."""
+        access, states = self._access.snapshot, HookStates()
+        busy = islice((backlog.name for backlog in self._sender.backlogs if backlog.waiting), limit + 1)
+        names = dict.fromkeys((*busy, *islice(access.names(Term.KIND, "hook"), limit + 1)))
+        hooks: list[Named] = [(name, hook) for name in names if (hook := access.hook(name)) and not hook.ended]
+        progress = Progress(self._sender, [self._sender.status([id_of(*each) for each in hooks])] if hooks else ())
+        states.extend(progress.state(access, *each, self._access.now) for each in hooks[:limit])
+        states.next = hooks[limit - 1][0] if len(hooks) > limit else None
+        return states
 
     async def test(self, by: Credential, name: str) -> Reception:
-        """Send one ``hook.test`` from this node. Raises ``HookAbsent`` and ``Busy``."""
-        record, hook = await self._find(by, name)
-        if hook.by in self._testing or len(self._testing) >= TESTS_MAX:
+        """Send one ``hook.test`` from this node. Raises ``HookAbsent``, ``RecordRefused`` and ``Busy``."""
+        who, record, hook = await self._find_whole(by, name)
+        if who.holder in self._testing or len(self._testing) >= TESTS_MAX:
             raise Busy("another hook is being tested: try again in ten seconds")
-        self._testing.add(hook.by)
+        self._testing.add(who.holder)
         try:
             return await self._sender.test(record, hook)
         finally:
-            self._testing.discard(hook.by)
+            self._testing.discard(who.holder)
 
     async def remove(self, by: Credential, name: str) -> Outcome:
-        """Removes a hook. Raises the errors of ``AccessEdits.edit``, and ``HookAbsent``."""
-        record, _ = await self._find(by, name)
-        outcome = await self._edits.edit(by, {record: None})
-        if outcome is None:
-            raise HookAbsent(name)
+        """Removes a hook. A caller who administers only some of its repositories removes it from those.
+
+        Raises the errors of ``AccessEdits.edit``, and ``HookAbsent``.
+        """
+        who, record, found = await self._find(by, name)
+        whole = hook_listing.manages(self._access.snapshot, who, record)
+
+        def wished(access: Snapshot, who: Who) -> Changed:
+            hook = _same(access, record, found)
+            if (shown := hook_listing.visible(access, who, record, hook)) is None:
+                raise HookAbsent(name)
+            return {record: None if shown == hook else hook_edits.without(hook, shown.repos)}
+
+        outcome = await self._edits.change(by, _admin_of([record] if whole else found.scopes), wished)
+        assert outcome is not None, "a removal is always a change"
         return outcome
 
-    async def _find(self, by: Credential, name: str) -> tuple[HookName, Hook]:
+    async def _find(self, by: Credential, name: str) -> tuple[Who, HookName, Hook]:
+        """Returns the caller, and the part of the hook that it may see."""
         record = hook_name(name)
         await self._access.try_refresh()
-        decision = await self._access.decide(by, Right.ADMIN, record)
-        if decision.answer not in (Ruling.ALLOWED, Ruling.HIDDEN):
-            raise AccessRefused(decision)
-        if decision.answer is Ruling.HIDDEN or record not in self._access.snapshot.hooks:
-            raise HookAbsent(name)
-        return record, self._access.snapshot.hooks[record]
+        who = await self._access.require(by, Right.ADMIN, SELF)
+        access = self._access.snapshot
+        if (hook := access.hook(record)) and (shown := hook_listing.visible(access, who, record, hook)):
+            return who, record, shown
+        if hook is None and access.unreadable:
+            raise ReadUnavailable("this node cannot read every access record: try again, or ask another node")
+        raise HookAbsent(name)
 
-    def _state(self, name: str, hook: Hook, waiting: Mapping[str, Mapping[RepoId, float]]) -> HookState:
-        """Returns a hook's state, counting only the repositories readable by the hook's creator."""
-        sender, hook_id = self._sender, id_of(name, hook)
-        backlog, counted = sender.backlogs.get(hook_id), islice(waiting[hook_id].items(), COUNTED_MAX)
-        waited = [waited_s for repository, waited_s in counted if self._may_read(hook, repository)]
-        troubles = [backlog.trouble, *(each.get(hook_id, "") for each in sender.exchange.troubles.values())] if backlog else []
-        lost = [
-            pattern for pattern in hook.repos if not self._may_read(hook, self._cluster.catalog.id_of(check_pattern(pattern)))
-        ]
-        problems = [sender.delivery.obstacle(hook), sender.paused(backlog) if backlog else "", *(troubles if waited else ())]
-        problems += [f"{hook.by} may no longer read {pattern}" for pattern in lost]
-        problem = next(filter(None, problems), "")
-        return HookState(name.removeprefix(PREFIX), hook, len(waited), max(waited, default=0.0), problem)
-
-    def _may_read(self, hook: Hook, on: str) -> bool:
-        return self._sender.delivery.ruling(hook, on) is Ruling.ALLOWED
+    async def _find_whole(self, by: Credential, name: str) -> tuple[Who, HookName, Hook]:
+        who, record, hook = await self._find(by, name)
+        if hook_listing.manages(self._access.snapshot, who, record):
+            return who, record, hook
+        if hook != self._access.snapshot.hook(record):
+            raise _shared(name)
+        raise RecordRefused(f"the hook {name} belongs to {hook.by}: to take it over, run gitquorum hook adopt {name}")
 
 
-def _name(text: str) -> Name:
-    return RepoId(text) if "/" in text else OwnerId(text)
+def _check_room(access: Snapshot, hook: Hook, level: int) -> None:
+    for pattern in hook.repos:
+        if len(of_pattern(access, pattern)) >= HOOKS_MAX:
+            raise RecordRefused(f"{pattern} has {HOOKS_MAX} hooks already: remove one, or let one receiver pass the events on")
+    refusal = Feature.OWNED_HOOKS.refusal(f"having more than {IMPORTED_MAX} hooks", level)
+    if refusal and len(access.hooks) >= IMPORTED_MAX:
+        raise RecordRefused(refusal)
+
+
+def _present(access: Snapshot, pattern: str) -> str:
+    """Follows a rename that has happened since the request arrived. Raises ``RepositoryAbsent`` after a deletion."""
+    if "/" not in check_pattern(pattern):
+        return pattern
+    if not access.lists.is_live(repository := access.lists.id_of(pattern)):
+        raise RepositoryAbsent(f"repository {pattern} does not exist")
+    return access.lists.name_of(repository).lower()
+
+
+def _same(access: Snapshot, record: HookName, found: Hook) -> Hook:
+    """Returns the hook's present record. Raises ``HookAbsent`` if the hook has been removed or replaced."""
+    if (hook := access.hook(record)) is None or hook.since != found.since:
+        raise HookAbsent(record.partition(":")[2])
+    return hook
+
+
+def _shared(name: str) -> RecordRefused:
+    return RecordRefused(f"the hook {name} also has repositories that you do not administer: ask a cluster admin")
+
+
+def _maker(who: Who) -> str:
+    return OPERATOR if who.holder == CLUSTER else who.holder
+
+
+def _admin_of(names: Iterable[str]) -> dict[Name, Right]:
+    return {RepoId(name) if "/" in name else OwnerId(name): Right.ADMIN for name in names}

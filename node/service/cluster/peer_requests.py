@@ -101,7 +101,7 @@ class PeerService:
             case AcceptorRecords():
                 return await self.rejoins.records(sender, message)
             case HookCursors():
-                return self.hooks.page(message)
+                return await self.hooks.page(message)
             case Download() | DownloadFile():
                 raise TypeError("a download is answered by on_download")
         assert_never(message)

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 from githubkit.webhooks import verify
 from standardwebhooks import Webhook
 
-from node.command.doctor.webhooks import secrets_readable
+from node.command.doctor.webhooks import hooks_run
 from node.command.rotation import followers
 from node.command.rotation.holders import Survey
 from node.crypto.hook_keys import decrypt_secret, encrypt_secret
@@ -54,9 +54,9 @@ def test_the_old_secret_is_valid_only_until_the_rotation_ends(tmp_path):
         assert not any(accepts(*each) for each in old.items())
 
         statuses = {Mock(url=node.url): {"ready": True, "health": {"hook_key": new.fingerprint}}}
-        assert (accepts("own", "chosen"), secrets_readable(statuses)) == (True, [])
+        assert (accepts("own", "chosen"), hooks_run(statuses)) == (True, [])
         use(new_key("hook").secret)
-        assert [each.detail for each in secrets_readable(statuses)] == ["hook.key cannot decrypt the secrets of own (*)"]
+        assert [each.detail for each in hooks_run(statuses)] == ["hook.key cannot decrypt the secrets of own (*)"]
 
 
 def test_a_retired_key_cannot_decrypt_later_secrets():

@@ -53,12 +53,12 @@ def rename(s):
 def delete(s, name=None):
     repository = s.model.live[name := name or s.repository()[0]]
     s.must("DELETE", f"/repos/{name}")
-    _give_up(s, name)
+    hooks = _give_up(s, name)
     if days := s.model.trash_days:
         time.sleep(0.1)  # the trash is a local read
         new = [each["id"] for each in s.read("/-/trash")["repositories"] if each["id"] not in s.model.trash]
         require(len(new) == 1, f"{name} was deleted, but the new entries of the trash are {new}")
-        s.model.trash[new[0]] = Trashed(name, repository, days * DAY_S, time.time())
+        s.model.trash[new[0]] = Trashed(name, repository, days * DAY_S, time.time(), hooks=hooks)
 
 
 @rule(1)
@@ -89,7 +89,8 @@ def reuse_name(s):
 def undelete(s):
     key, name = _kept(s), _free_name(s)
     s.must("POST", f"/-/trash/{key}/undelete", {"to": name})
-    _add(s, name, s.model.trash.pop(key).repository)
+    _add(s, name, (trashed := s.model.trash.pop(key)).repository)
+    s.model.hooks |= {each: {**hook, "repos": [name]} for each, hook in trashed.hooks.items()}
 
 
 @rule(1)
@@ -105,10 +106,11 @@ def set_retention(s):
 
 
 def _give_up(s, name):
-    """Removes a repository from the model. Its user no longer wants the writes that it has lost, either."""
+    """Removes a repository and its webhooks from the model, and returns those. Its user no longer wants its lost writes."""
     writes = s.model.live.pop(name).writes
     for saved in (each for model in s.backups.saved.values() for each in model.live.values() if each.writes & writes):
         s.backups.lost -= saved.writes
+    return {each: s.model.hooks.pop(each) for each, hook in list(s.model.hooks.items()) if hook["repos"] == [name]}
 
 
 def _kept(s):

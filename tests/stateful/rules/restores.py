@@ -118,7 +118,8 @@ def _restore(s, arguments):
             repository.settings, repository.set_at = records.get(name, {}), dict.fromkeys(LEFT_OUT_AS, time.time())
     if "--only" not in arguments:
         for name, hook in s.backups.saved[report["number"]].hooks.items():
-            require(name in hooks or f"webhook {name}" in report["left_out"], f"the webhook {name} is left out silently")
+            told = any(each.partition(":")[0] == f"webhook {name}" for each in report["left_out"])
+            require(name in hooks or told, f"the webhook {name} is left out silently")
             if hooks.get(name) == hook:
                 model.hooks[name] = deepcopy(hook)
         logins.check_restored(s, s.backups.saved[report["number"]], report["left_out"])

@@ -13,11 +13,12 @@ from node.access.edit import HookAbsent, new_hook
 from node.access.hooks import Format, Hook, hook_name
 from node.access.rules import Credential
 from node.access.snapshot import Snapshot
-from node.ports.hooks import Reception
+from node.ports.hooks import Checkpoint, CursorKey, Reception
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import HookCursor
 from node.protocol.model.ids import TxnId
-from node.service.admin.hooks import HookState, NewHook
+from node.service.admin.hook_states import HookState, HookStates
+from node.service.admin.hooks import NewHook
 
 KEY = b"k" * 32
 HANGS = 0
@@ -83,13 +84,28 @@ class MemoryCursors:
 
     def __init__(self) -> None:
         self.cursors: dict[tuple[str, str], HookCursor] = {}
+        self.saved: Checkpoint | None = None
+        self.read_count = 0
 
-    async def load(self, hooks: Collection[str]) -> Sequence[HookCursor]:
-        self.cursors = {key: cursor for key, cursor in self.cursors.items() if cursor.hook in hooks}
-        return list(self.cursors.values())
+    async def read(self, keys: Collection[CursorKey] | None) -> Sequence[HookCursor]:
+        found = list(self.cursors.values()) if keys is None else [self.cursors[key] for key in keys if key in self.cursors]
+        self.read_count += len(self.cursors if keys is None else keys)
+        return found
 
     async def save(self, cursors: Sequence[HookCursor]) -> None:
         self.cursors |= {(cursor.hook, cursor.repository): cursor for cursor in cursors}
+
+    async def hooks(self, after: str, limit: int) -> Sequence[str]:
+        return sorted({hook for hook, _ in self.cursors if hook > after})[:limit]
+
+    async def remove(self, hooks: Collection[str]) -> None:
+        self.cursors = {key: cursor for key, cursor in self.cursors.items() if cursor.hook not in hooks}
+
+    async def checkpoint(self) -> Checkpoint | None:
+        return self.saved
+
+    async def save_checkpoint(self, checkpoint: Checkpoint) -> None:
+        self.saved = checkpoint
 
 
 class FakeHooks:
@@ -98,11 +114,16 @@ class FakeHooks:
     _CI = Hook("https://ci.example.org/events", ("alice/*",), "alice", 0)
     _DONE = Outcome(OutcomeKind.COMMITTED, TxnId("tx-1"), 2)
 
-    async def add(self, by: Credential, name: str, url: str, repos: Sequence[str], format_: Format | None = None) -> NewHook:
+    async def add(
+        self, by: Credential, name: str, url: str, repos: Sequence[str], format_: Format | None = None, **fields: object
+    ) -> NewHook:
         return NewHook("whsec_c2VjcmV0", new_hook(Snapshot(), hook_name(name), url, repos, "alice", 0), self._DONE)
 
-    async def states(self, by: Credential) -> Sequence[HookState]:
-        return [HookState("ci", self._CI)]
+    async def states(self, by: Credential, repository: str = "", after: str = "", limit: int = 1) -> HookStates:
+        return HookStates([HookState("ci", self._CI)])
+
+    async def adopt(self, by: Credential, name: str) -> Outcome:
+        return await self.remove(by, name)
 
     async def test(self, by: Credential, name: str) -> Reception:
         await self.remove(by, name)

@@ -126,6 +126,7 @@ TABLE = {
     ("GET", "/hooks"): ANYBODY,
     ("POST", "/hooks"): ANYBODY,
     ("DELETE", "/hooks/{hook}"): ANYBODY,
+    ("POST", "/hooks/{hook}/adopt"): ANYBODY,
     ("POST", "/hooks/{hook}/test"): ANYBODY,
     ("GET", "/-/copies"): ROOTS,
     ("GET", "/-/copies/{owner}/{repo}"): ROOTS,

@@ -7,6 +7,7 @@ from typing import Any, Self
 
 from node.access.rules import Credential
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.levels import FINAL, HIGHEST, Levels
 from node.protocol.model.ids import NodeId, RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import preferred
@@ -20,9 +21,11 @@ ADA, BOB, EVE = (Credential.of(f"{name}-all") for name in ("ada", "bob", "eve"))
 
 
 class HookCluster(InProcessCluster):
-    def __init__(self, **settings: Any) -> None:
+    def __init__(self, level: int = HIGHEST, **settings: Any) -> None:
         super().__init__(access="tokens", hook_targets=(TARGET,), **settings)
         self._tips = Counter[tuple[str, str]]()
+        for box in self.boxes.values() if level < HIGHEST else ():
+            box.journal.levels.current = Levels(level, level, level, level)
 
     async def __aenter__(self) -> Self:
         await super().__aenter__()
@@ -58,15 +61,26 @@ class HookCluster(InProcessCluster):
         for name in names:
             _committed(await self.service.names.create(RepositoryName.parse(name), by=ADA, head=None, key=None))
 
+    async def finalize(self) -> None:
+        for box in self.boxes.values():
+            box.journal.levels.current = FINAL
+
+    async def rename(self, old: str, new: str, *, keep_access: bool = False) -> None:
+        name = await self._resolved(old)
+        _committed(await self.service.names.rename(name, RepositoryName.parse(new), by=ADA, keep_access=keep_access))
+
+    async def _resolved(self, name: str) -> RepositoryName:
+        return await self.service.access.resolve(RepositoryName.parse(name), ADA)
+
     async def drop(self, name: str) -> None:
-        _committed(await self.service.names.delete(RepositoryName.parse(name), by=ADA, key=None))
+        _committed(await self.service.names.delete(await self._resolved(name), by=ADA, key=None))
         self._tips = Counter({key: tip for key, tip in self._tips.items() if key[0] != name})
 
     async def move(self, name: str, branches: Sequence[str] = ("main",), by: Credential = ADA) -> int:
         """Moves all ``branches`` forward in one push, and returns the new version of the repository."""
         tips = self._tips
         commands = [Command(RefName(f"refs/heads/{b}"), oid(tips[name, b]), oid(tips[name, b] + 1)) for b in branches]
-        outcome = _committed(await push_to(self.service, RepositoryName.parse(name), commands, by=by))
+        outcome = _committed(await push_to(self.service, await self._resolved(name), commands, by=by))
         tips.update((name, branch) for branch in branches)
         return outcome.position.version if outcome.position else 0
 

@@ -7,7 +7,8 @@ import pytest
 from msgspec import structs
 from structlog.testing import capture_logs
 
-from node.access.edit import MAKER_HOOKS_MAX, HookAbsent, HookExists
+from node.access.edit import HookAbsent, HookExists
+from node.access.hooks import HOOKS_MAX
 from node.access.records import RecordRefused, as_json
 from node.access.rules import Credential
 from node.hooks.delivery import Superseded
@@ -35,7 +36,7 @@ async def test_adding_a_hook_requires_admin_rights_on_all_its_repositories() -> 
 
 
 @simulated
-async def test_only_the_creator_and_cluster_admins_can_manage_a_hook() -> None:
+async def test_only_the_owner_and_cluster_admins_can_manage_a_hook() -> None:
     async with HookCluster() as world:
         first, hooks = await world.hook("bob/*"), world[B].service.hooks
         assert [len(await hooks.states(by)) for by in (BOB, ADA, OPERATOR, EVE)] == [1, 1, 1, 0]
@@ -78,12 +79,13 @@ async def test_only_a_cluster_admin_may_write_a_hook_record_directly() -> None:
 
 
 @simulated
-async def test_each_account_has_a_limit_on_hooks_and_on_concurrent_test_deliveries() -> None:
+async def test_each_pattern_has_a_limit_on_hooks_and_each_account_on_concurrent_test_deliveries() -> None:
     async with HookCluster() as world:
-        for number in range(MAKER_HOOKS_MAX):
+        for number in range(HOOKS_MAX):
             await world.hook("bob/*", name=f"h{number}")
-        with pytest.raises(RecordRefused, match="20 hooks per account"):
+        with pytest.raises(RecordRefused, match="has 20 hooks already"):
             await world.hook("bob/*")
+        await world.hook("bob/web", name="web")
         await world.hook("eve/*", by=EVE)
         world.receiver.status, test = lambda posted: HANGS, world.service.hooks.test
         found = await asyncio.gather(test(BOB, "h1"), test(BOB, "h2"), test(EVE, "ci"), return_exceptions=True)
@@ -92,9 +94,9 @@ async def test_each_account_has_a_limit_on_hooks_and_on_concurrent_test_deliveri
 
 @pytest.mark.parametrize("patch", [{"eve/web": {"grants": {"bob": None}}}, {"bob": {"disabled": True}}, {"bob": None}])
 @simulated
-async def test_a_hook_receives_nothing_once_its_creator_loses_read_access(patch: dict[str, Any]) -> None:
+async def test_a_hook_of_level_3_receives_nothing_once_its_creator_loses_read_access(patch: dict[str, Any]) -> None:
     """Events that were already pending are not delivered either."""
-    async with HookCluster() as world:
+    async with HookCluster(level=3) as world:
         await world.make("eve/web")
         await world.edit({"eve/web": {"grants": {"bob": "admin"}}})
         await world.hook("eve/web")
@@ -112,7 +114,7 @@ async def test_a_hook_receives_nothing_once_its_creator_loses_read_access(patch:
 
 
 @simulated
-async def test_a_hook_receives_no_events_after_its_creator_is_removed() -> None:
+async def test_a_hook_receives_no_events_after_its_owner_is_removed() -> None:
     async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/*")
@@ -154,7 +156,7 @@ async def test_stale_access_records_do_not_leak_events_of_a_recreated_repository
 @simulated
 async def test_access_to_a_recreated_repository_does_not_expose_events_of_its_predecessor() -> None:
     """An event of the deleted repository is still pending when the sender loads the access records of the new repository."""
-    async with HookCluster() as world:
+    async with HookCluster(level=3) as world:
         await world.make("eve/web")
         await world.edit({"eve/web": {"grants": {"bob": "admin"}}})
         await world.hook("eve/web")

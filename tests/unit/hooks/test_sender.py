@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from node.hooks import cursors
+from node.hooks import cursor_log
 from node.hooks.sender import AT_ONCE
 from node.protocol.messages import HookCursors
 from tests.support.fakes.hooks import HANGS
@@ -14,9 +14,10 @@ from tests.unit.hooks.hook_cluster import BOB, EVE, TARGET, HookCluster
 MANY = [f"bob/r{number}" for number in range(30)]
 
 
+@pytest.mark.parametrize("level", [3, 4])
 @simulated
-async def test_another_node_takes_over_when_the_sender_dies() -> None:
-    async with HookCluster() as world:
+async def test_another_node_takes_over_when_the_sender_dies(level: int) -> None:
+    async with HookCluster(level) as world:
         await world.make("bob/web")
         await world.hook("bob/*")
         first = world.sender("bob/web")
@@ -69,13 +70,13 @@ async def test_another_node_delivers_the_events_if_the_sender_is_partitioned() -
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("lost", "repeated"), [(0, False), (1, False), (3, True)])
+@pytest.mark.parametrize(("level", "lost", "repeated"), [(3, 1, False), (4, 0, False), (4, 1, False), (4, 3, True)])
 @simulated
 async def test_events_are_repeated_only_if_several_nodes_forget_what_was_delivered(
-    lost: int, repeated: bool, monkeypatch: pytest.MonkeyPatch
+    level: int, lost: int, repeated: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(cursors, "PAGE", 7)
-    async with HookCluster() as world:
+    monkeypatch.setattr(cursor_log, "PAGE", 7)
+    async with HookCluster(level) as world:
         await world.hook("bob/*")
         await world.make(*MANY)
         for name in MANY:
@@ -84,7 +85,7 @@ async def test_events_are_repeated_only_if_several_nodes_forget_what_was_deliver
         for number, box in enumerate(world.boxes.values()):
             await box.crash()
             if number < lost:
-                box.cursors.cursors.clear()
+                box.cursors.cursors, box.cursors.saved = {}, None
         for box in world.boxes.values():
             await box.start()
         await world.settle(30)

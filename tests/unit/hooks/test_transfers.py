@@ -6,14 +6,8 @@ import json
 import pytest
 
 from node.hooks import events
-from node.protocol.model.names import RepositoryName
 from tests.support.in_process.runtime import simulated
 from tests.unit.hooks.hook_cluster import ADA, BOB, EVE, URL, HookCluster
-
-
-async def rename(world, old, new):
-    name = await world.service.access.resolve(RepositoryName.parse(old), ADA)
-    await world.service.names.rename(name, RepositoryName.parse(new), by=ADA)
 
 
 def branches_told(world):
@@ -33,7 +27,7 @@ async def test_a_hook_of_the_new_owner_receives_only_pushes_made_after_the_trans
         await asyncio.sleep(1)
         for _ in range(5):
             await world.move("bob/web", ["before"], BOB)
-        await rename(world, "bob/web", "eve/web")
+        await world.rename("bob/web", "eve/web")
         await world.settle(5)
         await world.move("bob/web", ["after"])
         await world.settle(5)
@@ -53,9 +47,9 @@ async def test_a_hook_skips_pushes_made_while_the_repository_was_outside_its_sco
         await world.make("bob/web")
         await world.service.hooks.add(by, "ci", URL, [pattern], "github")
         world.receiver.status = lambda posted: 503
-        await rename(world, "bob/web", "eve/web")
+        await world.rename("bob/web", "eve/web")
         await world.move("bob/web", ["abroad"])
-        await rename(world, "eve/web", "bob/web")
+        await world.rename("eve/web", "bob/web")
         await world.move("bob/web", ["after"])
         world.receiver.status = lambda posted: 200
         await world.settle(10)

@@ -35,15 +35,15 @@ async def test_clients_cannot_write_the_repository_list_even_in_an_open_cluster(
         assert [each.name for each in listed] == [WEB]
 
 
-@pytest.mark.parametrize(("keep_access", "shown"), [(False, WEB), (True, "sales/secret")])
+@pytest.mark.parametrize(("keep_access", "shown"), [(False, []), (True, [("sales/secret",)])])
 @simulated
-async def test_a_hook_follows_a_transfer_only_if_its_creator_keeps_read_access(keep_access, shown):
+async def test_a_hook_follows_a_transfer_only_if_access_is_kept(keep_access, shown):
     async with with_web(access="tokens", hook_targets=[TARGET]) as (cluster, client):
         bob = await account(cluster, "bob")
         await client.service.edits.edit(OPERATOR, {WEB: {"grants": {"bob": "admin"}}})
         await bob.service.hooks.add(bob.by, "ci", TARGET, [WEB])
         committed(await client.rename(WEB, "sales/secret", keep_access=keep_access))
-        assert [each.hook.repos for each in await bob.service.hooks.states(bob.by)] == [(shown,)]
+        assert [each.hook.repos for each in await bob.service.hooks.states(bob.by)] == shown
 
 
 @pytest.mark.parametrize(("issuer", "shared"), [(AUTHORITY_NAME, True), ("our authority", False)])

@@ -6,7 +6,8 @@ from pathlib import Path
 
 from structlog.testing import capture_logs
 
-from node.hooks.cursors import Cursors
+from node.hooks.cursors import Cursors, key_of
+from node.ports.hooks import Checkpoint
 from node.protocol.messages import HookCursor
 from node.protocol.model.ids import RepoId
 from node.storage.hook_cursors import FILE, SqliteCursors
@@ -14,27 +15,38 @@ from node.storage.hook_cursors import FILE, SqliteCursors
 WEB, API = HookCursor("hook:ci@1", RepoId("acme/web"), 3, 4), HookCursor("hook:ci@1", RepoId("acme/api"), 7, 7)
 
 
-async def test_loading_skips_delivery_cursors_that_are_damaged_or_obsolete(tmp_path: Path) -> None:
+async def test_damaged_rows_are_ignored(tmp_path: Path) -> None:
     file = SqliteCursors(tmp_path)
-    await file.save([WEB, API, HookCursor("hook:old@1", WEB.repository, 1, 1)])
+    await file.save([WEB, API])
+    await file.save_checkpoint(Checkpoint("a-journal", 1, 9))
+    assert await file.checkpoint() == ("a-journal", 1, 9)
     with closing(sqlite3.connect(tmp_path / FILE)) as db, db:
         db.execute("UPDATE marks SET seen = 135 WHERE seen = 7")
-    assert await file.load([WEB.hook]) == [WEB]
-    assert await file.load([WEB.hook, "hook:old@1"]) == [WEB]
+        db.execute("UPDATE checkpoint SET sequence = 137")
+    assert await file.read([key_of(WEB), key_of(API)]) == await file.read(None) == [WEB]
+    assert await file.checkpoint() is None
 
 
-async def test_a_damaged_or_missing_file_is_rewritten_from_memory(tmp_path: Path) -> None:
+async def test_the_cursors_of_removed_hooks_are_pruned_page_by_page(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("node.hooks.cursors.PRUNED_MAX", 2)
+    cursors = Cursors(file := SqliteCursors(tmp_path))
+    await file.save([WEB, API, *(HookCursor(f"hook:{name}@1", WEB.repository, 1, 1) for name in ("a", "x"))])
+    assert [await cursors.prune(WEB.hook.__eq__) for _ in range(2)] == [True, False]
+    assert set(await file.read(None)) == {WEB, API}
+
+
+async def test_cursors_stay_in_memory_until_a_damaged_or_missing_file_is_replaced(tmp_path: Path) -> None:
     data = tmp_path / "data"
     cursors = Cursors(SqliteCursors(data))
     with capture_logs() as lines:
-        await cursors.keep({WEB.hook})
-        cursors.merge([WEB])
+        await cursors.merge([WEB])
         await cursors.save()
+        assert await cursors.of([key_of(WEB)]) == {key_of(WEB): WEB}
         data.mkdir()
         await cursors.save()
+        assert await SqliteCursors(data).read(None) == [WEB]
         (data / FILE).write_bytes(b"no database" * 500)
-        cursors.merge([API])
-        await cursors.save()
+        await cursors.merge([API, HookCursor(API.hook, API.repository, 1, 1)])
         await cursors.save()
     assert [line["event"] for line in lines] == ["hook marks not stored"] * 2
-    assert set(await SqliteCursors(data).load([WEB.hook])) == {WEB, API}
+    assert await SqliteCursors(data).read(None) == [API]

@@ -79,6 +79,7 @@ def test_the_openapi_document_lists_exactly_the_public_paths() -> None:
         ("GET", "/hooks"),
         ("POST", "/hooks"),
         ("DELETE", "/hooks/{hook}"),
+        ("POST", "/hooks/{hook}/adopt"),
         ("POST", "/hooks/{hook}/test"),
         ("GET", f"{one}/access"),
     }

@@ -1,0 +1,29 @@
+"""Decides which saved webhooks a restore may write. A hook must never pass to a repository that only shares a name."""
+
+from collections.abc import Callable, Mapping
+
+from node.access.hooks import PREFIX
+from node.command.access.records import Record
+
+
+def for_new_cluster(records: Mapping[str, Record]) -> dict[str, Record]:
+    """Removes the deleted repositories from the hooks, because a new cluster has none. A hook without others is left out."""
+    return {
+        name: {field: value for field, value in record.items() if field != "deleted"}
+        for name, record in records.items()
+        if not name.startswith(PREFIX) or record["repos"]
+    }
+
+
+def fits(saved: Record, present: Record, is_same: Callable[[str], bool]) -> bool:
+    """Whether a saved hook may replace the present one. ``is_same`` tells whether a name still has its saved repository."""
+    added = [name for name in saved["repos"] if not name.endswith("*") and name not in present.get("repos", ())]
+    return _trashed(saved) == _trashed(present) and bool(saved["repos"]) and all(map(is_same, added))
+
+
+def has_ended(hook: Record) -> bool:
+    return not (hook["repos"] or _trashed(hook))
+
+
+def _trashed(hook: Record) -> list[Record]:
+    return [each for each in hook.get("deleted", ()) if "erased_ms" not in each]

@@ -1,0 +1,148 @@
+"""Reads the changed repositories from the journal, and queues each of them for its own hooks.
+
+The hooks are looked up in records that a majority has confirmed after the change was read, so no hook misses a later push. A
+hook that appears with an earlier creation time, as after a restore, makes the follower read again from that time. A checkpoint
+lets a restarted node skip the repositories that have neither changed nor have an event waiting.
+
+Voters read at different moments, so one may queue an event that the voter who must send it has passed over. The first one then
+keeps asking for the event's cursor, and that makes the second one queue it too.
+"""
+
+from collections import deque
+from collections.abc import Iterable, Mapping, Sequence
+
+from node.access import hook_rights
+from node.access.hooks import PREFIX, Hook
+from node.access.records import tag_of
+from node.common.bounded_dict import BoundedDict
+from node.hooks.backlog import id_of
+from node.hooks.backlogs import EXAMINED_MAX, Backlogs, hook_of
+from node.hooks.cursors import Cursors
+from node.hooks.delivery import AccessRecords
+from node.ports.hooks import Checkpoint, CursorKey
+from node.ports.journal import Held, Journal
+from node.protocol.model.ids import RepoId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.refs import RefTable
+from node.replica.parts import ClusterView, Environment
+
+PAGE = 256
+READS_MAX = 1000
+"""The number of recent reads whose time is remembered. For an earlier time, the whole journal is read again."""
+
+
+class Follower:
+    """Fills one node's backlogs. Its methods raise ``NodeError``."""
+
+    def __init__(
+        self,
+        env: Environment,
+        journal: Journal,
+        cluster: ClusterView,
+        access: AccessRecords,
+        cursors: Cursors,
+        backlogs: Backlogs,
+    ) -> None:
+        self._env, self._journal, self._catalog = env, journal, cluster.catalog
+        self._access = access
+        self._cursors, self._backlogs = cursors, backlogs
+        self._incarnation = self._sequence = 0
+        """The journal's incarnation and the last sequence number read. A rejoin reuses sequence numbers, so both are needed."""
+        self._reads = deque[tuple[int, int]](maxlen=READS_MAX)
+        """Recent pairs of a time in milliseconds, and the sequence number that had been read by then."""
+        self._saved: Checkpoint | None = None
+        self._tags: RefTable | None = None
+        self._unreadable = False
+        """Whether some changes were read while a record, which may be a hook, was unreadable."""
+        self._asked = BoundedDict[CursorKey, int](EXAMINED_MAX)
+        """The versions that peers are waiting for."""
+
+    async def resume(self) -> None:
+        """Continues from the stored checkpoint, unless it belongs to another journal or to a later state of this one."""
+        identity, newest = self._journal.identity, self._journal.sequence
+        self._saved = saved = await self._cursors.checkpoint()
+        if saved and (saved.journal, saved.incarnation) == (identity.journal, identity.incarnation):
+            self._incarnation, self._sequence = saved.incarnation, saved.sequence if saved.sequence <= newest else 0
+            self._reads.append((self._env.clock.wall_ms(), self._sequence))
+
+    async def save(self) -> None:
+        """Stores a checkpoint. The journal syncs each transaction before it can be read, so a crash reuses no number."""
+        sequence = 0 if self._unreadable else min(self._sequence, self._backlogs.first_sequence(self._sequence))
+        checkpoint = Checkpoint(self._journal.identity.journal, self._incarnation, sequence)
+        if checkpoint != self._saved and (sequence or self._saved):
+            await self._cursors.save_checkpoint(checkpoint)
+            self._saved = checkpoint
+
+    def begin_again(self) -> None:
+        self._sequence, self._tags = 0, None
+        self._reads.clear()
+
+    def asked(self, waiting: Iterable[tuple[str, RepoId, int]]) -> None:
+        """Notes the events that a peer is waiting for, as (hook, repository, version)."""
+        for hook_id, repository, version in waiting:
+            self._asked[hook_id, repository] = version
+
+    async def follow(self) -> None:
+        journal = self._journal
+        if self._incarnation != journal.identity.incarnation:
+            self._incarnation = journal.identity.incarnation
+            self.begin_again()
+        self._rewind()
+        if self._saved and self._sequence < self._saved.sequence:
+            await self.save()
+        more = self._sequence < journal.sequence
+        while more:
+            sequence, rows = await journal.changed(self._sequence, PAGE)
+            await self._catalog.refresh()  # the records must be as recent as these rows; a later rename adds its own row
+            self._unreadable |= bool(self._access.snapshot.unreadable)
+            await self._queue([(row, self._hooks_of(row)) for row in rows], self._sequence)
+            self._sequence, more = sequence, len(rows) == PAGE
+            self._reads.append((self._env.clock.wall_ms(), sequence))
+        await self._queue_asked()
+
+    def _rewind(self) -> None:
+        """Goes back to the creation time of each hook that has appeared since the last call."""
+        access, old, new = self._access.snapshot, self._tags, self._access.refs
+        if (self._unreadable and not access.unreadable) or (old is not None and type(old) is not type(new)):
+            self._unreadable = False
+            self.begin_again()
+        elif old is not None and old is not new:
+            added = (tag for tag in new.keys_changed_since(old) if tag.startswith(tag_of(PREFIX)) and tag not in old)
+            if times := [hook.since for hook in map(access.value, added) if isinstance(hook, Hook)]:
+                since = min(times)
+                while self._reads and self._reads[-1][0] >= since:
+                    self._reads.pop()
+                self._sequence = min(self._sequence, self._reads[-1][1] if self._reads else 0)
+        self._tags = new
+
+    def _hooks_of(self, row: Held) -> Mapping[str, Hook]:
+        access = self._access.snapshot
+        if access.lists.home_id(row.repository) != row.repository:
+            return {}  # pushes to an outpost are reported once they reach the home repository
+        return hook_rights.covering(access, row.repository, 0 if row.exists else row.position.version)
+
+    async def _queue_asked(self) -> None:
+        """Queues what peers are waiting for, even if the hook no longer covers it. The delivery then only sets the cursor."""
+        asked = {key: version for key, version in self._asked.items() if not self._is_queued(*key)}
+        self._asked.clear()
+        missed: dict[RepoId, dict[str, Hook]] = {}
+        for key, cursor in (await self._cursors.of(asked)).items():
+            if cursor.seen < asked[key] and (hook := hook_of(self._access.snapshot, cursor.hook)):
+                missed.setdefault(cursor.repository, {})[cursor.hook.rpartition("@")[0]] = hook
+        for repository, hooks in missed.items():
+            before = f"{repository[:-1]}{chr(ord(repository[-1]) - 1)}\x7f"  # sorts directly before the ID
+            rows = await self._journal.held(before, 1)
+            await self._queue([(row, hooks) for row in rows if row.repository == repository], 0)
+
+    def _is_queued(self, hook_id: str, repository: RepoId) -> bool:
+        return (backlog := self._backlogs.get(hook_id)) is not None and repository in backlog.waiting
+
+    async def _queue(self, rows: Sequence[tuple[Held, Mapping[str, Hook]]], sequence: int) -> None:
+        me = self._env.config.me
+        cursors = await self._cursors.of([(id_of(*each), row.repository) for row, hooks in rows for each in hooks.items()])
+        for row, hooks in rows:
+            voters, version = row.voters or VoterSet((me,)), row.position.version  # send the event even if the row is damaged
+            if copy := self._backlogs.located(row.repository, voters if me in voters.nodes else None, sequence):
+                for name, hook in hooks.items():
+                    if version > cursors[id_of(name, hook), row.repository].seen:
+                        self._backlogs.moved(name, hook, row.repository, version, copy, self._env.clock.now())

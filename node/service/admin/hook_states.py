@@ -1,0 +1,64 @@
+"""Describes the delivery status of webhooks, from the records and from what the nodes report."""
+
+from collections import defaultdict
+from collections.abc import Iterable
+from dataclasses import dataclass
+from datetime import datetime
+from itertools import islice
+
+from node.access import hook_rights
+from node.access.hooks import PREFIX, Hook
+from node.access.rules import Ruling
+from node.access.snapshot import Snapshot
+from node.hooks.backlog import id_of
+from node.hooks.backlogs import COUNTED_MAX
+from node.hooks.sender import Sender
+from node.protocol.messages import HookCursorPage
+from node.protocol.model.ids import RepoId
+
+
+@dataclass(frozen=True, slots=True)
+class HookState:
+    """A hook's delivery status, as seen by one node."""
+
+    name: str
+    hook: Hook
+    waiting: int = 0
+    """The number of repositories with an undelivered event."""
+    waited_s: float = 0.0
+    problem: str = ""
+    stopped: bool = False
+    """Whether the hook omits some of its repositories, because the account that it reads as has lost the right."""
+
+
+class HookStates(list[HookState]):
+    """One page of a listing."""
+
+    next: str | None = None
+    """The cursor of the next page."""
+
+
+class Progress:
+    """The nodes' reports on some hooks."""
+
+    def __init__(self, sender: Sender, reports: Iterable[HookCursorPage]) -> None:
+        self._sender = sender
+        self._waiting = defaultdict[str, dict[RepoId, float]](dict)
+        self._troubles: dict[str, str] = {}
+        for report in reports:
+            self._troubles = dict(report.troubles) | self._troubles
+            for hook_id, repository, waited_s in report.waiting or ():
+                self._waiting[hook_id][repository] = max(waited_s, self._waiting[hook_id].get(repository, 0.0))
+
+    def state(self, access: Snapshot, name: str, hook: Hook, now: datetime) -> HookState:
+        """Returns a hook's state, counting only the repositories that ``hook`` lists and may read."""
+        sender, hook_id, short = self._sender, id_of(name, hook), name.removeprefix(PREFIX)
+        counted, backlog = islice(self._waiting[hook_id].items(), COUNTED_MAX), sender.backlogs.get(hook_id)
+        waited = [waited_s for repository, waited_s in counted if sender.delivery.ruling(hook, repository) is Ruling.ALLOWED]
+        problems = [sender.delivery.obstacle(hook), sender.paused(hook_id)]
+        if waited:
+            problems += [self._troubles.get(hook_id, ""), backlog.peer_trouble if backlog else ""]
+        advice = f": to resume, run gitquorum hook adopt {short}" if hook.owned is False else ""
+        stopped = hook_rights.stopped(access, hook, now)
+        problems += [f"{account} may no longer read {pattern}{advice}" for pattern, account in stopped.items()]
+        return HookState(short, hook, len(waited), max(waited, default=0.0), next(filter(None, problems), ""), bool(stopped))

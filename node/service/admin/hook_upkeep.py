@@ -1,0 +1,86 @@
+"""Migrates the webhooks of earlier releases, and removes the hooks whose repositories were erased.
+
+Both edits are pure functions of the records (``catalog/hook_edits.py``), so any node may make them, any number of times.
+"""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from itertools import count, islice
+
+import structlog
+
+from node.access.hooks import Hook
+from node.access.records import ACCESS_REPOSITORY, SYSTEM
+from node.access.snapshot import Snapshot
+from node.access.terms import Term
+from node.catalog import hook_edits
+from node.catalog.repository_edits import DAY_MS, Tags
+from node.peers.clocks import ClusterClock
+from node.peers.peers import Peers
+from node.ports.errors import NodeError
+from node.ports.levels import LevelStore
+from node.protocol.features import Feature
+from node.protocol.model.ids import NodeId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import preferred
+from node.service.access.authorizer import Access
+from node.service.admin.lists import ListWriter
+
+ROUND_S = 5.0
+EXPIRY_ROUNDS = 720
+"""The number of rounds between two searches for erased repositories."""
+ENDED_MS = DAY_MS
+"""How long a hook tries to report that its repository was erased."""
+PAGE = 50
+
+Edit = Callable[[Snapshot, Hook], Hook | None]
+
+log = structlog.get_logger()
+
+
+class HookUpkeep:
+    """One responsive node does this work for all."""
+
+    def __init__(
+        self, me: NodeId, clock: ClusterClock, peers: Peers, levels: LevelStore, access: Access, writer: ListWriter
+    ) -> None:
+        self._me, self._clock, self._peers, self._levels = me, clock, peers, levels
+        self._access, self._writer = access, writer
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        for number in count(1):
+            await asyncio.sleep(ROUND_S)
+            alive = {self._me, *self._peers.others} - self._peers.suspected
+            is_mine = self._me in alive and preferred(ACCESS_REPOSITORY.key, VoterSet.of(alive), alive) == self._me
+            if not (is_mine and self._levels.current.allows(Feature.OWNED_HOOKS)):
+                continue
+            try:
+                await self._edit_all("unmigrated", _migrated)
+                if number % EXPIRY_ROUNDS == 0:
+                    await self.expire()
+            except NodeError as error:
+                log.debug("hooks are tried again in the next round", error=str(error))
+
+    async def expire(self) -> None:
+        until_ms = self._clock.bounds().earliest_ms - ENDED_MS
+        await self._edit_all("erased", lambda _, hook: hook_edits.expired(hook, until_ms))
+
+    async def _edit_all(self, state: str, edit: Edit) -> None:
+        after = ""
+        while names := list(islice(self._access.snapshot.names(Term.HOOK_STATE, state, after), PAGE)):
+            if (tags := partial(_edited, names, edit))(self._access.snapshot):
+                await self._writer.change(SYSTEM, tags)
+            after = names[-1]
+            await asyncio.sleep(0)
+
+
+def _edited(names: list[str], edit: Edit, access: Snapshot) -> Tags:
+    hooks = ((name, hook) for name in names if (hook := access.hook(name)))
+    return hook_edits.tags_of({name: new for name, hook in hooks if (new := edit(access, hook)) != hook})
+
+
+def _migrated(access: Snapshot, hook: Hook) -> Hook | None:
+    """An unreadable record may be the one that gives the creator its rights, so the migration waits for its repair."""
+    return hook_edits.migrated(access, hook) if hook.owned is None and not access.unreadable else hook
