@@ -83,9 +83,12 @@ def arrange(cluster: Lab, folder: Path) -> Scene:
     assert request(cluster.node(1).url, "DELETE", "/repos/ada/old").ok
     edit(cluster, {"ada/web": {"public": True, "about": "The shop's front end"}, HOSTILE.lower(): {"about": SCRIPT + "W" * 90}})
     edit(cluster, {"acme": {"kind": "group", "members": {"ada": "admin", mallory.name: "read"}}})
-    edit(cluster, {"ada/web": {"grants": {"acme": "read"}}})
+    edit(cluster, {"ada/web": {"grants": {"acme": "read"}, "topics": ["shop", "python"]}})
+    edit(cluster, {HOSTILE.lower(): {"topics": [f"{number:w<50}" for number in range(3)]}})
     push = ada.push(_ordinary().write(folder / "web"), "ada/web").transaction
     _publish(cluster)
+    assert request(cluster.node(1).url, "POST", "/repos", body={"repo_id": "acme/shop", "from": "ada/web"}, timeout_s=60).ok
+    edit(cluster, {"acme/shop": {"internal": True, "archived": True}})
     return Scene(cluster, ada, push, mallory.push(_hostile().write(folder / "hostile"), HOSTILE).transaction)
 
 

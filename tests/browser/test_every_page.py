@@ -27,6 +27,9 @@ class RequestLogEntry(NamedTuple):
 
 VISITS = {
     "repositories": RequestLogEntry("/", "The shop's front end"),
+    "search": RequestLogEntry("/?q=front+topic:shop", "The shop's front end", signed_in=False),
+    "no match": RequestLogEntry("/?q=nothing", "No matching repositories."),
+    "fork": RequestLogEntry("/acme/shop", "internal, archived, fork"),
     "an owner": RequestLogEntry("/ada", "The shop's front end", signed_in=False),
     "sign in": RequestLogEntry("/-/sign-in", "Token", signed_in=False),
     "nothing": RequestLogEntry("/ada/nothing", "This page does not exist", 404, signed_in=False),
@@ -54,6 +57,7 @@ VISITS = {
     "an account": RequestLogEntry("/-/admin/accounts/ada", "laptop"),
     "groups": RequestLogEntry("/-/admin/groups", "2 members"),
     "a group": RequestLogEntry("/-/admin/groups/acme", "Remove the group"),
+    "later members": RequestLogEntry("/-/admin/groups/acme?members_from=b", "First"),
     "webhooks": RequestLogEntry("/-/admin/webhooks", "New webhook"),
     "access log": RequestLogEntry("/-/admin/log", "grant acme: read"),
     "filtered access log": RequestLogEntry("/-/admin/log?account=nobody&from=2020-01-01", "No change matches."),
