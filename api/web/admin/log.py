@@ -21,7 +21,7 @@ FIELDS = ("account", "record", "q", "from", "to")
 FIELD_LENGTH_MAX = 200
 READS_MAX = 16
 """One page reads at most this many pages of ``AccessLogReader``."""
-LINES_SHOWN = 20
+LINES_SHOWN = 10
 """The lines of one entry that are shown. An import can change thousands of grants at once."""
 DAY_MS = 86_400_000
 

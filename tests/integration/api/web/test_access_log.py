@@ -5,15 +5,19 @@ from collections.abc import AsyncIterator
 from datetime import timedelta
 from html import unescape
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
 from api.web.admin import log
+from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
+from node.ports.errors import HistorySkipped
 from node.protocol.model.names import RepositoryName
 from node.service.admin import access_log
+from node.service.read.reads import Consistency
 from tests.support.asgi import ask
-from tests.support.in_process.runtime import OPERATOR
+from tests.support.in_process.runtime import OPERATOR, A
 from tests.support.in_process.site import Visitor, WebSite, site
 
 _ROW = re.compile(r'<bdi>([^<]*)</bdi></td><td><a href="\?record=[^"]*">([^<]*)</a>')
@@ -77,3 +81,26 @@ async def test_filters_select_by_account_record_text_and_day(here: WebSite, monk
     assert "after the last day" in await boss.reads("/-/admin/log?from=9999-12-31&to=0001-01-01", 400)
     monkeypatch.setattr(log, "LINES_SHOWN", 1)
     assert "and 2 more" in await boss.reads("/-/admin/log?record=acme/web")
+
+
+async def test_a_time_leads_to_its_version_and_a_gap_is_reported(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    boss, reader, journal = await here.account("boss", admin=True), here.service.access_log, here.cluster[A].journal
+    for name in ("early", "skipped", "late"):
+        await here.edit({name: {"kind": "user"}})
+    register = await here.service.reads.read(ACCESS_REPOSITORY, Consistency.LOCAL)
+    changes = (await reader.backward(register, register.position.version)).changes
+    for each in changes:
+        before, after = [await reader.version_before(register, each.at_ms + late_ms) for late_ms in (0, 1)]
+        assert before < each.version <= after
+    gap, history = changes[-2].version, journal.history
+
+    async def with_gap(repository, since, limit):
+        if since + 1 == gap:
+            raise HistorySkipped(repository, gap)
+        return await history(repository, since, min(limit, gap - since - 1) if since < gap else limit)
+
+    monkeypatch.setattr(journal, "history", with_gap)
+    monkeypatch.setattr(journal, "skipped", AsyncMock(return_value=range(gap, gap + 1)))
+    first = (await boss.get("/-/admin/log")).body.decode()
+    assert ([record for _, record in _ROW.findall(first)], f'href="?until={gap}"' in first) == (["late"], True)
+    assert f"lacks version {gap}" in await boss.reads(f"/-/admin/log?until={gap}", 503)
