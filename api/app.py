@@ -46,6 +46,7 @@ from api.rest.operations.shared_keys import Exchange, SharedKeyRoutes
 from api.rest.operations.snapshots import SnapshotRoutes
 from api.rest.operations.upgrade import UpgradeRoutes
 from api.rest.outposts import OutpostRoutes
+from api.rest.owners import OwnerRoutes
 from api.rest.protection import ProtectionRoutes
 from api.rest.quotas import QuotaRoutes
 from api.rest.repositories import RepositoryRoutes
@@ -121,6 +122,7 @@ def create_app(
         NodeRoutes(service, config).router,
         SshRoutes(service, config).router,
         NameRoutes(service, config).router,
+        OwnerRoutes(service, config).router,
         repositories.router,
         CommitRoutes(backend).router,
         UndoRoutes(service, config).router,

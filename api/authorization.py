@@ -93,6 +93,8 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("PATCH", "/access"): ANYBODY,  # rights depend on the records in the request body
     ("POST", "/tokens"): ANYBODY,  # rights depend on the token's holder, which is in the request body
     ("GET", "/-/last-use"): ANYBODY,  # rights depend on the holder, which is in the query
+    ("POST", "/-/owners/{owner}/rename"): ADMIN,
+    ("GET", "/-/renames"): ADMIN,
     ("GET", "/-/quotas/{owner}"): ANYBODY,  # shows only data that the caller may read
     ("GET", "/hooks"): ANYBODY,  # filtered to what the caller administers
     ("POST", "/hooks"): ANYBODY,  # rights depend on the repositories in the request body

@@ -28,6 +28,7 @@ from node.service.read.reads import Reads
 from node.service.read.upload_pack import FetchService
 from node.service.repositories.fork import Forks
 from node.service.repositories.names import NameService
+from node.service.repositories.owner_renames import OwnerRenames
 from node.service.repositories.snapshots import NodeSnapshots
 from node.service.routing import NodeRouting
 from node.service.write.client_pushes import ClientPushes
@@ -61,6 +62,7 @@ class Service:
     locks: LockService
     metadata: MetadataStore
     names: NameService
+    owners: OwnerRenames
     forks: Forks
     snapshots: NodeSnapshots
     edits: AccessEdits

@@ -115,6 +115,7 @@ from node.service.read.shared_fetches import Fetches
 from node.service.read.upload_pack import FetchService
 from node.service.repositories.fork import Forks
 from node.service.repositories.names import NameService
+from node.service.repositories.owner_renames import OwnerRenames
 from node.service.repositories.snapshots import NodeSnapshots
 from node.service.routing import NodeRouting
 from node.service.write.client_pushes import ClientPushes
@@ -499,6 +500,7 @@ def _client_service(
         locks=LockService(env, reads, writes, access),
         metadata=git.metadata,
         names=names,
+        owners=OwnerRenames(env, cluster.catalog, journal.levels, access, writer, names.transitions),
         forks=Forks(env, storage, cluster.catalog, replicas, distributor, reads, writes, access, names, quotas),
         snapshots=NodeSnapshots(env, storage, cluster, transfers, replicas, reads, writes),
         edits=edits,

@@ -137,7 +137,7 @@ async def _names(
         ACCESS_REPOSITORY.key if req.service.access.open and access.lists.enabled else None
     )  # also hidden in the native API
     reach = within or await directory.reach(access, req.who)
-    async with aclosing(directory.names(owner and f"{owner}/", reach, after)) as pages:
+    async with aclosing(directory.names(owner and f"{access.present_owner(owner)}/", reach, after)) as pages:
         async for page in pages:
             yield [each for each in page if each[1] != unlisted]
 

@@ -56,7 +56,7 @@ class _NewFork(Struct):
 async def user(req: ApiRequest) -> Response:
     """Describes an owner. Answers for every valid name, as any name can own repositories. Hides accounts from guests."""
     named, access = "owner" in req.parts, req.service.access
-    login = check_owner(req.parts["owner"].lower()) if named else req.login
+    login = owner_in_path(req) if named else req.login
     await req.identify()
     if req.signed_in and login != req.login and login not in access.snapshot.records:
         await access.try_refresh()  # another node may just have created the account
@@ -70,7 +70,7 @@ async def user(req: ApiRequest) -> Response:
 async def organization(req: ApiRequest) -> Response:
     with suppress(AccessRefused):  # an invalid token gets the same answer as none
         await req.identify()
-    return req.answer(organization_in_detail(req, check_owner(req.parts["owner"].lower())))
+    return req.answer(organization_in_detail(req, owner_in_path(req)))
 
 
 async def organizations(req: ApiRequest) -> Response:
@@ -175,6 +175,11 @@ async def delete(req: ApiRequest) -> Response:
         raise problem("repository-absent")
     require_committed(req, outcome)
     return req.answer(None, 204)
+
+
+def owner_in_path(req: ApiRequest) -> OwnerId:
+    """Returns the present name of the owner in the path."""
+    return OwnerId(req.snapshot.present_owner(check_owner(req.parts["owner"].lower())))
 
 
 def _own_name(req: ApiRequest) -> str:

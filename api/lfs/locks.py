@@ -6,6 +6,7 @@ Reference: https://github.com/git-lfs/git-lfs/blob/main/docs/api/locking.md
 import heapq
 from collections.abc import Iterable
 from datetime import UTC, datetime
+from functools import partial
 from http import HTTPStatus
 from operator import attrgetter
 from typing import Any
@@ -16,7 +17,7 @@ import msgspec
 from api.lfs.call import Call
 from api.lfs.problems import lfs_problem
 from api.problems import problem
-from node.access.rules import Right, holder_of_locks
+from node.access.rules import Right, owns_lock
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.lfs import Lock
 
@@ -44,10 +45,11 @@ async def lock(call: Call) -> None:
     await call.register()
     outcome, found = await call.service.locks.lock(call.name, path, by=call.by)
     if outcome.kind is OutcomeKind.REJECTED and found is not None:
-        await call.answer({"lock": _shown(found), "message": f"{found.holder} has locked it"}, HTTPStatus.CONFLICT)
+        message = f"{call.service.locks.holder_of(found)} has locked it"
+        await call.answer({"lock": _shown(call, found), "message": message}, HTTPStatus.CONFLICT)
         return
     call.committed(outcome)
-    await call.answer({"lock": found and _shown(found)}, HTTPStatus.CREATED)
+    await call.answer({"lock": found and _shown(call, found)}, HTTPStatus.CREATED)
 
 
 async def unlock(call: Call, number: str) -> None:
@@ -60,7 +62,7 @@ async def unlock(call: Call, number: str) -> None:
     if outcome.kind is OutcomeKind.REJECTED:
         raise lfs_problem("lock-absent")
     call.committed(outcome)
-    await call.answer({"lock": _shown(found)})
+    await call.answer({"lock": _shown(call, found)})
 
 
 async def index(call: Call) -> None:
@@ -71,15 +73,16 @@ async def index(call: Call) -> None:
     except (ValueError, msgspec.ValidationError) as error:
         raise problem("invalid-request", "invalid query string") from error
     locks, following = _page((await call.register()).locks.values(), asked)
-    await call.answer({"locks": list(map(_shown, locks)), **following})
+    await call.answer({"locks": [_shown(call, each) for each in locks], **following})
 
 
 async def verify(call: Call) -> None:
     """Lists the caller's and other users' locks before a push. A 404 or 501 makes git-lfs disable this check in the clone."""
-    me = holder_of_locks(await call.admit(Right.WRITE))
+    who = await call.admit(Right.WRITE)
     asked = await call.json(_Page)
     locks, following = _page((await call.register()).locks.values(), asked)
-    ours, theirs = ([_shown(each) for each in locks if (each.holder == me) is own] for own in (True, False))
+    is_ours = partial(owns_lock, call.service.access.snapshot, who)
+    ours, theirs = ([_shown(call, each) for each in locks if is_ours(each.holder) is own] for own in (True, False))
     await call.answer({"ours": ours, "theirs": theirs, **following})
 
 
@@ -92,6 +95,6 @@ def _page(locks: Iterable[Lock], asked: _Page) -> tuple[list[Lock], dict[str, st
     return found[:limit], {"next_cursor": found[limit - 1].path} if len(found) > limit else {}
 
 
-def _shown(lock: Lock) -> dict[str, Any]:
+def _shown(call: Call, lock: Lock) -> dict[str, Any]:
     at = datetime.fromtimestamp(lock.at_ms // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-    return {"id": lock.id, "path": lock.path, "locked_at": at, "owner": {"name": lock.holder}}
+    return {"id": lock.id, "path": lock.path, "locked_at": at, "owner": {"name": call.service.locks.holder_of(lock)}}

@@ -301,8 +301,9 @@ class RepositoryRoutes:
         if after:
             _check_cursor_key(after)
         who = await visitor(self._service.access, by(request))
+        prefix = f"{self._service.access.snapshot.present_owner(owner.lower())}/" if owner else ""
         async with self._listing:
-            found = await self._readable(who, after, limit + 1, f"{owner.lower()}/" if owner else "")
+            found = await self._readable(who, after, limit + 1, prefix)
         shown = [_listed(register) for register in found[:limit]]
         following = write_cursor(found[limit - 1].name.lower()) if len(found) > limit else None
         headers = read_headers(None, Consistency.LOCAL)

@@ -42,7 +42,10 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         current=current,
         tokens=tokens,
         uses=uses,
-        groups=[(name, snapshot.members(name)[who.holder]) for name in snapshot.groups_of(who.holder)[: forms.ROWS_MAX]],
+        groups=[
+            (name, snapshot.role_among(snapshot.members(name), who.holder))
+            for name in snapshot.groups_of(who.holder)[: forms.ROWS_MAX]
+        ],
         MAY=MAY,
         DAYS=DAYS,
     )

@@ -32,7 +32,8 @@ SEARCHED_MAX = 20_000
 
 async def index(req: PageRequest) -> Page | Response:
     """Lists the repositories of one owner or all owners, filtered by ``q``. If ``q`` is a push's ID, redirects to that push."""
-    owner, wanted, page = req.parts.get("owner", "").lower(), req.query("q").strip(), req.number("page", 1, PAGES_MAX)
+    owner = req.service.access.snapshot.present_owner(req.parts.get("owner", "").lower())
+    wanted, page = req.query("q").strip(), req.number("page", 1, PAGES_MAX)
     if looks_like_txn(wanted):
         return RedirectResponse(f"{req.root}/-/push/{wanted}", 303)
     if len(wanted) > LENGTH_MAX:

@@ -17,6 +17,7 @@ import msgspec
 
 from node.access import links, parts, visibility
 from node.access.entries import Entries, Field
+from node.access.former_names import in_present_names
 from node.access.hook_rights import of_pattern
 from node.access.hooks import IMPORTED_MAX, PREFIX, Format, Hook, HookName
 from node.access.records import (
@@ -112,12 +113,14 @@ def edited(access: Snapshot, patch: Mapping[str, object]) -> Changed:
             raise RecordRefused("the change is too large: change fewer records per request")
         before, unreadable = access.records.get(name), tag_of(name) in access.unreadable
         after: Record | None
+        if wish is None and isinstance(before, Removed) and before.renamed_to:
+            raise RecordRefused(before.refusal(name))
         if wish is None:
             after = Removed() if _is_owner(name) and (before or unreadable) else None
         elif unreadable:
             raise RecordRefused(f"the record of {name} cannot be read: repair it, or remove it")
         else:
-            after = _patched(name, before, wish)
+            after = _patched(name, before, in_present_names(access, wish))
         if after != before or unreadable:
             changed[name] = after
     _check(access, changed)
@@ -235,7 +238,7 @@ def _is_owner(name: Name) -> bool:
 
 def _patched(name: Name, before: Record | None, wish: object) -> Record:
     if isinstance(before, Removed):
-        raise RecordRefused(f"{name} was removed, and its name is never used again: choose another one")
+        raise RecordRefused(before.refusal(name))
     if before is None and _is_owner(name):
         if name in RESERVED:
             raise RecordRefused(f"{name} is reserved: choose another name")

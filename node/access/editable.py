@@ -25,8 +25,9 @@ def editable(access: Snapshot, who: Who, after: str) -> Iterator[str]:
 
 
 def _candidates(access: Snapshot, holder: str, after: str) -> Iterator[str]:
-    grantees = holder, *access.groups_of(holder)
-    owners = [name for name in grantees if name == holder or access.members(name).get(holder) == "admin"]
+    own = holder, *access.groups_of(holder)
+    administered = [name for name in own if name == holder or access.role_among(access.members(name), holder) == "admin"]
+    grantees, owners = ([name for each in present for name in access.names_of(each)] for present in (own, administered))
     sources = [iter(sorted(name for name in owners if name > after))]
     sources += (access.names(Term.RECORD, after=after, start=f"{owner}/") for owner in owners)
     sources += (access.names(Term.GRANTEE, grantee, after) for grantee in grantees)

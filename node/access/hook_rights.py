@@ -84,8 +84,10 @@ def _texts(access: Snapshot, repository: RepoId, deleted_at: int) -> tuple[str, 
     name = listing.key if listing else repository
     if name.startswith(f"{SYSTEM}/"):
         return ()
+    owner = access.present_owner(name.partition("/")[0])  # an owner's hooks get its new name before its repositories do
+    patterns = tuple(dict.fromkeys((*patterns_of(name), f"{owner}/*")))
     if listing and listing.last and listing.state != "live":
-        return *patterns_of(name), Deleted(listing.last.previous.lower(), listing.last.version).key
+        return *patterns, Deleted(listing.last.previous.lower(), listing.last.version).key
     if deleted_at and not (listing and listing.state == "live"):
-        return *patterns_of(name), Deleted(name, deleted_at).key
-    return patterns_of(name)
+        return *patterns, Deleted(name, deleted_at).key
+    return patterns

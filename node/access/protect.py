@@ -74,7 +74,7 @@ def inherited(access: Snapshot, repository: RepoId) -> Inherited:
 
 
 def of_owner(access: Snapshot, owner: OwnerId) -> Inherited:
-    record = access.record(owner)
+    record = access.record(owner := OwnerId(access.present_owner(owner)))
     return Inherited(owner, _UNREADABLE if record is None and tag_of(owner) in access.unreadable else protect_of(record))
 
 
@@ -222,6 +222,8 @@ def _needs(how: str, names: Sequence[str], who: Who) -> str:
 
 def _any(access: Snapshot, who: Who, has: Right, names: Iterable[str]) -> bool:
     """Whether one of the names matches the client. Each can be the name of a role, an account or a group."""
-    return any(
-        has >= RIGHTS[name] if name in RIGHTS else who.holder == name or who.holder in access.members(name) for name in names
-    )
+    return any(has >= RIGHTS[name] if name in RIGHTS else _is(access, who, access.present_owner(name)) for name in names)
+
+
+def _is(access: Snapshot, who: Who, owner: str) -> bool:
+    return who.holder == owner or access.role_among(access.members(owner), who.holder) is not None

@@ -30,7 +30,7 @@ class Reach:
     @classmethod
     def of(cls, access: Snapshot, holder: str) -> "Reach":
         """Collects the repositories that a holder may read by visibility, ownership or a grant. Ignores admin status."""
-        holders = (holder, *access.groups_of(holder))
+        holders = [name for each in (holder, *access.groups_of(holder)) for name in access.names_of(each)]
         visible: dict[Visibility, Names] = {"public": partial(access.names, Term.PUBLIC, "")}
         if "/" in holder:
             return cls(frozenset(), (partial(_only, holder),), visible)

@@ -182,6 +182,17 @@ class Group(_Strict, frozen=True, tag_field="kind", tag="group"):
 class Removed(_Strict, frozen=True, tag_field="kind", tag="removed"):
     """The permanent tombstone of an account or group. It prevents a new holder of the name from inheriting old grants."""
 
+    renamed_to: str = ""
+    """If the owner was renamed, its present name. The former name then stands for that owner in every decision (N8)."""
+
+    def __post_init__(self) -> None:
+        _check_owners([self.renamed_to] if self.renamed_to else [])
+
+    def refusal(self, name: str) -> str:
+        if self.renamed_to:
+            return f"{name} was renamed to {self.renamed_to}: use that name, or choose another one"
+        return f"{name} was removed, and its name is never used again: choose another one"
+
 
 class RepositoryRecord(_Strict, frozen=True):
     """A repository's settings. A repository without a record has these defaults."""
@@ -294,6 +305,7 @@ def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]
         yield Feature.REQUIRED_STATUSES, "requiring statuses", rule.statuses is not None or rule.strict or rule.bypass
     yield Feature.FURTHER_LINKS, "a second link at one issuer", isinstance(record, User) and any(map(is_further, record.links))
     yield Feature.GITHUB_SETTINGS, "a team", isinstance(record, Group) and record.team
+    yield Feature.OWNER_RENAMES, "renaming an account or a group", isinstance(record, Removed) and record.renamed_to
     yield Feature.WRITERS_CREATE, "letting writers create repositories", isinstance(record, Group) and record.writers_create
     if isinstance(record, RepositoryRecord):
         yield Feature.INTERNAL_REPOSITORIES, "an internal repository", record.internal

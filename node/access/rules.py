@@ -74,7 +74,7 @@ RIGHTS = {"read": Right.READ, "write": Right.WRITE, "admin": Right.ADMIN, "all":
 def rights(access: Snapshot, holder: str, on: Name) -> Iterator[tuple[Right, str]]:
     """Yields a (right, reason) pair for each right that ``holder`` has on the target ``on``. The holder is an account, a
     repository (for its tokens) or the cluster (for operators). The target is a repository, account, group, hook or cluster."""
-    owner, user, settings = on.partition("/")[0], access.user(holder), access.named(on)
+    owner, user, settings = access.present_owner(on.partition("/")[0]), access.user(holder), access.named(on)
     if on == SELF:
         yield (Right.ADMIN if holder else Right.NONE), "yourself"
         return
@@ -85,14 +85,14 @@ def rights(access: Snapshot, holder: str, on: Name) -> Iterator[tuple[Right, str
     if holder in (owner, on):
         yield Right.ADMIN, "owner"
     if hook := access.hook(on):
-        if not hook.owned and hook.by == holder:
+        if not hook.owned and access.present_owner(hook.by) == holder:
             yield Right.ADMIN, "maker"
         if hook.owned and all(_highest(access, holder, RepoId(scope)) >= Right.ADMIN for scope in hook.scopes):
             yield Right.ADMIN, "admin of the hook's repositories"
-    if role := access.members(owner).get(holder):
+    if role := access.role_among(access.members(owner), holder):
         yield RIGHTS[role], f"member of {owner}"
-    for name in (holder, *access.groups_of(holder)):
-        if role := settings.grants.get(name):
+    for name in (holder, *access.groups_of(holder)) if settings.grants else ():
+        if role := access.role_among(settings.grants, name):
             yield RIGHTS[role], "granted" if name == holder else f"member of {name}"
     if settings.public:
         yield Right.READ, "public"
@@ -196,6 +196,15 @@ def holder_of_locks(who: Who) -> str:
     return client_of(who.name) or who.name
 
 
+def owns_lock(access: Snapshot, who: Who, holder: str) -> bool:
+    """Whether a lock with this holder is the caller's, even if the account or the repository has been renamed since. Only the
+    repository's own credentials can lock its files, so their labels tell them apart."""
+    own = holder_of_locks(who)
+    if own.count("/") == holder.count("/") == 2:
+        return own.rpartition("/")[2] == holder.rpartition("/")[2]
+    return own == access.present_owner(holder)
+
+
 ANONYMOUS = Who("anonymous", Right.FETCH)
 
 
@@ -212,7 +221,7 @@ def identify(access: Snapshot, credential: Credential, now: datetime, on: Name =
     if credential.actor:
         return _actor(access, credential.actor, credential.expired)
     if not credential.sha256:
-        return _hook_of(access, credential.maker) if credential.maker else ANONYMOUS
+        return _hook_of(access, access.present_owner(credential.maker)) if credential.maker else ANONYMOUS
     held = access.token(credential.sha256)
     if held is None:
         return Who("unknown", Right.NONE, problem="this token is unknown or was revoked: use another one")
@@ -246,8 +255,8 @@ def _actor(access: Snapshot, actor: str, expired: Token | Key | None) -> Who:
     holder, _, name = actor.rpartition("/")
     if holder == "operator":
         return Who(actor, Right.OPERATOR, CLUSTER)
-    if "/" in holder:  # the holder is a repository, which may have been renamed
-        holder = access.lists.subject(access.lists.id_of(holder))
+    # The account or the repository may have been renamed since.
+    holder = access.lists.subject(access.lists.id_of(holder)) if "/" in holder else access.present_owner(holder)
     record, user = access.records.get(holder), access.user(holder)
     if problem := _disabled(access, holder):
         return Who(actor, Right.NONE, holder, problem=problem)
@@ -389,8 +398,8 @@ def _highest(access: Snapshot, holder: str, on: Name) -> Right:
 def accounts_of(access: Snapshot, repository: RepoId) -> Iterator[tuple[str, Right, str]]:
     """Yields (name, right, reason) for each enabled account that has a role in the repository, in the order of their names."""
     repository = access.lists.subject(repository)
-    groups = (repository.partition("/")[0], *access.named(repository).grants)
-    names = {*groups, *(member for group in groups for member in access.members(group)), *access.admins()}
+    groups = set(map(access.present_owner, (repository.partition("/")[0], *access.named(repository).grants)))
+    names = {*groups, *(access.present_owner(member) for group in groups for member in access.members(group)), *access.admins()}
     for name in sorted(names):
         if (user := access.user(name)) and not user.disabled:
             yield name, *max(rights(access, name, repository), key=lambda found: found[0])

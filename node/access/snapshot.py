@@ -20,7 +20,7 @@ from typing import Any, NamedTuple, Protocol, Self, TypeVar
 from node.access import parts
 from node.access.entries import Entries, PartEntry, dropped_tag, inline
 from node.access.hooks import PREFIX, Hook
-from node.access.records import KEYS_TAG, Group, Record, RepositoryRecord, Some, User, tag_of, tokens_of
+from node.access.records import KEYS_TAG, ROLES, Group, Record, Removed, RepositoryRecord, Some, User, tag_of, tokens_of
 from node.access.terms import IN_PARTS, Stored, Term, in_part_text, prefix_of, subject_text, target_of
 from node.access.tokens import Token
 from node.catalog.index import Changes, FrozenIndex
@@ -295,7 +295,20 @@ class Snapshot:
 
     def groups_of(self, account: str) -> Sequence[str]:
         """Returns the sorted names of the groups that an account is a member of."""
-        return [found.name for found in self.find_all(Term.MEMBER, account)]
+        return sorted({found.name for name in self.names_of(account) for found in self.find_all(Term.MEMBER, name)})
+
+    def present_owner(self, name: str) -> str:
+        """Maps the former name of an account or a group to its present one. Any other name is returned unchanged."""
+        record = self.record(name)
+        return record.renamed_to if isinstance(record, Removed) and record.renamed_to else name
+
+    def names_of(self, owner: str) -> Sequence[str]:
+        """Returns an owner's present name, followed by its former names."""
+        return (owner, *(found.name for found in self.find_all(Term.RENAMED, owner))) if owner else (owner,)
+
+    def role_among(self, roles: Mapping[str, str], owner: str) -> str | None:
+        """Returns the highest role that members or grants have under any name of this owner."""
+        return max(filter(None, map(roles.get, self.names_of(owner))), key=ROLES.index, default=None) if roles else None
 
     @property
     def records(self) -> Mapping[str, Record]:

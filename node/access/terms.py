@@ -19,12 +19,14 @@ from node.access.records import (
     Group,
     Record,
     RecordRefused,
+    Removed,
     RepositoryRecord,
     User,
     decode,
     fingerprints_of,
     mentioned,
     name_of,
+    named_by_rules,
     parts_of,
     subjects_of,
     tag_of,
@@ -69,9 +71,11 @@ class Term(StrEnum):
     TEAM = "GT"
     """The groups that are teams. The text is the organization."""
     GROUP_NUMBER = "GN"
-    """Groups. The text is the ID that GitHub's API gives the group, which is derived from its name."""
+    """Groups and former names. The text is the ID that GitHub's API derives from the name."""
     GRANTEE = "G"
     """The records that name an account or a group in a grant or a protection rule. The text is that account or group."""
+    RENAMED = "F"
+    """The former names of accounts and groups. Each has one term without a text, and one whose text is the present name."""
     HOOK_PATTERN = "HP"
     """Webhooks. The text is one of the hook's patterns: ``acme/web``, ``acme/*`` or ``*``. It may also be the key of a
     deleted repository."""
@@ -126,7 +130,12 @@ def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
     yield from ((Term.TOKEN, token.sha256, name) for token in tokens_of(value).values())
     yield from ((Term.KEY, fingerprint, name) for fingerprint in fingerprints_of(value))
     yield from ((Term.SUBJECT, subject_text(*pair), name) for pair in subjects_of(value))
+    if isinstance(value, User | Group):
+        yield from ((Term.GRANTEE, grantee, name) for grantee in named_by_rules(value))
     match value:
+        case Removed(renamed_to=present) if present:
+            yield from ((Term.RENAMED, text, name) for text in ("", present))
+            yield Term.GROUP_NUMBER, str(number_of(name)), name
         case User(admin=True):
             yield Term.ADMIN, "", name
         case Group():

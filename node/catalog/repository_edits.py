@@ -49,7 +49,7 @@ def created(
     is set, the new repository reuses its id, voters and version. The account ``creator``, if given, becomes its admin.
     Raises ``NameTaken`` and ``Unfinished``."""
     lists, repository = access.lists, name.key
-    _check_free(lists, name)
+    _check_free(access, name)
     reuse &= lists.home_id(name.key) == name.key
     if reuse and (erased := lists.get(lists.id_of(name.key))) and (erased.state, erased.key) == ("erased", name.key):
         repository, listing = lists.id_of(name.key), replace(erased, state="live", last=None, home=listing.home)
@@ -62,14 +62,21 @@ def created(
     return listed(lists, repository, replace(listing, name=str(name))) | {tag_of(name.key): settings}
 
 
-def is_free_for(lists: Lists, name: RepositoryName, account: str) -> bool:
+def check_present_owner(access: Snapshot, name: RepositoryName) -> None:
+    """Raises ``RecordRefused`` if the name begins with a former name of an account or a group."""
+    if (present := access.present_owner(name.owner_id)) != name.owner_id:
+        raise RecordRefused(f"{name.owner_id} was renamed to {present}: use the name {present}/{name.name}")
+
+
+def is_free_for(access: Snapshot, name: RepositoryName, account: str) -> bool:
     """Whether a group's writer may take a name. Old clones still push to a name that was used before, so it must be new, unless
     that account has itself deleted the last repository of this name."""
+    lists = access.lists
     if name.key not in lists.entries:
         return True
     before = lists.get(lists.id_of(name.key))
     deleted = before is not None and before.key == name.key and before.state in ("trash", "erasing", "erased")
-    return bool(deleted and before and before.last and client_of(before.last.by) == account)
+    return bool(deleted and before and before.last and client_of(before.last.by) in access.names_of(account))
 
 
 def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Transition, *, keep_access: bool) -> Tags:
@@ -80,8 +87,9 @@ def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Tr
     tags = listed(access.lists, repository, replace(before, name=str(name), last=step, pending=True))
     if before.key == name.key:
         return tags
-    _check_free(access.lists, name)
-    settings = _carried(_settings(access, before), before, name, keep_access=keep_access)
+    _check_free(access, name, repository)
+    keep_access |= _has_same_owner(access, before, name)
+    settings = _carried(_settings(access, before), keep_access=keep_access)
     after = access.updated({tag_of(name.key): encode(settings or RepositoryRecord())})
     tags |= hook_edits.tags_of(hook_edits.renamed(after, before.key, name.key, keep_access=keep_access))
     return tags | {tag_of(before.key): None, tag_of(name.key): None if settings is None else encode(settings)}
@@ -120,10 +128,11 @@ def undeleted(access: Snapshot, repository: RepoId, name: RepositoryName, step: 
     """Restores a repository from the trash. Its keys and tokens are dropped if another holder has them by now.
     Raises ``NameTaken`` and ``Unfinished``."""
     before = _settled(access.lists, repository)
-    _check_free(access.lists, name)
+    _check_free(access, name)
     after = replace(before, name=str(name), state="live", settings=None, until_ms=0, last=step, pending=True)
     tags = listed(access.lists, repository, after) | {tag_of(name.key): None}
-    if settings := _carried(before.settings and access.bound(before.settings), before, name, keep_access=False):
+    saved = before.settings and access.bound(before.settings)
+    if settings := _carried(saved, keep_access=_has_same_owner(access, before, name)):
         keys = {label: key for label, key in settings.keys.items() if not access.key_holders(key.fingerprint)}
         taken = [label for label, token in inline(settings.tokens).items() if access.token(token.sha256)]
         tokens = parts.changed(settings.tokens, dict.fromkeys(taken))  # the secrets in a part stay reserved in the trash
@@ -172,8 +181,10 @@ def _settled(lists: Lists, repository: RepoId) -> Listing:
     return listing
 
 
-def _check_free(lists: Lists, name: RepositoryName) -> None:
-    if lists.holder(name.key):
+def _check_free(access: Snapshot, name: RepositoryName, repository: str = "") -> None:
+    """A name is also taken if another repository is about to get it, because its owner is being renamed (N8)."""
+    lists, owners = access.lists, access.names_of(access.present_owner(name.owner_id))
+    if any(lists.holder(f"{owner}/{name.name}") not in (None, repository) for owner in owners):
         raise NameTaken(name)
     if lists.get(former := lists.id_of(name.key)):
         _settled(lists, former)
@@ -185,10 +196,12 @@ def _settings(access: Snapshot, listing: Listing) -> RepositoryRecord | None:
     return access.named(listing.key) if listing.key in access.records else None
 
 
-def _carried(
-    settings: RepositoryRecord | None, before: Listing, name: RepositoryName, *, keep_access: bool
-) -> RepositoryRecord | None:
+def _has_same_owner(access: Snapshot, before: Listing, name: RepositoryName) -> bool:
+    return access.present_owner(before.key.partition("/")[0]) == access.present_owner(name.owner_id)
+
+
+def _carried(settings: RepositoryRecord | None, *, keep_access: bool) -> RepositoryRecord | None:
     """Returns the settings to store under the new name. If the owner changes, grants and credentials are dropped by default."""
-    if settings is None or keep_access or before.key.partition("/")[0] == name.owner_id:
+    if settings is None or keep_access:
         return settings
     return replace(settings, grants={}, tokens={}, keys={}, jobs={})

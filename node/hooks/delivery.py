@@ -195,7 +195,9 @@ class Delivery:
         """
         access = self._access
         name, owner = self._cluster.catalog.name_of(repository).lower(), previous.lower().partition("/")[0]
-        if name.startswith(f"{owner}/") or not set(hook.repos).isdisjoint(patterns_of(previous.lower())):
+        owner = access.snapshot.present_owner(owner)
+        is_same_owner = owner == access.snapshot.present_owner(name.partition("/")[0])
+        if is_same_owner or not set(hook.repos).isdisjoint((*patterns_of(previous.lower()), f"{owner}/*")):
             return False
         creator = rules.decide(access.snapshot, Credential(maker=hook.by), access.now, Right.READ, RepoId(owner))
         return not (name in hook.repos and (has_heard or creator.answer is Ruling.ALLOWED))

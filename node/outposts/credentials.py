@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from node.access.log import Touched, touched_by, with_entries
 from node.access.parts import excerpt
-from node.access.records import ACCESS_REPOSITORY, Record, RecordRefused, decode, name_of, tag_of
+from node.access.records import ACCESS_REPOSITORY, Record, RecordRefused, Removed, decode, name_of, tag_of
 from node.access.rules import Credential
 from node.access.snapshot import Snapshot
 from node.access.succession import Held, expired, held, is_untouched, keeps_part, successor
@@ -48,7 +48,8 @@ class Credentials:
         if self._access.open or recorded in ("", "operator"):
             return Credential(actor=admission.actor)
         snapshot = self._access.snapshot
-        holder = snapshot.lists.subject(self._home) if "/" in recorded else recorded  # ignore other repositories' tokens
+        # The tokens of other repositories are ignored.
+        holder = snapshot.lists.subject(self._home) if "/" in recorded else snapshot.present_owner(recorded)
         credential: Held | None = None
         async with aclosing(self._changes(tag_of(recorded), admission)) as changes:
             async for before, after, at in changes:
@@ -82,6 +83,8 @@ class Credentials:
                 try:
                     before = await self._read(register, tag, update.old, old)
                     after = await self._read(register, tag, moved.new, new)
+                    if isinstance(after, Removed) and (record := _update_of(request, after.renamed_to)):
+                        moved, after = record, await self._read(register, record.ref, record.new, new)
                 except RecordRefused:  # the record was damaged, and an admin has since replaced it
                     return
                 yield _RecordChange(before, after, datetime.fromtimestamp(request.at_ms / 1000, UTC))
@@ -112,6 +115,11 @@ def _present(access: Snapshot, holder: str, credential: Held) -> str:
         return token.name if token and token.holder == holder else ""
     found = (record := access.record(holder)) and credential.within(excerpt(record, {}))
     return found.label if found else ""
+
+
+def _update_of(request: Request, owner: str) -> RefUpdate | None:
+    """Finds the record of a renamed account, which is written together with the tombstone of its former name (N8)."""
+    return next((each for each in request.updates if each.ref == tag_of(owner)), None)
 
 
 def _renamed(request: Request, update: RefUpdate) -> RefUpdate | None:

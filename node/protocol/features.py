@@ -46,6 +46,7 @@ class Feature(Enum):
     PARTS = 4, "more than 100 tokens, or 48 KiB of members or grants"
     LONG_DESCRIPTIONS = 4, "descriptions over 160 characters"
     INTERNAL_REPOSITORIES = 4, "internal repositories"
+    OWNER_RENAMES = 4, "renaming accounts and groups"
     WRITERS_CREATE = 4, "letting a group's writers create repositories"
 
     def __init__(self, level: int, description: str) -> None:

@@ -2,12 +2,11 @@
 
 from msgspec import Struct
 
-from api.github.repositories import organization_in_detail
+from api.github.repositories import organization_in_detail, owner_in_path
 from api.github.request import ApiRequest
 from api.github.settings import fixed, records
 from node.access.records import Group
 from node.access.rules import Right
-from node.protocol.model.names import check_owner
 from node.workers.objects.shapes import Json
 
 
@@ -16,7 +15,7 @@ class _Settings(Struct):
 
 
 async def update(req: ApiRequest) -> Json:
-    asked, group = fixed.decode(req, _Settings, {}), check_owner(req.parts["owner"].lower())
+    asked, group = fixed.decode(req, _Settings, {}), owner_in_path(req)
     await req.service.access.require(req.by, Right.ADMIN, group)
     if not isinstance(req.snapshot.records.get(group), Group):
         raise records.not_found("Not Found: the organization is not a group. Create it with gitquorum group add.")

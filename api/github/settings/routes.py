@@ -5,10 +5,12 @@ from functools import partial
 
 from starlette.responses import Response
 
+from api.authorization import ADMIN as CLUSTER_ADMIN
 from api.authorization import ANYBODY, Needs
 from api.github.request import ApiRequest
-from api.github.settings import collaborators, fixed, hooks, keys, organization, protection, repository, teams
+from api.github.settings import collaborators, fixed, hooks, keys, organization, protection, renames, repository, teams
 from api.web.addresses import ADMIN, FETCH
+from node.access.records import Group, User
 
 Handler = Callable[[ApiRequest], Awaitable[object]]
 """A handler returns the response's content, a complete response, or ``None`` for an empty response."""
@@ -90,6 +92,8 @@ ROUTES: tuple[tuple[str, str, Needs, Handler], ...] = (
     ("POST", _RULE + "/required_signatures", ADMIN, partial(_unsupported, "required signatures")),
     ("DELETE", _RULE + "/required_signatures", ADMIN, partial(_constant, None)),
     ("DELETE", _RULE + "/required_pull_request_reviews", ADMIN, partial(_constant, None)),
+    ("PATCH", "/admin/users/{owner}", CLUSTER_ADMIN, partial(renames.rename, User)),
+    ("PATCH", "/admin/organizations/{owner}", CLUSTER_ADMIN, partial(renames.rename, Group)),
     ("PATCH", "/orgs/{owner}", ANYBODY, organization.update),
     ("GET", "/orgs/{org}/teams", ANYBODY, teams.index),
     ("POST", "/orgs/{org}/teams", ANYBODY, teams.create),

@@ -100,15 +100,16 @@ async def members(req: ApiRequest) -> list[Json]:
 
 async def member(req: ApiRequest) -> Json:
     team, account = await _named(req), records.account_in_path(req)
-    if account not in team.record.members:
+    if (role := req.snapshot.role_among(team.record.members, account)) is None:
         raise records.not_found()
-    return _membership(req, team, account, team.record.members[account])
+    return _membership(req, team, account, role)
 
 
 async def set_member(req: ApiRequest) -> Json:
     """Adds a team member. ``maintainer`` maps to ``admin`` and ``member`` to ``read``, but an existing ``write`` is kept."""
     asked, team, account = fixed.decode(req, _Membership, {}), await _named(req), records.account_in_path(req)
-    role: Role = "admin" if asked.role == "maintainer" else "write" if team.record.members.get(account) == "write" else "read"
+    writes = req.snapshot.role_among(team.record.members, account) == "write"
+    role: Role = "admin" if asked.role == "maintainer" else "write" if writes else "read"
     await records.edit(req, {"members": {account: role}}, of=team.group)
     return _membership(req, team, account, role)
 
@@ -130,7 +131,8 @@ async def repositories(req: ApiRequest) -> list[Json]:
 
 
 async def repository(req: ApiRequest) -> Json | None:
-    if (role := req.settings(req.register).grants.get((await _named(req, for_grant=True)).group)) is None:
+    team = await _named(req, for_grant=True)
+    if (role := req.snapshot.role_among(req.settings(req.register).grants, team.group)) is None:
         raise records.not_found()
     wants_details = ".repository" in req.request.headers.get("accept", "")
     return summary(req, req.register) | role_of(RIGHTS[role]) if wants_details else None
@@ -224,14 +226,15 @@ async def _named(req: ApiRequest, *, for_grant: bool = False) -> Team:
 async def _organization(req: ApiRequest) -> str:
     """Returns the organization that the path refers to, either by its name or by its ID."""
     await req.service.access.require(req.by, Right.ADMIN, SELF)  # a token with too small a scope gets 403, not a misleading 404
-    name = req.parts["org"].lower() if "org" in req.parts else _by_number(req.snapshot, req.parts["org_id"])
-    if not isinstance(req.snapshot.record(name), Group):
+    access = req.snapshot
+    name = access.present_owner(req.parts["org"].lower()) if "org" in req.parts else _by_number(access, req.parts["org_id"])
+    if not isinstance(access.record(name), Group):
         raise records.not_found("Not Found: the organization is not a group. Create it with gitquorum group add.")
     return name
 
 
 def _by_number(access: Snapshot, number: str) -> str:
-    return next((found.name for found in access.find(Term.GROUP_NUMBER, number)), "")
+    return next((access.present_owner(found.name) for found in access.find(Term.GROUP_NUMBER, number)), "")
 
 
 def _by_slug(access: Snapshot, organization: str, slug: str) -> Team | None:
@@ -242,7 +245,7 @@ def _by_slug(access: Snapshot, organization: str, slug: str) -> Team | None:
 
 def _created_in(access: Snapshot, organization: str) -> dict[str, Team]:
     """Returns the groups that were created as teams of the organization, by slug."""
-    found = access.find(Term.TEAM, organization)
+    found = (each for name in access.names_of(organization) for each in access.find(Term.TEAM, name))
     teams = (Team(organization, OwnerId(name), record) for name, _, record in found if isinstance(record, Group))
     return {team.slug: team for team in teams}
 
@@ -291,7 +294,7 @@ async def _roles(req: ApiRequest, team: Team) -> dict[RepoId, Role]:
     return await asyncio.to_thread(roles)
 
 
-def _membership(req: ApiRequest, team: Team, account: str, role: Role) -> Json:
+def _membership(req: ApiRequest, team: Team, account: str, role: str) -> Json:
     return {"url": f"{_url(req, team)}/memberships/{account}", "role": _MEMBERSHIPS[role], "state": "active"}
 
 

@@ -9,6 +9,7 @@ from typing import Any
 
 from starlette.responses import Response
 
+from api.problems import problem
 from api.web import account, forms, paging, roles, rules
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import NotFound, Page, PageRequest
@@ -58,19 +59,20 @@ async def add(req: PageRequest) -> Page | Response:
 async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     record, name, snapshot = await _find(req), req.parts["name"], req.service.access.snapshot
     if isinstance(record, User):
-        groups = req.paged([(group, snapshot.members(group)[name]) for group in snapshot.groups_of(name)])
+        groups = req.paged([(group, snapshot.role_among(snapshot.members(group), name)) for group in snapshot.groups_of(name)])
         values: dict[str, Any] = {"user": record, "groups": groups, "MAY": account.MAY, "DAYS": account.DAYS}
         values["tokens"] = tokens = paging.entries(req, "tokens", record.tokens)
         values["uses"] = await req.service.last_uses.of({**dict(tokens.rows), **record.keys})
     else:
-        values = {"group": record, "filled_by": [each.name for each in req.config.issuers if name in each.filled_groups]}
+        issuers = {issuer for each in snapshot.names_of(name) for issuer in req.service.owners.issuers_of(each)}
+        values = {"group": record, "filled_by": sorted(issuers)}
         values["members"] = paging.entries(req, "members", record.members)
     return req.page(f"admin_{req.parts['kind']}.html", name, status=typed.status, tab="admin", typed=typed, **values)
 
 
 async def change(req: PageRequest) -> Page | Response:
     changes = _OF_AN_ACCOUNT if isinstance(await _find(req), User) else _OF_A_GROUP
-    return await forms.submit(req, {"remove": _remove, **changes}, show)
+    return await forms.submit(req, {"rename": _rename, "remove": _remove, **changes}, show)
 
 
 async def _find(req: PageRequest) -> User | Group:
@@ -88,12 +90,24 @@ def _manages(req: PageRequest, name: str) -> bool:
 
 async def _add(req: PageRequest, fields: Fields) -> Response:
     name, kind = check_owner(fields.get("name", "").strip()), req.parts["kind"]
-    message = f"The {kind} will own every repository whose name begins with {name}/. It cannot be renamed."
+    message = f"The {kind} will own every repository whose name begins with {name}/."
     forms.confirm(req, fields, f"Add the {kind} {name}", message, opens=True)
     if (outcome := await req.service.edits.edit(req.by, {name: {"kind": "user" if kind == "account" else kind}})) is None:
         raise NotDone(f"Not done: the {kind} {name} already exists.", 409, "name")
     forms.check(req, outcome)
     return forms.redirect(f"{req.here}/{name}")
+
+
+async def _rename(req: PageRequest, fields: Fields) -> Response:
+    old, new, kind = OwnerId(req.parts["name"]), check_owner(fields.get("to", "").strip()), req.parts["kind"]
+    if old == new:
+        raise NotDone("Not done: enter another name.")
+    message = f"Its repositories move to {new}/. Rights, credentials and old URLs keep working, and nobody else can take {old}."
+    forms.confirm(req, fields, f"Rename {old} to {new}", message, opens=True)
+    if not (await req.service.owners.rename(old, new, by=req.by)).finished:
+        command = f"gitquorum {'user' if kind == 'account' else kind} rename {old} {new}"
+        raise problem("busy", f"{old} is now {new}, but repositories or records still use the old name. To finish: {command}")
+    return forms.redirect(f"{req.here.rpartition('/')[0]}/{new}?done=rename#rename")
 
 
 async def _remove(req: PageRequest, fields: Fields) -> Response:

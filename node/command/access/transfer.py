@@ -20,6 +20,7 @@ from node.access.parts import ID_BYTES, split, tags_of
 from node.access.records import NAME_LISTS, RecordRefused, decode, encode
 from node.access.snapshot import Snapshot
 from node.command.access.records import Record, change, portions, records
+from node.command.access.renames import in_present_names, renames_in, renames_missing_from
 from node.command.client import get
 from node.command.options import Apply, NodeUrl
 from node.command.output import CommandError, Exit, Output, table
@@ -61,11 +62,14 @@ def import_(
     wanted = _read(file)
     _check_admin(url)
     before = records(url)
+    _check_same_names(file, wanted, before)
+    wanted = in_present_names(wanted, before)
     there = {name for repo in each_listed(url) if (name := repo["repo_id"].lower()) in wanted}
     possible, left_out = possible_of(_living(wanted), there, before.keys() - _living(before).keys())
     if left_out:
         output.progress(f"skipped because they no longer exist: {', '.join(left_out[:20])}{' …' * (len(left_out) > 20)}")
     patch = difference(_living(before), as_migrated(possible, before))
+    patch |= {name: wanted[name] for name in renames_in(wanted) if name not in before}
     if not patch:
         output.result({"patch": {}, "changed": False}, "the cluster already matches the file")
         return {}
@@ -103,6 +107,17 @@ def as_migrated(wanted: Mapping[str, Record], present: Mapping[str, Record]) -> 
         name: present[name] if {"owned": present.get(name, {}).get("owned")} | record == present.get(name) else record
         for name, record in wanted.items()
     }
+
+
+def _check_same_names(file: Path, wanted: dict[str, Record], before: dict[str, Record]) -> None:
+    """Refuses a file that has an account or a group under another name, because the import would remove that owner."""
+    for old, new in renames_in(before).items():
+        if old in wanted and wanted[old].get("kind") != "removed":
+            advice = f"export again, or use the new name in {file}, also for its repositories"
+            raise CommandError(f"nothing was changed: {old} was renamed to {new}; {advice}", Exit.USAGE)
+    for kind, old, new in renames_missing_from(before, wanted):
+        problem = f"nothing was changed: in {file}, {old} is renamed to {new}"
+        raise CommandError(f"{problem}; first run: gitquorum {kind} rename {old} {new}", Exit.USAGE)
 
 
 def _living(everything: dict[str, Record]) -> dict[str, Record]:

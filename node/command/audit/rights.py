@@ -6,7 +6,18 @@ from typing import Any
 
 from node.access.hooks import OPERATOR, Hook
 from node.access.log import RecordChange
-from node.access.records import Group, Record, RepositoryRecord, User, collections_of, keys_of, parts_of, tokens_of, with_fields
+from node.access.records import (
+    Group,
+    Record,
+    Removed,
+    RepositoryRecord,
+    User,
+    collections_of,
+    keys_of,
+    parts_of,
+    tokens_of,
+    with_fields,
+)
 
 EVERYBODY, ALL_ACCOUNTS = "everybody", "all"
 
@@ -44,7 +55,8 @@ class Rights:
                 record.grants if isinstance(record, RepositoryRecord) else record.members if isinstance(record, Group) else {}
             )
             for who, role in where.items():
-                given.setdefault(who, []).append(f"{role} {'on' if '/' in name else 'in'} {name}")
+                present = each.renamed_to if isinstance(each := records.get(who), Removed) else ""
+                given.setdefault(present or who, []).append(f"{role} {'on' if '/' in name else 'in'} {name}")
             if isinstance(record, User):
                 given.setdefault(name, []).extend(f"login at {issuer}: {subject}" for issuer, subject in record.links.items())
             if isinstance(record, Hook):

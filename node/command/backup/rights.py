@@ -11,7 +11,7 @@ Branch protection is restored on all three (``protection.py``).
 """
 
 import json
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
 
@@ -20,6 +20,7 @@ from node.access.log import by_part
 from node.access.records import ACCESS_REPOSITORY, name_of
 from node.access.ssh_keys import fingerprint_of_line
 from node.catalog.repositories import is_right
+from node.command.access import renames
 from node.command.access.records import Record, change, is_begun, records
 from node.command.access.transfer import as_migrated, as_stored, difference, possible_of, steps_of
 from node.command.backup import hooks
@@ -68,6 +69,7 @@ class Rights:
             )
         self._same = _is_same(source, backup)
         self._present = records(source.url) if closed else {}
+        self._saved = renames.in_present_names(self._saved, self._present)
         self._removed = {name for name, record in self._saved.items() if record.get("kind") == "removed"}
         possible, _ = possible_of(self._saved, self._saved.keys(), self._removed)
         self._wanted = {name: self._saved[name] for name in self._removed} | as_migrated(as_stored(possible), self._present)
@@ -100,6 +102,7 @@ class Rights:
     def stranger(self, repository: str) -> str:
         """Returns the repository's owner on this cluster, if that account or group might not be the original owner."""
         owner = repository.partition("/")[0]
+        owner = self._present.get(owner, {}).get("renamed_to", owner)
         record = self._present.get(owner)
         harmless = self._same or self.is_new or record is None or record.get("admin") or record["kind"] == "removed"
         return "" if harmless or self._trust_names else owner
@@ -144,6 +147,9 @@ class Rights:
     def write_back(self) -> str:
         """Replaces the cluster's accounts, groups, hooks and repository settings with the saved ones. Accounts, groups and
         hooks that only the cluster has stay, and so does the caller's access. Returns a summary."""
+        for rename in renames.renames_missing_from(self._present, self._saved):
+            deque(renames.steps(self._source.url, *rename), maxlen=0)
+            self._caller = get(self._source.url, "/whoami").body
         patch = self._lost(present := records(self._source.url))
         if (account := self._caller.get("account")) in patch:
             own, label = patch.pop(account) or {}, self._caller["name"].rpartition("/")[2]

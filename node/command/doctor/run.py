@@ -28,6 +28,7 @@ from node.command.doctor import (
     nodes,
     outposts,
     recovery,
+    renames,
     rotation,
     running,
     settings,
@@ -163,7 +164,8 @@ def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check], *, every: 
     if available.is_sampled:
         detail = "all nodes work, so only the first repositories were checked for a majority"
         found.append(Check("repositories", "note", detail, "gitquorum doctor --all"))
-    return found + lfs.never_uploaded(statuses) + webhooks.hooks_run(statuses)  # these must not block recovery advice
+    found += lfs.never_uploaded(statuses) + webhooks.hooks_run(statuses)  # these must not block recovery advice
+    return found + renames.finished(statuses)
 
 
 def _statuses(home: Home, cluster: Cluster, *, link_down: bool) -> Statuses:

@@ -14,9 +14,9 @@ ONE_OF = {"keys": "key", "members": "member", "grants": "grant", "links": "login
 def words(before: Record | None, after: Record | None) -> Iterator[str]:
     """Describes the change to a record, one setting at a time."""
     if after is None or after.get("kind") == "removed":
-        yield "removed"
+        yield f"renamed to {after['renamed_to']}" if after and "renamed_to" in after else "removed"
         return
-    if before is None:
+    if before is None or before.get("kind") == "removed":
         yield f"added a {after['kind']}" if "kind" in after else "first settings"
     old, new = _settings(before or {}), _settings(after)
     for name in sorted(old.keys() | new.keys()):

@@ -330,8 +330,11 @@ class AccessEdits:
         return self._access.snapshot.lists.resolve(RepositoryName.parse(name)) if "/" in name else name
 
     async def present_name(self, by: Credential, name: str) -> str:
-        """Map a repository's former name to its current one, if the client may fetch it. Other names are returned as given."""
-        if "/" not in name or name.endswith("*") or not self._access.snapshot.lists.enabled:
+        """Map a repository's former name to its current one, if the client may fetch it. So is the former owner in a
+        pattern such as ``acme/*``. Other names are returned as given."""
+        if name.endswith("/*"):
+            return f"{self._access.snapshot.present_owner(name.removesuffix('/*'))}/*"
+        if "/" not in name or not self._access.snapshot.lists.enabled:
             return name
         found = await self._access.resolve(RepositoryName.parse(check_name(name)), by)
         return str(found).lower() if self._access.judge(by, Right.FETCH, found).answer is Ruling.ALLOWED else name

@@ -102,7 +102,7 @@ class SignIns:
             _check_no_account(snapshot, login, map(claims.get, (issuer.name_claim, "preferred_username", "email")))
             name = await self._new_name(issuer, login, claims.get(issuer.name_claim))
         for group in issuer.filled_groups:
-            if not isinstance(snapshot.records.get(group, Group()), Group):
+            if not isinstance(snapshot.record(snapshot.present_owner(group)) or Group(), Group):
                 log.warning("group of an issuer not filled", issuer=issuer.name, group=group)
         roles = _roles(issuer, claims.get(issuer.groups_claim))
         # Nodes of earlier releases know no user IDs.
@@ -163,8 +163,11 @@ def _patch(access: Snapshot, login: Login, new_name: str, new_subject: str, role
         account, patch[new_name] = new_name, {"kind": "user", "links": {login.issuer: new_subject}}
     if not account or ((user := access.user(account)) and user.disabled):
         return {}
-    for group, role in roles.items():
-        if isinstance(access.records.get(group, Group()), Group) and access.members(group).get(account) != role:
+    highest: dict[str, str | None] = {}
+    for name, role in sorted(roles.items(), key=lambda pair: RIGHTS.get(pair[1] or "", Right.NONE)):
+        highest[access.present_owner(name)] = role  # the configuration may have a group's former names
+    for group, role in highest.items():
+        if isinstance(access.record(group) or Group(), Group) and access.role_among(access.members(group), account) != role:
             patch[group] = {"kind": "group", "members": {account: role}}
     return patch
 

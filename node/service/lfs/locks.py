@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from node.access.rules import Credential, Decision, Right, Ruling, Who, holder_of_locks
+from node.access.rules import Credential, Decision, Right, Ruling, Who, holder_of_locks, owns_lock
 from node.ports.errors import AccessRefused
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
@@ -35,15 +35,19 @@ class LockService:
     async def unlock(self, name: RepositoryName, lock: Lock, *, by: Credential, force: bool) -> Outcome:
         """Removes a lock. Removing another user's lock needs ``force`` and ``ADMIN``. Returns REJECTED if the lock is gone."""
         who = await self._access.require(by, Right.WRITE, name.key)
-        own = lock.holder == holder_of_locks(who)
+        own = owns_lock(self._access.snapshot, who, lock.holder)
         if not own and not force:
-            reason = f"{lock.holder} has locked {lock.path}: ask them, or an admin can use --force"
+            reason = f"{self.holder_of(lock)} has locked {lock.path}: ask them, or an admin can use --force"
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
         admit = partial(self._admit, by, Right.WRITE if own else Right.ADMIN, name)
         await admit()
         txn, at_ms = self._env.entropy.txn_id(), self._env.clock.wall_ms()
         request = Request(txn, who.name, self._env.config.me, at_ms, lfs=LfsUpdate(unlocks=lock))
         return await self._writes.submit(ChangeKind.LOCK, name, request, admit)
+
+    def holder_of(self, lock: Lock) -> str:
+        """Returns the name to show for a lock's holder, whose account may have been renamed."""
+        return self._access.snapshot.present_owner(lock.holder)
 
     async def _admit(self, by: Credential, right: Right, name: RepositoryName) -> Who:
         who = await self._access.require(by, right, name.key)

@@ -15,13 +15,14 @@ from node.access.rules import CLUSTER, SELF, Creation, Credential, Decision, Rig
 from node.access.snapshot import Snapshot
 from node.catalog import repository_edits as naming
 from node.catalog.index import Kind
+from node.catalog.owner_edits import present_name
 from node.catalog.repositories import TRASH_DAYS, Listing, Lists, State, requested_name
 from node.catalog.repository_edits import NameTaken, Tags
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadRefused, ReadUnavailable, RepositoryAbsent
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import RefName, RepoId
-from node.protocol.model.names import RepositoryName
+from node.protocol.model.names import RESTORE_KEY_PREFIX, RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
@@ -94,7 +95,8 @@ class NameService:
             actor = (await admit()).name
             if done := await self._done_before(ChangeKind.CREATE, name, key):
                 return done
-            await self.transitions.change(actor, await self._reservation(name, parent, home, writer), admit)
+            restores = (key or "").startswith(RESTORE_KEY_PREFIX) and self._is_cluster_admin(who)
+            await self.transitions.change(actor, await self._reservation(name, parent, home, writer, restores), admit)
         except (Busy, AccessRefused):
             raise
         except NodeError as error:  # a list entry alone does not create a repository
@@ -109,11 +111,12 @@ class NameService:
         return replace(outcome, reason=outcome.code.sentence(found)) if outcome.code is Reason.REPOSITORY_EXISTS else outcome
 
     async def _reservation(
-        self, name: RepositoryName, parent: Register | None, home: str, writer: Who | None
+        self, name: RepositoryName, parent: Register | None, home: str, writer: Who | None, restores: bool
     ) -> Callable[[Snapshot], Tags]:
         """Returns the edit that reserves the name. A fork is placed on its parent's nodes. If the name was used before, the new
         repository is placed on the old repository's nodes, because those nodes store the earlier idempotency keys.
-        ``writer`` is the caller, if it is not an admin of the owner. The same write makes it the repository's admin."""
+        ``writer`` is the caller, if it is not an admin of the owner. The same write makes it the repository's admin.
+        Only a cluster admin who ``restores`` a backup may use an owner's former name, which repeating the rename replaces."""
         catalog = self._catalog
         if not catalog.complete and catalog.get(name.key) is None:
             await self._writer.adopt(name.key)
@@ -126,7 +129,9 @@ class NameService:
         def reserve(access: Snapshot) -> Tags:
             if access.lists.holder(name.key):
                 return {}
-            if writer and not naming.is_free_for(access.lists, name, writer.holder):
+            if not restores:
+                naming.check_present_owner(access, name)
+            if writer and not naming.is_free_for(access, name, writer.holder):
                 reason = f"the name {name} was used before: choose another one, or ask an admin of {name.owner_id} to create it"
                 raise AccessRefused(Decision(Ruling.FORBIDDEN, writer, reason))
             placed_by = catalog.placement_id(parent.repository if parent else catalog.id_of(name.key))
@@ -183,6 +188,7 @@ class NameService:
 
         def edit(access: Snapshot) -> Tags:
             listing = _listing(access.lists, name, "live")
+            naming.check_present_owner(access, new)
             step = self.transitions.step("renamed", listing, actor)
             return naming.renamed(access, name.key, new, step, keep_access=keep_access)
 
@@ -201,11 +207,12 @@ class NameService:
         who = await self._access.require(by, Right.FETCH, SELF)
         await self._access.refresh()
         access, catalog = self._access.snapshot, self._catalog
-        if not owner and right_to_record(access, who, CLUSTER) >= Right.ADMIN:
+        if not owner and self._is_cluster_admin(who):
             ids = [key for _, key in catalog.index.page(Kind.TRASH, after, limit)]
             return [(key, listing) for key in ids if (listing := catalog.get(key))]
         found: dict[RepoId, Listing] = {}
-        for each in [owner] if owner else (who.holder, *access.groups_of(who.holder)):
+        owners = [access.present_owner(owner)] if owner else (who.holder, *access.groups_of(who.holder))
+        for each in (name for present in owners for name in access.names_of(present)):
             if right_to_record(self._access.snapshot, who, RepoId(f"{each}/")) >= Right.ADMIN:
                 ids = sorted({*found, *catalog.index.having(Kind.TRASH_OWNER, each, after, limit)})[:limit]
                 found = {key: listing for key in ids if (listing := found.get(key) or catalog.get(key))}
@@ -221,8 +228,9 @@ class NameService:
 
         def edit(access: Snapshot) -> Tags:
             listing = _listing(access.lists, RepositoryName.parse(repository), "trash")
-            step = self.transitions.step("undeleted", listing, actor)
-            return naming.undeleted(access, repository, new or RepositoryName.parse(listing.name), step)
+            name = new or RepositoryName.parse(present_name(access, listing.name))
+            naming.check_present_owner(access, name)
+            return naming.undeleted(access, repository, name, self.transitions.step("undeleted", listing, actor))
 
         actor = (await admit()).name
         with await self._quotas.reserve_transfer(repository, new.owner_id) if new else nullcontext():
@@ -254,6 +262,9 @@ class NameService:
     async def admit_creation(self, by: Credential, name: RepositoryName) -> Who:
         """Like ``admit_name``, but also admits the writers of a group that lets them create repositories."""
         return await self._access.require(by, Right.ADMIN, Creation(name.owner_id))
+
+    def _is_cluster_admin(self, who: Who) -> bool:
+        return right_to_record(self._access.snapshot, who, CLUSTER) >= Right.ADMIN
 
     async def _admit_trash(self, by: Credential, repository: RepoId) -> Who:
         """Requires admin rights on the account that owns a trashed repository. Rights on the repository alone do not count."""

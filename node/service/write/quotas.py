@@ -69,7 +69,7 @@ class QuotaService:
     def limits(self, repository: str) -> Mapping[str, int]:
         """Returns the repository's own quota and its owner's quota, keyed by name."""
         records, name = self._access.snapshot.records, self._access.snapshot.lists.subject(repository)
-        owner = name.partition("/")[0]
+        owner = self._access.snapshot.present_owner(name.partition("/")[0])
         names = () if owner == SYSTEM else (name, owner)
         return {name: limit for name in names if (limit := quota_of(records.get(name))) is not None}
 
@@ -88,23 +88,29 @@ class QuotaService:
     async def usage(self, name: str) -> QuotaUsage:
         """Returns the usage of a repository, given by its id, or of an owner. Raises ``NodeError``."""
         await self._access.try_refresh()
-        name = self._access.snapshot.lists.subject(name)
+        name = self._access.snapshot.present_owner(self._access.snapshot.lists.subject(name))
         return QuotaUsage(await self.count(name, exact=True), quota_of(self._access.snapshot.records.get(name)))
 
     async def reserve_transfer(self, repository: RepoId, owner: str) -> AbstractContextManager[None]:
         """Reserves space in the new owner's quota for a repository transfer. See ``reserve``."""
-        moves = self.limits(owner) and not self._cluster.catalog.name_of(repository).lower().startswith(f"{owner}/")
+        before = self._cluster.catalog.name_of(repository).lower().partition("/")[0]
+        moves = self.limits(owner) and self._access.snapshot.present_owner(before) != owner
         return await self.reserve(owner, await self._sum([repository], exact=True) if moves else 0)
 
     async def count(self, name: str, *, exact: bool = False) -> int:
         """Returns the bytes used by the named owner or repository. Unless ``exact`` is true, a repository counts as empty if
         none of its voters is reachable. Otherwise that repository would block writes to other repositories."""
         self._storage.fence.check()
-        catalog, prefix = self._cluster.catalog, f"{name}/"
+        catalog = self._cluster.catalog
         if not catalog.complete:
             return await self._count_here(name)
         if "/" in name:
             return await self._sum([each] if (each := catalog.lists.holder(name)) else [], exact=exact)
+        present, *former = self._access.snapshot.names_of(name)  # a repository that moves meanwhile is counted, perhaps twice
+        return sum([await self._count_below(each, exact=exact) for each in (*former, present)])
+
+    async def _count_below(self, name: str, *, exact: bool) -> int:
+        catalog, prefix = self._cluster.catalog, f"{name}/"
         total, after = 0, prefix
         while page := {key: each for key, each in catalog.names(after, PAGE) if key.startswith(prefix)}:
             total, after = total + await self._sum(sorted(page.values()), exact=exact), max(page)

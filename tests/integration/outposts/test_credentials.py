@@ -130,3 +130,19 @@ async def test_a_revoked_credential_cannot_write_after_its_name_is_reused(tmp_pa
             await push_branches(w, new)
             await token(w, "unrelated")
         assert await arrived(w) == (set(new), set(old))
+
+
+async def test_renaming_an_account_and_a_group_is_not_a_revocation(tmp_path):
+    async with world(tmp_path) as w:
+        await w.add_outpost()
+        good = {"kept": await token(w, "kept", "bob"), "job": await token(w, "job"), "key": await key(w, "laptop")}
+        good["rotated"] = await token(w, "rotated", "bob")
+        with w.paused():
+            await push_branches(w, good | {"revoked": await token(w, "revoked", "bob")})
+            for old, new in (("bob", "rob"), ("acme", "corp")):
+                while not (await w.site.service.owners.rename(old, new, by=OPERATOR)).finished:
+                    pass
+            for _ in range(2):  # the second rotation removes the token that pushed
+                await token(w, "rotated", "rob", rotate=True)
+            await w.site.edit({"rob": {"tokens": {"revoked": None}}})
+        assert await arrived(w) == (set(good), {"revoked"})

@@ -43,6 +43,7 @@ from node.service.cluster.status import NodeState
 from node.service.read.inspector import ReplicaView
 from node.service.read.reads import Consistency
 from node.service.repositories.fork import Forked
+from node.service.repositories.owner_renames import Progress
 from node.service.write.quotas import QuotaUsage
 from tests.support.fakes.hooks import FakeHooks
 from tests.support.values.access import FakeAccess
@@ -121,6 +122,17 @@ class FakeOutposts:
     page, remove = of, configure
 
 
+class FakeOwners:
+    async def rename(self, old, new, *, by):
+        return Progress(renamed=True, finished=True)
+
+    async def unfinished(self, after, limit):
+        return [], None
+
+    def issuers_of(self, group):
+        return []
+
+
 @dataclass
 class FakeService:
     """The fake service, which also stands in for most sub-services. ``fate`` sets the outcome of subsequent writes, and
@@ -152,6 +164,7 @@ class FakeService:
     names = forks = edits = access_log = repeats = status
 
     last_uses = status
+    owners = FakeOwners()
 
     async def of(self, credentials):
         return dict.fromkeys(credentials, LastUse())

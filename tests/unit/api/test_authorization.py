@@ -113,6 +113,8 @@ TABLE = {
     ("PUT", "/repos/{owner}/{repo}/outposts/{region}"): ADMINS,
     ("DELETE", "/repos/{owner}/{repo}/outposts/{region}"): ADMINS,
     ("GET", "/-/outposts"): ROOTS,
+    ("POST", "/-/owners/{owner}/rename"): ROOTS,
+    ("GET", "/-/renames"): ROOTS,
     ("GET", "/-/trash"): ANYBODY,
     ("PATCH", "/-/trash"): ROOTS,
     ("POST", "/-/trash/{owner}/{repo}/undelete"): ANYBODY,

@@ -82,6 +82,8 @@ async def test_every_setting_can_be_changed_and_read_back(tmp_path, monkeypatch)
         await check_teams(here, root, ada, eve)
         await check_protection(here, ada, bob, eve)
         await ada.shows("OrganizationFull", "PATCH", "/api/v3/orgs/acme", {"members_can_create_repositories": True})
+        for path, login in (("users/bob", "rob"), ("organizations/qa", "testers")):
+            await root("PATCH", f"/api/v3/admin/{path}", {"login": login}, 202)
         log = json.dumps((await root("GET", "/access/log?limit=256")).json)
         assert all(f'"{account}/all"' in log for account in ("ada", "root", "eve"))
     assert not [each[:2] for each in unused]

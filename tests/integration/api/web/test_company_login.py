@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from node.access import sessions
+from node.access.records import RecordRefused
 from node.command.local.init import settings_toml
 from node.config import Issuer
 from node.protocol.model.names import RepositoryName
@@ -204,3 +205,17 @@ def test_issuer_options_are_validated() -> None:
             Issuer(**plain, **options)
     settings = {"issuers": [{**plain, "client_id": "web", "client_secret": SECRET, "groups": GROUPS}]}
     assert tomllib.loads(settings_toml(settings, "a test")) == settings
+
+
+async def test_a_sign_in_follows_renames_that_the_configuration_lacks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.service.repositories.owner_renames.WORK_S", 0.0)  # the renames stay unfinished
+    async with world(tmp_path, groups={**GROUPS, "Planned": {"later": "admin"}}) as it:
+        browser, rename = it.browser(), it.here.service.owners.rename
+        await browser.sign_in(groups=["Web team"])
+        with pytest.raises(RecordRefused, match=r"node\.toml maps"):
+            await rename("acme", "later", by=OPERATOR)
+        await rename("acme", "firm", by=OPERATOR)
+        assert not (await rename("bob", "rob", by=OPERATOR)).finished
+        assert await browser.account() == "rob"
+        await browser.sign_in(groups=["Staff"])
+        assert it.roles("rob") == {"firm": "read"}

@@ -31,6 +31,8 @@ def test_the_openapi_document_lists_exactly_the_public_paths() -> None:
         ("GET", "/repos/{owner}/{repo}/missing-files"),
         ("GET", "/-/quotas/{owner}"),
         ("GET", "/-/last-use"),
+        ("POST", "/-/owners/{owner}/rename"),
+        ("GET", "/-/renames"),
         ("GET", "/health"),
         ("GET", "/-/ssh"),
         ("GET", "/-/upgrade"),

@@ -1,0 +1,94 @@
+"""Renames accounts and groups, and lists the renames that are unfinished."""
+
+from typing import Annotated
+
+import msgspec
+from fastapi import Path, Request, Response
+from pydantic import BaseModel, Field
+
+from api.authorization import by
+from api.rest.answers import answer, link_next
+from api.rest.bodies import read_json
+from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
+from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
+from api.rest.router import RestRouter
+from api.rest.schemas.common import example
+from api.rest.tagged import TaggedRoute
+from node.config import Config
+from node.facade import Service
+from node.protocol.model.names import check_owner
+
+Owner = Annotated[str, Path(description="An account or a group.", examples=["alice"])]
+
+RENAME_BODY = {
+    "title": "RenameOwner",
+    "type": "object",
+    "additionalProperties": False,
+    "required": ["to"],
+    "properties": {"to": {"type": "string", "maxLength": 64, "description": "The new name, in lower case."}},
+    "example": {"to": "alicia"},
+}
+
+
+class _Rename(msgspec.Struct, forbid_unknown_fields=True):
+    to: str
+
+
+class OwnerRenamed(BaseModel):
+    """The progress of a rename. The new name has all rights of the old one, even before the rename is finished."""
+
+    model_config = example({"name": "alicia", "changed": True, "repositories": 3, "finished": True, "issuers": []})
+    name: str
+    changed: bool = Field(description="Whether this request changed anything.")
+    repositories: int = Field(description="How many repositories this request moved.")
+    finished: bool = Field(description="If false, repeat the request.")
+    issuers: list[str] = Field(description="The issuers in node.toml that map to the old name. They follow the rename.")
+
+
+class UnfinishedRename(BaseModel):
+    """A former name that repositories or records still use."""
+
+    model_config = example({"kind": "user", "former": "alice", "name": "alicia"})
+    kind: str = Field(description="user or group.")
+    former: str
+    name: str
+
+
+class RenamePage(BaseModel):
+    """A page of unfinished renames. It may be empty although more follow."""
+
+    model_config = example({"renames": [{"kind": "user", "former": "alice", "name": "alicia"}], "next": "YWxpY2U"})
+    renames: list[UnfinishedRename]
+    next: str | None
+
+
+class OwnerRoutes:
+    def __init__(self, service: Service, config: Config) -> None:
+        self._service = service
+        self._config = config
+        self.router = RestRouter(tags=["access"], route_class=TaggedRoute)
+        renamed = documented({200: OwnerRenamed}, ("bad-name", "bad-record", *BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS))
+        page = documented({200: RenamePage}, READ_PROBLEMS, headers={200: ("Link",)})
+        self.router.add("POST", "/-/owners/{owner}/rename", self.rename, "renameOwner", renamed, body=RENAME_BODY)
+        self.router.add("GET", "/-/renames", self.unfinished, "listUnfinishedRenames", page, query=["cursor", "limit"])
+
+    async def rename(self, request: Request, owner: Owner) -> Response:
+        """Rename an account or a group. A request works for a few seconds, so repeat it until `finished` is true."""
+        old, new = check_owner(owner), check_owner((await read_json(request, _Rename, self._config)).to)
+        done = await self._service.owners.rename(old, new, by=by(request))
+        shown = OwnerRenamed(
+            name=new,
+            changed=bool(done.renamed or done.steps),
+            repositories=done.repositories,
+            finished=done.finished,
+            issuers=self._service.owners.issuers_of(old) if old != new else [],
+        )
+        return answer(shown)
+
+    async def unfinished(self, request: Request, cursor: Cursor = None, limit: Limit = 100) -> Response:
+        """List the renames that must be repeated."""
+        found, last = await self._service.owners.unfinished(read_cursor(cursor), limit)
+        access, following = self._service.access.snapshot, last and write_cursor(last)
+        renames = [UnfinishedRename(kind="user" if access.user(new) else "group", former=old, name=new) for old, new in found]
+        headers = link_next(request, cursor=following, limit=limit) if following else None
+        return answer(RenamePage(renames=renames, next=following), headers=headers)

@@ -1,0 +1,83 @@
+"""``gitquorum user rename`` and ``gitquorum group rename``, and the former names in exports and backups."""
+
+from collections.abc import Iterator, Mapping
+from typing import Annotated, Any
+
+import typer
+
+from node.access.former_names import with_names
+from node.command.access.records import Record, check_kind, owner_name
+from node.command.options import NodeUrl
+from node.command.output import CommandError, Exit, Output
+from node.command.repo.repositories import counted
+from node.command.writes import settled, write
+
+REQUEST_S = 120.0
+"""A request outlasts the node's own limit if a repository's voters do not answer."""
+
+Old = Annotated[str, typer.Argument(help="The present name.", metavar="NAME")]
+New = Annotated[str, typer.Argument(help="The new name.", metavar="NEW_NAME")]
+
+
+def user(url: NodeUrl, name: Old, new_name: New, output: Output) -> None:
+    """Rename an account. Its rights, credentials and old URLs keep working. If interrupted, run it again."""
+    _rename(url, "user", name, new_name, output)
+
+
+def group(url: NodeUrl, name: Old, new_name: New, output: Output) -> None:
+    """Rename a group. Its members, rights and old URLs keep working. If interrupted, run it again."""
+    _rename(url, "group", name, new_name, output)
+
+
+def _rename(url: str, kind: str, name: str, new_name: str, output: Output) -> None:
+    old, new = owner_name(name), owner_name(new_name)
+    if old == new:
+        raise CommandError(f"{old} has that name already: choose another one", Exit.USAGE)
+    check_kind(url, old, kind)
+    moved, changed = 0, False
+    for step in steps(url, kind, old, new):
+        moved, changed = moved + step["repositories"], changed or step["changed"]
+        said = f"{old} is now {new}; {counted(moved, 'repository', 'repositories')} moved"
+        if not step["finished"]:
+            output.progress(f"{said} so far")
+    for issuer in step["issuers"]:
+        output.warning(f"the groups of the issuer {issuer} in node.toml still say {old}; sign-ins follow the rename to {new}")
+    result = {"account" if kind == "user" else "group": new, "previous": old, "repositories_moved": moved, "changed": changed}
+    output.result(result, f"{said}, and the old URLs keep working")
+
+
+def steps(url: str, kind: str, old: str, new: str) -> Iterator[dict[str, Any]]:
+    """Repeats the request until the rename is finished, and yields each answer."""
+    command, finished, began = f"gitquorum {kind} rename {old} {new}", False, False
+    while not finished:
+        answer = write(url, "POST", f"/-/owners/{old}/rename", {"to": new}, check_with=command, timeout_s=REQUEST_S)
+        is_refusal = not began and answer.status < 500
+        yield (step := settled(answer, f"cannot rename {old}" if is_refusal else f"not finished (to resume: {command})"))
+        finished, began = step["finished"], True
+
+
+def renames_in(records: Mapping[str, Record]) -> dict[str, str]:
+    """Maps each former name of an account or a group to the present one."""
+    return {name: record["renamed_to"] for name, record in records.items() if "renamed_to" in record}
+
+
+def renames_missing_from(present: Mapping[str, Record], saved: Mapping[str, Record]) -> list[tuple[str, str, str]]:
+    """Returns the (kind, old, new) of each saved rename whose owner still has its old name."""
+    kinds = {old: present[old]["kind"] for old in renames_in(saved) if old in present}
+    found = ((kind, old, saved[old]["renamed_to"]) for old, kind in kinds.items() if kind != "removed")
+    return [(kind, old, new) for kind, old, new in found if new not in present]
+
+
+def in_present_names(saved: Mapping[str, Record], present: Mapping[str, Record]) -> dict[str, Record]:
+    """Rewrites saved records to use the names that their accounts and groups have now. Repositories keep their names."""
+    earlier, living = renames_in(saved), {name for name, record in saved.items() if record.get("kind") in ("user", "group")}
+    later = {old: new for old, new in renames_in(present).items() if not {old, new} <= living}  # those are two owners
+
+    def name_of(name: str) -> str:
+        return later.get(then := earlier.get(name, name), then)
+
+    if not (earlier or later):
+        return dict(saved)
+    result = {name_of(name): with_names(record, name_of) for name, record in saved.items() if name not in earlier}
+    former = {name: name_of(name) for name in (*earlier, *later)}
+    return {old: {"kind": "removed", "renamed_to": new} for old, new in former.items() if new in result} | result

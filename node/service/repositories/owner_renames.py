@@ -1,0 +1,168 @@
+"""Renames accounts and groups (N8). ``catalog/owner_edits.py`` explains why the steps after the first change no rights.
+
+Nothing records the progress. Each request looks for what still has a former name, so any node can continue the work.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import islice
+
+from node.access.records import Group, RecordRefused, Removed, User, check_level
+from node.access.rules import Credential, Right
+from node.access.snapshot import Snapshot
+from node.access.terms import Term
+from node.catalog import owner_edits, repository_edits
+from node.catalog.index import Kind
+from node.catalog.repository_edits import Tags
+from node.peers.catalog import Catalog
+from node.ports.errors import AccessRefused, Busy, NodeError, ReadUnavailable
+from node.ports.levels import LevelStore
+from node.protocol.model.ids import OwnerId, RepoId
+from node.protocol.model.names import RepositoryName
+from node.replica.parts import Environment
+from node.service.access.authorizer import Access
+from node.service.admin.lists import ListWriter
+from node.service.repositories.transitions import Transitions
+from node.service.write.writes import Admit
+
+WORK_S = 5.0
+"""A request starts no further write after this time."""
+AT_ONCE = 16
+"""How many repositories move concurrently, and how many in the trash move in one write."""
+
+
+@dataclass(slots=True)
+class Progress:
+    """What one request has done."""
+
+    renamed: bool = False
+    """Whether this request gave the owner its new name."""
+    repositories: int = 0
+    steps: int = 0
+    """The number of writes that replaced a former name."""
+    finished: bool = False
+    problems: list[Exception] = field(default_factory=list)
+    """Why repositories could not move."""
+
+
+class OwnerRenames:
+    """Serves this node's requests to rename an owner. Only cluster admins may, since only they may choose an owner's name."""
+
+    def __init__(
+        self,
+        env: Environment,
+        catalog: Catalog,
+        levels: LevelStore,
+        access: Access,
+        writer: ListWriter,
+        transitions: Transitions,
+    ) -> None:
+        self._env, self._catalog, self._levels = env, catalog, levels
+        self._access = access
+        self._writer = writer
+        self._transitions = transitions
+
+    async def rename(self, old: OwnerId, new: OwnerId, *, by: Credential) -> Progress:
+        """Renames an owner or continues its rename, for about ``WORK_S``. Repeat the call until the result is ``finished``.
+
+        Raises:
+            AccessRefused, RecordRefused, NodeError: the steps that were committed stay in effect.
+        """
+        admit = partial(self._access.require, by, Right.ADMIN)
+        actor, ends_at = (await admit()).name, self._env.clock.now() + WORK_S
+        if self._access.open:
+            raise RecordRefused("an open cluster has no accounts or groups: rename each repository instead")
+        check_level(Removed(renamed_to=new), self._levels.current.active)
+        await self._access.refresh()
+        self._renamed(old, new, self._access.snapshot)  # a mistyped name must not enable the list
+        await self._writer.enable(actor)
+        progress = Progress(await self._writer.change(actor, partial(self._renamed, old, new), admit) is not None)
+        actor = (await admit()).name  # the caller may have renamed its own account
+        for former in self._access.snapshot.names_of(new)[1:]:
+            await self._replace(former, progress, actor, admit, ends_at)
+        await self._access.refresh()
+        progress.finished = not any(map(self._remains, self._access.snapshot.names_of(new)[1:]))
+        if not (progress.finished or progress.renamed or progress.steps):
+            raise next(iter(progress.problems), Busy(f"other requests keep using the former names of {new}; try again"))
+        return progress
+
+    async def unfinished(self, after: str, limit: int) -> tuple[list[tuple[str, str]], str | None]:
+        """Checks the next ``limit`` former names. Returns those that remain in use, each with the owner's present name, and
+        where to continue. The caller checks the right to see them."""
+        await self._access.try_refresh()
+        checked, found = list(islice(self._access.snapshot.names(Term.RENAMED, after=after), limit)), []
+        for former in checked:
+            access = self._access.snapshot
+            if isinstance(access.record(present := access.present_owner(former)), User | Group) and self._remains(former):
+                found.append((former, present))
+            await asyncio.sleep(0)
+        return found, checked[-1] if len(checked) == limit else None
+
+    def issuers_of(self, group: str) -> list[str]:
+        """Returns the issuers whose group mapping in this node's configuration has this name."""
+        return [issuer.name for issuer in self._env.config.issuers if group in issuer.filled_groups]
+
+    def _renamed(self, old: str, new: str, access: Snapshot) -> Tags:
+        """Refuses a name that would bring rights: over its repositories, or for the people whom an issuer maps to it."""
+        tags = owner_edits.renamed(access, old, new)
+        if tags and access.present_owner(new) != old:
+            if self._live(new, "") or self._trashed(new):
+                raise RecordRefused(f"{new} already owns repositories: choose another name, or transfer or purge them first")
+            if issuers := self.issuers_of(new):
+                advice = "choose another name, or add that mapping only after the rename"
+                raise RecordRefused(f"node.toml maps a group of {issuers[0]} to {new}: {advice}")
+        return tags
+
+    async def _replace(self, former: str, progress: Progress, actor: str, admit: Admit, ends_at: float) -> None:
+        """Replaces a former name wherever it remains. Repositories come first, because their new URLs work only afterwards."""
+
+        def has_time() -> bool:
+            return self._env.clock.now() < ends_at or not (progress.renamed or progress.steps or progress.problems)
+
+        after = ""
+        while has_time() and (page := self._live(former, after)):
+            await asyncio.gather(*(self._move(repository, progress, actor, admit) for _, repository in page))
+            after = page[-1][0]
+        while has_time() and await self._writer.change(actor, lambda now: owner_edits.mentions_replaced(now, former), admit):
+            progress.steps += 1
+        while has_time() and (trashed := self._trashed(former)):
+            if not await self._transitions.change(actor, partial(owner_edits.trash_moved, repositories=trashed), admit):
+                break
+            progress.steps += 1
+            progress.repositories += len(trashed)
+
+    async def _move(self, repository: RepoId, progress: Progress, actor: str, admit: Admit) -> None:
+        """Moves one repository. A failure is recorded in ``progress``, so that it does not hold up the others."""
+
+        def edit(access: Snapshot) -> Tags:
+            listing = access.lists.get(repository)
+            if listing is None or listing.state != "live":
+                return {}
+            name = RepositoryName.parse(owner_edits.present_name(access, listing.name))
+            step = self._transitions.step("renamed", listing, actor)
+            try:
+                return repository_edits.renamed(access, repository, name, step, keep_access=True)
+            except repository_edits.NameTaken:
+                raise RecordRefused(f"{listing.name} cannot move, because {name} exists: rename one of the two") from None
+
+        try:
+            if await self._transitions.change(actor, edit, admit):
+                progress.steps += 1
+                progress.repositories += 1
+            await self._transitions.finish(repository)
+        except (RecordRefused, AccessRefused) as error:
+            progress.problems.append(error)
+        except NodeError as error:
+            progress.problems.append(ReadUnavailable(f"{self._catalog.name_of(repository)} is not fully renamed yet: {error}"))
+
+    def _remains(self, former: str) -> bool:
+        return bool(self._live(former, "") or self._trashed(former) or any(owner_edits.mentions(self._access.snapshot, former)))
+
+    def _live(self, owner: str, after: str) -> Sequence[tuple[RepoId, RepoId]]:
+        """Returns the (name, ID) pairs of an owner's next repositories."""
+        return [each for each in self._catalog.names(after or f"{owner}/", AT_ONCE) if each[0].startswith(f"{owner}/")]
+
+    def _trashed(self, owner: str) -> list[RepoId]:
+        return self._catalog.index.having(Kind.TRASH_OWNER, owner, "", AT_ONCE)
