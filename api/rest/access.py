@@ -1,7 +1,6 @@
 """``/whoami``, ``/access``, ``/tokens``: accounts, groups, tokens and rights over REST."""
 
 import asyncio
-from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import Annotated, Any, Literal
 
@@ -11,11 +10,12 @@ from fastapi import Query, Request, Response
 from api.access_log import visible_changes
 from api.authorization import by, is_admin, visitor
 from api.problems import problem
+from api.rest.access_pages import ENTRIES_MAX, records_page
 from api.rest.answers import answer, link_next
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.outcomes import committed_on, note, unconfirmed
-from api.rest.parameters import Cursor, Fresh, HistoryLimit, Limit, Name, Since, read_cursor, write_cursor
+from api.rest.parameters import PAGE_MAX, Cursor, Fresh, HistoryLimit, Limit, Name, Since, read_cursor, write_cursor
 from api.rest.router import RestRouter
 from api.rest.schemas.access import (
     AccessChange,
@@ -32,9 +32,10 @@ from api.rest.schemas.outcomes import Unsettled
 from api.rest.tagged import TaggedRoute
 from node.access.editable import editable
 from node.access.log import RecordChange, concerns
-from node.access.records import ACCESS_REPOSITORY, Record, as_json, encode, for_logs
+from node.access.records import ACCESS_REPOSITORY, check_name, for_logs
 from node.access.ref_patterns import LIMIT_PATTERNS_MAX
-from node.access.rules import CLUSTER, Right, right_of, roles_of
+from node.access.roles import role_of_account, roles_of, visible_to
+from node.access.rules import CLUSTER, Right, right_of, right_to_record
 from node.access.tokens import MINUTES_MAX
 from node.config import Config
 from node.facade import Service
@@ -44,10 +45,21 @@ from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
 
 Account = Annotated[str | None, Query(max_length=64, description="Show only changes made by or to this account.")]
+OneAccount = Annotated[str | None, Query(max_length=64, description="Show only this account, and what everybody may do.")]
+OneRecord = Annotated[str | None, Query(max_length=129, description="Show only the record with this name.")]
+RoleLimit = Annotated[int | None, Query(ge=1, le=PAGE_MAX, description="The maximum number of items. Default: all.")]
+EntryLimit = Annotated[
+    int | None,
+    Query(
+        ge=0,
+        le=ENTRIES_MAX,
+        description="The most members, grants and tokens on a page. A record with more continues on the next page, which "
+        "repeats its other settings. 0 omits them all. Default: whole records.",
+    ),
+]
 
 LISTS_MAX = 4
 """The limit on concurrent record listings. A listing is expensive, because it may have to scan all records."""
-PAGE_BYTES_MAX = 1024**2
 
 DAYS = 365
 """The default lifetime of an account's token. Repository tokens do not expire by default, as expiry would break pipelines."""
@@ -115,17 +127,24 @@ class AccessRoutes:
         self.router = RestRouter(tags=["access"], route_class=TaggedRoute)
         add, link = self.router.add, {200: ("Link",)}
         refusals, writing = ("bad-name", "bad-record", "repository-absent"), (*BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS)
-        page = documented({200: AccessPage}, READ_PROBLEMS, headers=link)
+        page = documented({200: AccessPage}, ("bad-name", *READ_PROBLEMS), headers=link)
         log_page = documented({200: AccessLog}, ("bad-name", *FRESHNESS_PROBLEMS), headers=link)
         changed = documented({200: AccessChanged, 202: Unsettled}, (*refusals, *writing))
         token = documented({201: TokenMade, 202: Unsettled}, (*refusals, "token-exists", *writing))
-        rights = documented({200: RepositoryAccess}, ("bad-name", "repository-absent", *READ_PROBLEMS))
+        rights = documented({200: RepositoryAccess}, ("bad-name", "repository-absent", *READ_PROBLEMS), headers=link)
         add("GET", "/whoami", self.whoami, "whoAmI", documented({200: WhoAmI}, READ_PROBLEMS))
-        add("GET", "/access", self.show, "listAccess", page, query=["cursor", "limit"])
+        add("GET", "/access", self.show, "listAccess", page, query=["cursor", "limit", "name", "entries"])
         add("GET", "/access/log", self.log, "readAccessLog", log_page, query=["account", "since", "limit"])
         add("PATCH", "/access", self.change, "changeAccess", changed, body=PATCH_BODY)
         add("POST", "/tokens", self.create_token, "createToken", token, body=TOKEN_BODY)
-        add("GET", "/repos/{owner}/{repo}/access", self.of_repository, "showRepositoryAccess", rights)
+        add(
+            "GET",
+            "/repos/{owner}/{repo}/access",
+            self.of_repository,
+            "showRepositoryAccess",
+            rights,
+            query=["cursor", "limit", "account"],
+        )
 
     async def whoami(self, request: Request) -> Response:
         """Show the caller's identity, and the highest permission that the caller's token allows."""
@@ -143,19 +162,29 @@ class AccessRoutes:
         )
         return answer(shown)
 
-    async def show(self, request: Request, cursor: Cursor = None, limit: Limit = 100) -> Response:
+    async def show(
+        self, request: Request, cursor: Cursor = None, limit: Limit = 100, name: OneRecord = None, entries: EntryLimit = None
+    ) -> Response:
         """List the access records that the caller may edit."""
         access, after = self._service.access, read_cursor(cursor)
         await access.try_refresh()  # refresh if possible; without a majority, local records are still useful
         who = await visitor(access, by(request))
-        snapshot, records = access.snapshot, access.snapshot.records
+        snapshot, (last, is_cut, _) = access.snapshot, after.partition(" ")
+        all_ = right_of(snapshot, who, CLUSTER) >= Right.ADMIN
+
+        def page() -> AccessPage:
+            named = [last] if is_cut else [name] if name and name > last else []
+            found = [each for each in map(check_name, named) if right_to_record(snapshot, who, each) >= Right.ADMIN]
+            names: list[str] = [each for each in found if snapshot.record(each)]
+            names += () if name else islice(editable(snapshot, who, last), limit + 1)
+            records, cut = records_page(snapshot, names[:limit], after, entries, hashes=all_)
+            following = cut or (names[len(records) - 1] if len(names) > len(records) else "")
+            return AccessPage(records=records, next=write_cursor(following) if following else None)
+
         async with self._listing:
-            found = await asyncio.to_thread(list, islice(editable(snapshot, who, after), limit + 1))
-        names = _fitting(records, found[:limit])
-        all_ = right_of(access.snapshot, who, CLUSTER) >= Right.ADMIN
-        following = write_cursor(names[-1]) if len(found) > len(names) else None
-        shown = AccessPage(records={name: as_json(records[name], hashes=all_) for name in names}, next=following)
-        return answer(shown, headers=link_next(request, cursor=following, limit=limit) if following else None)
+            shown = await asyncio.to_thread(page)
+        link = link_next(request, cursor=shown.next, limit=limit, name=name, entries=entries)
+        return answer(shown, headers=link if shown.next else None)
 
     async def log(
         self, request: Request, fresh: Fresh, account: Account = None, since: Since = 0, limit: HistoryLimit = 100
@@ -171,15 +200,28 @@ class AccessRoutes:
         headers = None if page.next is None else link_next(request, since=page.next, limit=limit, **query)
         return answer(shown, headers=headers)
 
-    async def of_repository(self, request: Request, name: Name) -> Response:
+    async def of_repository(
+        self, request: Request, name: Name, cursor: Cursor = None, limit: RoleLimit = None, account: OneAccount = None
+    ) -> Response:
         """List who has access to a repository, and where each permission comes from."""
         register = await self._service.reads.require_exists(name, Consistency.LINEARIZABLE)
         access = self._service.access
         await access.try_refresh()
-        roles = [
-            Role(who=who, may=str(right), because=why) for who, right, why in roles_of(access.snapshot, name.key, access.now)
-        ]
-        return answer(RepositoryAccess(repo_id=access.snapshot.lists.shown(register), access=roles))
+        snapshot, following = access.snapshot, None
+        if account is not None:
+            holders = [
+                *filter(None, [role_of_account(snapshot, name.key, account)]),
+                *visible_to(snapshot.repository(name.key)),
+            ]
+        else:
+            listed = islice(roles_of(snapshot, name.key, access.now, read_cursor(cursor)), limit and limit + 1)
+            async with self._listing:
+                found = await asyncio.to_thread(list, listed)
+            holders = [holder for _, holder in found[:limit]]
+            following = write_cursor(found[limit - 1][0]) if limit and len(found) > limit else None
+        roles = [Role(who=who, may=str(right), because=why) for who, right, why in holders]
+        shown = RepositoryAccess(repo_id=snapshot.lists.shown(register), access=roles, next=following)
+        return answer(shown, headers=link_next(request, cursor=following, limit=limit) if following else None)
 
     async def change(self, request: Request) -> Response:
         """Change accounts, groups, tokens and rights. Responds once a quorum of nodes has the change on disk."""
@@ -212,16 +254,6 @@ class AccessRoutes:
             refs=list(token.refs),
         )
         return answer(shown, 201)
-
-
-def _fitting(records: Mapping[str, Record], names: Sequence[str]) -> Sequence[str]:
-    """Returns as many names as fit in one response, and at least one."""
-    size = 0
-    for count, name in enumerate(names):
-        size += len(encode(records[name]))
-        if count and size > PAGE_BYTES_MAX:
-            return names[:count]
-    return names
 
 
 def changed_answer(outcome: Outcome | None) -> Response:

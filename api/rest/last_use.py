@@ -14,6 +14,7 @@ from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
 from api.rest.schemas.common import example
 from api.rest.tagged import TaggedRoute
+from node.access import parts
 from node.access.records import keys_of, tokens_of
 from node.access.rules import Credential, Right
 from node.access.ssh_keys import Key
@@ -58,7 +59,7 @@ class LastUseRoutes:
         """List when each token and key was last used. The caller must administer the account or repository."""
         after, name = read_cursor(cursor), await self._administered(by(request), holder)
         record = self._service.access.snapshot.records.get(name)
-        held: dict[str, Token | Key] = {**tokens_of(record), **keys_of(record)}
+        held: dict[str, Token | Key] = {**dict(parts.page(tokens_of(record), after, limit + 1)), **keys_of(record)}
         labels = sorted(label for label in held if label > after)
         uses = await self._service.last_uses.of({label: held[label] for label in labels[:limit]})
         shown = [

@@ -16,7 +16,8 @@ from api.web.forms import ROWS_MAX, UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.access.protect import rules_of
 from node.access.records import SYSTEM, RepositoryRecord
-from node.access.rules import Right, roles_of
+from node.access.roles import roles_of
+from node.access.rules import Right
 from node.access.visibility import VISIBILITIES, Visibility, patch_for
 from node.protocol.model.names import RepositoryName
 
@@ -34,7 +35,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     hooks = await req.service.hooks.states(req.by, forms.record_of(req))  # this asks a majority for the newest records
     await access.require(req.by, Right.ADMIN, key)
     snapshot, now, refs = access.snapshot, access.now, req.register.refs
-    holders = await asyncio.to_thread(lambda: list(islice(roles_of(snapshot, key, now), ROWS_MAX + 1)))
+    holders = await asyncio.to_thread(lambda: [each for _, each in islice(roles_of(snapshot, key, now), ROWS_MAX + 1)])
     branches = sorted(islice((ref.removeprefix(HEADS) for ref in refs if ref.startswith(HEADS)), ROWS_MAX + 1))
     tokens = paging.entries(req, "tokens", snapshot.repository(key).tokens)
     return req.page(

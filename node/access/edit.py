@@ -299,7 +299,7 @@ def _check_mentions(access: Snapshot, changed: Changed, name: str, before: Recor
         record = changed[other] if other in changed else access.record(other)
         if isinstance(record, Group) and other in members:
             raise RecordRefused(
-                f"{other} is a group, and groups cannot be nested: add its members to {name}, or grant {other} roles of its own"
+                f"groups cannot be nested: add the members of the group {other} to {name}, or grant {other} roles of its own"
             )
         if not isinstance(record, User | Group):
             words = "account" if other in members else "account or group"

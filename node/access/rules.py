@@ -393,35 +393,3 @@ def right_to_record(access: Snapshot, who: Who, name: Name) -> Right:
 
 def _highest(access: Snapshot, holder: str, on: Name) -> Right:
     return max((right for right, _ in rights(access, holder, on)), default=Right.NONE)
-
-
-def accounts_of(access: Snapshot, repository: RepoId) -> Iterator[tuple[str, Right, str]]:
-    """Yields (name, right, reason) for each enabled account that has a role in the repository, in the order of their names."""
-    repository = access.lists.subject(repository)
-    groups = set(map(access.present_owner, (repository.partition("/")[0], *access.named(repository).grants)))
-    names = {*groups, *(access.present_owner(member) for group in groups for member in access.members(group)), *access.admins()}
-    for name in sorted(names):
-        if (user := access.user(name)) and not user.disabled:
-            yield name, *max(rights(access, name, repository), key=lambda found: found[0])
-
-
-def roles_of(access: Snapshot, repository: RepoId, now: datetime) -> Iterator[tuple[str, Right, str]]:
-    """Yields (name, right, reason) for everyone with access, in this order: sorted accounts, tokens, keys, jobs, the public."""
-    yield from accounts_of(access, repository)
-    settings = access.named(access.lists.subject(repository))
-    for name, token in settings.tokens.items():
-        if not token.ended(now):
-            yield name, RIGHTS[token.may], "repository token" + _only(token.refs)
-    for name, key in settings.keys.items():
-        if not key.ended(now):
-            yield name, RIGHTS[key.may], "deploy key" + _only(key.refs)
-    for name, job in settings.jobs.items():
-        yield name, RIGHTS[job.may], f"CI job, by {job.issuer}"
-    if settings.public:
-        yield "everybody", Right.FETCH, "public"
-    if settings.internal:
-        yield "all", Right.READ, "internal: every account"
-
-
-def _only(refs: tuple[str, ...]) -> str:
-    return f", for {' '.join(refs)}" if refs else ""

@@ -1,34 +1,41 @@
 """Collaborators: the accounts that have a role in a repository. A grant takes effect at once, so there are no invitations."""
 
-import asyncio
+from collections.abc import Iterator
 
 from api.github.repositories import PERMISSIONS, owner_of, role_of
 from api.github.request import ApiRequest
-from api.github.settings import records
+from api.github.settings import by_name, records
 from node.access.records import Group
-from node.access.rules import Right, accounts_of
+from node.access.roles import Holder, accounts_of, role_of_account
+from node.access.rules import Right
 from node.workers.objects.shapes import Json
 
 
 async def index(req: ApiRequest) -> list[Json]:
     affiliation = req.choice("affiliation", "all", "direct", "outside")
     least = PERMISSIONS[req.choice("permission", *PERMISSIONS)]
-    rights, owner = await _rights(req), req.name.owner_id
-    included = rights if affiliation == "all" else req.settings(req.register).grants
-    excluded = {owner, *req.snapshot.members(owner)} if affiliation == "outside" else ()
-    found = [each for each, right in rights.items() if right >= least and each in included and each not in excluded]
-    return [owner_of(req, each) | role_of(rights[each]) for each in req.page_of(found)]
+    access, owner, grants = req.snapshot, req.name.owner_id, req.settings(req.register).grants
+
+    def is_wanted(each: Holder) -> bool:
+        is_inside = affiliation == "outside" and (each.who == owner or access.role_among(access.members(owner), each.who))
+        return each.right >= least and not is_inside and (affiliation == "all" or bool(access.role_among(grants, each.who)))
+
+    def listed(after: str) -> Iterator[tuple[str, Holder]]:
+        found = accounts_of(access, req.register.repository, after, only_granted=affiliation != "all")
+        return (each for each in found if is_wanted(each[1]))
+
+    return [owner_of(req, each.who) | role_of(each.right) for each in await by_name.page_of(req, listed)]
 
 
 async def check(req: ApiRequest) -> None:
-    if records.account_in_path(req) not in await _rights(req):
+    if _right(req, records.account_in_path(req)) is None:
         raise records.not_found()
 
 
 async def permission(req: ApiRequest) -> Json:
     account = records.account_in_path(req)
     of_everybody = Right.NONE if req.settings(req.register).visibility == "private" else Right.READ
-    user = owner_of(req, account) | role_of((await _rights(req)).get(account, of_everybody))
+    user = owner_of(req, account) | role_of(_right(req, account) or of_everybody)
     return {"permission": user["role_name"], "role_name": user["role_name"], "user": user}
 
 
@@ -43,6 +50,6 @@ async def remove(req: ApiRequest) -> None:
     await records.edit(req, {"grants": {account: None}})
 
 
-async def _rights(req: ApiRequest) -> dict[str, Right]:
-    found = accounts_of(req.snapshot, req.register.repository)
-    return await asyncio.to_thread(lambda: {account: right for account, right, _ in found})
+def _right(req: ApiRequest, account: str) -> Right | None:
+    found = role_of_account(req.snapshot, req.register.repository, account)
+    return found.right if found else None

@@ -34,7 +34,7 @@ async def show(req: ApiRequest) -> Json:
 
 async def create(req: ApiRequest) -> Json:
     def still_unused(access: Snapshot) -> None:
-        if name in _names(access.repository(req.register.repository)):
+        if _is_used(access.repository(req.register.repository), name):
             raise problem("conflict", f"Another request has just added a credential named {name}. Try again.")
 
     asked = fixed.decode(req, _NewKey, {})
@@ -44,9 +44,9 @@ async def create(req: ApiRequest) -> Json:
         raise fixed.invalid(f"Invalid key: {error}.") from error
     if asked.title and not asked.title.isprintable():
         raise fixed.invalid("Invalid title: must contain only printable characters.")
-    used, comment = _names(req.settings(req.register)), " ".join(asked.key.split()[2:])
+    settings, comment = req.settings(req.register), " ".join(asked.key.split()[2:])
     stem = re.sub(r"[^A-Za-z0-9._-]+", "-", asked.title or comment).lstrip("._-")[:60] or "key"
-    name = next(each for number in count(1) if (each := stem if number == 1 else f"{stem}-{number}") not in used)
+    name = next(each for number in count(1) if not _is_used(settings, each := stem if number == 1 else f"{stem}-{number}"))
     key = Key(line, "read" if asked.read_only else "write", title="" if asked.title == name else asked.title or "")
     await records.edit(req, {"keys": {name: {"key": line, "may": key.may, "title": key.title}}}, still_unused)
     return _shown(req, name, key)
@@ -64,8 +64,8 @@ def _named(req: ApiRequest, access: Snapshot) -> tuple[str, Key]:
     raise records.not_found()
 
 
-def _names(settings: RepositoryRecord) -> set[str]:
-    return {*settings.keys, *settings.tokens, *settings.jobs}
+def _is_used(settings: RepositoryRecord, name: str) -> bool:
+    return name in settings.keys or name in settings.tokens or name in settings.jobs
 
 
 def _id(name: str, key: Key) -> int:

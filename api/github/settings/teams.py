@@ -7,18 +7,21 @@ as a team of the same name in every organization. Only a group's admins can see 
 
 import asyncio
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Annotated, Literal, NamedTuple
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from api.github.repositories import organization_of, owner_of, role_of, summary
 from api.github.request import PREFIX, ApiRequest
-from api.github.settings import fixed, records
+from api.github.settings import by_name, fixed, records
 from api.problems import problem
+from node.access import parts
+from node.access.entries import Entries
 from node.access.numbers import number_of
 from node.access.records import Group, Role
 from node.access.records import Team as StoredTeam
+from node.access.roles import granted_groups
 from node.access.rules import CLUSTER, RIGHTS, SELF, Right, right_to_record
 from node.access.snapshot import Snapshot
 from node.access.terms import Term
@@ -94,8 +97,13 @@ async def delete(req: ApiRequest) -> None:
 
 async def members(req: ApiRequest) -> list[Json]:
     wanted, team = req.choice("role", "all", "member", "maintainer"), await _named(req)
-    accounts = [account for account, role in _members(req, team).items() if wanted in ("all", _MEMBERSHIPS[role])]
-    return [owner_of(req, account) for account in req.page_of(accounts)]
+    access = req.snapshot
+
+    def listed(after: str) -> Iterator[tuple[str, str]]:
+        found = _members(access, team, after)
+        return ((name, account) for name, account, role in found if wanted in ("all", _MEMBERSHIPS[role]))
+
+    return [owner_of(req, account) for account in await by_name.page_of(req, listed)]
 
 
 async def member(req: ApiRequest) -> Json:
@@ -119,8 +127,9 @@ async def remove_member(req: ApiRequest) -> None:
 
 
 async def of_repository(req: ApiRequest) -> list[Json]:
-    grants = req.settings(req.register).grants
-    return [shown(req, team, grants[team.group]) for team in req.page_of(granted(req, sorted(grants)))]
+    access, grants = req.snapshot, req.settings(req.register).grants
+    names = await by_name.page_of(req, lambda after: ((name, name) for name in granted_groups(access, grants, after)))
+    return [shown(req, team, grants[name]) for name in names for team in granted(req, [access.present_owner(name)])]
 
 
 async def repositories(req: ApiRequest) -> list[Json]:
@@ -184,7 +193,7 @@ def shown(req: ApiRequest, team: Team, role: Role | None = None) -> Json:
 
 async def _in_detail(req: ApiRequest, team: Team) -> Json:
     return shown(req, team) | {
-        "members_count": len(_members(req, team)),
+        "members_count": _count(req.snapshot, team),
         "repos_count": len(await _roles(req, team)),
         "organization": organization_of(req, team.organization),
         **dict.fromkeys(("created_at", "updated_at"), timestamp(0)),
@@ -278,9 +287,17 @@ def _slug(name: str) -> str:
     return re.sub(r"[^a-z0-9_]+", "-", name.lower()).strip("-")
 
 
-def _members(req: ApiRequest, team: Team) -> dict[str, Role]:
-    """Returns the members in order, without removed accounts."""
-    return {name: role for name, role in sorted(team.record.members.items()) if req.snapshot.user(name)}
+def _members(access: Snapshot, team: Team, after: str = "") -> Iterator[tuple[str, str, Role]]:
+    """Yields each member's stored name, present name and role, in order. Removed accounts are skipped."""
+    for name, role in parts.after(team.record.members, after):
+        if access.user(account := access.present_owner(name)):
+            yield name, account, role
+
+
+def _count(access: Snapshot, team: Team) -> int:
+    """Counts the members. In a part, which is not read for this, removed accounts count too."""
+    members = team.record.members
+    return len(members) if isinstance(members, Entries) else sum(1 for _ in _members(access, team))
 
 
 async def _roles(req: ApiRequest, team: Team) -> dict[RepoId, Role]:

@@ -59,7 +59,9 @@ class AccessChange(BaseModel):
     actor: str
     node_id: str = Field(description="The node that took the request.")
     record: str = Field(description="An account, a group or a repository.")
-    before: dict[str, Any] | None = Field(description="Null if there was no record.")
+    before: dict[str, Any] | None = Field(
+        description="Null if there was no record. A field that is counted in ``total`` has only the entries that changed."
+    )
     after: dict[str, Any] | None = Field(description="Null if the record was removed.")
     problem: str = Field(description="Why this node cannot show before or after. Empty if it can.")
 
@@ -114,3 +116,4 @@ class RepositoryAccess(BaseModel):
     model_config = example({"repo_id": "alice/project", "access": [{"who": "bob", "may": "write", "because": "granted"}]})
     repo_id: str
     access: list[Role]
+    next: str | None = Field(default=None, description="Cursor of the next page; the Link header has it too.")

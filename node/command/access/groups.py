@@ -4,6 +4,7 @@ A member's role applies to the repositories that the group owns. A name is never
 old grants.
 """
 
+from itertools import islice
 from typing import Annotated, Any, Literal
 
 import typer
@@ -13,8 +14,11 @@ from node.command.options import NodeUrl, Question, always_ask
 from node.command.output import CommandError, Exit, Output, table
 
 LIST_COMMAND = "gitquorum group list"
+NAMED_MAX = 20
+"""How many members of each group the table of all groups names."""
 
 Name = Annotated[str, typer.Argument(help="Name of the group.", metavar="GROUP")]
+OneGroup = Annotated[str | None, typer.Argument(help="List all members of this group, one per line.", metavar="[GROUP]")]
 Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]
 Role = Annotated[Literal["read", "write", "admin", "none"], typer.Argument(help="none removes the account from the group.")]
 
@@ -31,18 +35,31 @@ def add(url: NodeUrl, name: Name, output: Output) -> None:
     output.result({"group": group, "repositories": older}, "\n".join(lines))
 
 
-def show_list(url: NodeUrl, output: Output) -> None:
+def show_list(url: NodeUrl, name: OneGroup, output: Output) -> None:
     """List groups and their members."""
+    only = owner_name(name) if name else ""
     found = [
         {"group": name, "members": record["members"], "writers_create": record.get("writers_create", False)}
-        for name, record in _groups(url).items()
+        for name, record in _groups(url, only).items()
     ]
-    rows = [(each["group"], ", ".join(f"{name} ({role})" for name, role in each["members"].items())) for each in found]
+    if only:
+        if not found:
+            raise CommandError(f"there is no group {only} that you may edit; see: {LIST_COMMAND}", Exit.NOT_FOUND)
+        members = sorted(found[0]["members"].items())
+        output.result(found, table(("member", "role"), members) if members else f"{only} has no members")
+        return
+    rows = [(each["group"], _members(each["group"], each["members"])) for each in found]
     output.result(found, table(("group", "members"), rows) if found else "no groups that you may edit")
 
 
-def _groups(url: str) -> dict[str, dict[str, Any]]:
-    everything = records(url).items()
+def _members(group: str, members: dict[str, str]) -> str:
+    named = ", ".join(f"{name} ({role})" for name, role in islice(members.items(), NAMED_MAX))
+    more = len(members) - NAMED_MAX
+    return f"{named} and {more:,} more; see: {LIST_COMMAND} {group}" if more > 0 else named
+
+
+def _groups(url: str, only: str) -> dict[str, dict[str, Any]]:
+    everything = ((name, record) for name, record in records(url, only).items() if only in ("", name))
     return {name: {"members": {}, **record} for name, record in everything if record.get("kind") == "group"}
 
 

@@ -63,5 +63,5 @@ def _set(url: str, name: str, job: str, wanted: dict[str, Any] | None, output: O
 
 
 def _jobs(url: str, name: str) -> dict[str, Any]:
-    found: dict[str, Any] = record(url, repository_key(name)).get("jobs", {})
+    found: dict[str, Any] = record(url, repository_key(name), entries=False).get("jobs", {})
     return found

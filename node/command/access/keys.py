@@ -88,7 +88,7 @@ def show_list(url: NodeUrl, holder: KeyHolder, output: Output) -> None:
     """List keys, with their fingerprints and the day of their last use."""
     found = [
         {"name": name, "fingerprint": fingerprint_of_line(key["key"]), "may": "write", "ends": None, "by": "", **key}
-        for name, key in record(url, holder.name).get("keys", {}).items()
+        for name, key in record(url, holder.name, entries=False).get("keys", {}).items()
     ]
     found = with_last_use(url, holder.name, found, output)
     rows = [

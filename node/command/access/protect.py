@@ -115,7 +115,7 @@ def _required(rule: Mapping[str, Any]) -> str:
 def _own(url: str, key: str) -> dict[str, Record]:
     """Returns the rules of an owner, or those of a repository including the default ones."""
     always: dict[str, Record] = {pattern: {} for pattern in ALWAYS if "/" in key}
-    return {**always, **record(url, key).get("protect", {})}
+    return {**always, **record(url, key, entries=False).get("protect", {})}
 
 
 def _inherited(url: str, name: str) -> list[Record]:

@@ -38,7 +38,7 @@ def show(url: NodeUrl, name: Name, output: Output) -> Record:
 
 def show_list(url: NodeUrl, output: Output) -> None:
     """List the quotas of everything that you administer."""
-    found = [_usage(url, name) for name, record in records(url).items() if "quota_bytes" in record]
+    found = [_usage(url, name) for name, record in records(url, entries=False).items() if "quota_bytes" in record]
     output.result(found, _table(found) if found else "nothing that you administer has a quota")
 
 

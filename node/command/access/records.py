@@ -3,18 +3,19 @@
 import json
 from collections.abc import Iterator, Mapping
 from typing import Any
+from urllib.parse import quote
 
 from node.access.edit import CHANGED_MAX, ENTRIES_MAX
 from node.access.log import holder_of
 from node.access.records import RECORD_BYTES_MAX
-from node.command.client import NodeSilent, get, get_pages
+from node.command.client import NodeSilent, get
 from node.command.output import CommandError, Exit
 from node.command.repo.repositories import each_listed, parsed_name, repository_name
 from node.command.writes import settled, write
 from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import check_owner
 
-PAGE = 1000
+PAGE, ENTRIES_PER_PAGE = 1000, 5000
 REQUEST_BYTES_MAX = 48 * 1024
 PIECE_BYTES_MAX = 60 * 1024
 """A longer patch of one record is split, and so no longer atomic."""
@@ -33,15 +34,40 @@ def repository_key(text: str) -> RepoId:
     return repository_name(text).key
 
 
-def records(url: str) -> dict[str, Record]:
-    """Returns all records that the caller may edit, by name."""
-    found = get_pages(url, f"/access?limit={PAGE}", "access records cannot be read")
-    return {name: each for page in found for name, each in page["records"].items()}
+def records(url: str, only: str = "", *, entries: bool = True) -> dict[str, Record]:
+    """Returns all records that the caller may edit, by name. The node may omit the records other than ``only``, and without
+    ``entries`` also the members, grants and tokens."""
+    query = f"entries={ENTRIES_PER_PAGE if entries else 0}" + (f"&name={quote(only)}" if only else "")
+    found: dict[str, Record] = {}
+    for page in _pages(url, f"/access?limit={PAGE}", query, "access records cannot be read"):
+        for name, each in page["records"].items():
+            for field in ENTRIES_MAX.keys() & found.get(name, ()):  # the record has begun on an earlier page
+                found[name][field].update(each.get(field, {}))
+                each[field] = found[name][field]
+            found[name] = each
+    return found
 
 
-def record(url: str, name: str) -> Record:
+def roles(url: str, repository: str, account: str = "") -> dict[str, Any]:
+    """Returns who has access to a repository. The node may omit the accounts other than ``account``."""
+    query = f"account={quote(account)}" if account else f"limit={PAGE}"
+    pages = list(_pages(url, f"/repos/{repository}/access", query, repository))
+    return {"repo_id": pages[0].get("repo_id", repository), "access": [role for page in pages for role in page["access"]]}
+
+
+def _pages(url: str, path: str, query: str, what: str) -> Iterator[dict[str, Any]]:
+    """Yields the pages of a listing. Nodes before 0.5.0 refuse ``query``, and are asked without it."""
+    longer = f"{path}{'&' if '?' in path else '?'}{query}"
+    if (answer := get(url, longer)).body.get("type") == "/problems/invalid-request":
+        answer = get(url, longer := path)
+    yield (page := answer.require(what))
+    while page.get("next") is not None:
+        yield (page := get(url, f"{longer}&cursor={quote(page['next'])}").require(what))
+
+
+def record(url: str, name: str, *, entries: bool = True) -> Record:
     """Returns the record of one account, group or repository. Raises ``CommandError`` if the caller may not see it."""
-    found = records(url).get(name)
+    found = records(url, name, entries=entries).get(name)
     if found is not None:
         return found
     if "/" not in name:
@@ -51,9 +77,17 @@ def record(url: str, name: str) -> Record:
                 f"the token {who['name']} may only revoke itself; this command requires a token created with --may all"
             )
         raise CommandError(f"{name} does not exist, or you need an admin's token to see it", Exit.NOT_FOUND)
-    answer = get(url, f"/repos/{name}/access").require(name)  # the repository may have no record
-    present = answer.get("repo_id", name).lower()
-    return {} if present == name else records(url).get(present, {})
+    present = _present_name(url, name)  # the repository may have no record, or a new name
+    return {} if present == name else records(url, present, entries=entries).get(present, {})
+
+
+def has_record(url: str, repository: str) -> bool:
+    present = _present_name(url, repository)
+    return present in records(url, present, entries=False)
+
+
+def _present_name(url: str, repository: str) -> str:
+    return str(roles(url, repository, "everybody")["repo_id"]).lower()
 
 
 def portions(patch: Record, existing: Mapping[str, Record]) -> Iterator[Record]:
@@ -152,7 +186,7 @@ def change(url: str, patch: dict[str, Any], failed: str, *, check_with: str) -> 
 def check_kind(url: str, name: str, kind: str) -> None:
     """Raises ``CommandError`` if a user is mistaken for a group, or vice versa. Unlisted names are accepted,
     so that an unreadable record can still be removed."""
-    found = records(url).get(name, {}).get("kind", kind)
+    found = records(url, name, entries=False).get(name, {}).get("kind", kind)
     if found not in (kind, "removed"):
         raise CommandError(f"{name} is a {found}, not a {kind}; see: gitquorum {found} list", Exit.NOT_FOUND)
 

@@ -1,12 +1,13 @@
 """``gitquorum repo grant | access | edit``: a repository's permissions and settings."""
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Annotated, Any, Literal
 
 import typer
 
-from node.command.access.records import change, owner_name, record, repository_key
-from node.command.client import NodeSilent, get
+from node.command.access.records import change, has_record, owner_name, repository_key, roles
+from node.command.client import NodeSilent
 from node.command.options import At, NodeUrl, RepoName, url_of
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo import outposts
@@ -21,25 +22,26 @@ def grant(url: NodeUrl, name: RepoName, who: Who, role: Role, output: Output) ->
     """Let an account or a group read, write or administer a repository."""
     repository, holder = repository_key(name), owner_name(who)
     wanted = None if role == "none" else role
-    missing = wanted is None and holder not in record(url, repository).get("grants", {})
+    had_no_settings = wanted is None and not has_record(url, repository)  # then the edit creates a record, which is a change
     changed = change(
         url,
         {repository: {"grants": {holder: wanted}}},
         f"{who}'s access to {name} is unchanged",
         check_with=_show_command(name),
     )
-    if missing:
+    if had_no_settings or (wanted is None and not changed):
         output.warning(f"{holder} had no grant on {name}; check the spelling with: {_show_command(name)}")
     if wanted is None:
-        for each in _shown(url, name, "/access").get("access", ()):
-            if each["who"] in (holder, "everybody", "all"):
-                output.warning(f"{each['who']} still has {each['may']} on {name}: {each['because']}")
+        with suppress(CommandError, NodeSilent):  # the command has already succeeded
+            for each in roles(url, repository, holder)["access"]:
+                if each["who"] in (holder, "everybody", "all"):
+                    output.warning(f"{each['who']} still has {each['may']} on {name}: {each['because']}")
     output.result({"repo_id": repository, "who": holder, "role": wanted, "changed": changed})
 
 
 def show(url: NodeUrl, name: RepoName, output: Output) -> None:
     """Show the permissions on a repository and where each comes from."""
-    answer = get(url, f"{path_of(repository_name(name))}/access").require(name)
+    answer = roles(url, str(repository_name(name)))
     found: list[dict[str, Any]] = answer["access"]
     rows = [(each["who"], each["may"], each["because"]) for each in found]
     output.result(answer, table(("who", "role", "reason"), rows))
@@ -117,15 +119,6 @@ def edit(url: str, name: str, output: Output, settings: Mapping[str, object], de
         failed = f"{', '.join(wanted)}: {name} is unchanged"
         changed = change(url, {repository.key: wanted}, failed, check_with=_show_command(name)) or changed
     output.result({"repo_id": str(repository), **wanted_head, **wanted, "changed": changed})
-
-
-def _shown(url: str, name: str, part: str = "") -> dict[str, Any]:
-    """Fetches the details needed for a warning. Returns ``{}`` on failure, because the command has already succeeded."""
-    try:
-        answer = get(url, path_of(repository_name(name)) + part)
-    except NodeSilent:
-        return {}
-    return answer.body if answer.ok else {}
 
 
 def _show_command(name: str) -> str:

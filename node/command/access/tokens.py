@@ -207,7 +207,7 @@ def revoke_all(url: str, holder: Holder, output: Output) -> None:
     failed, check_with = f"{holder.name}'s tokens still work", f"gitquorum token list{holder.option}"
     left, said = made_by(url, holder.name)  # query before revoking, as the query may need one of these tokens
     with suppress(CommandError, NodeSilent):  # ``made_by`` has already reported the error
-        if records(url).get(holder.name, {}).get("keys"):
+        if records(url, holder.name, entries=False).get(holder.name, {}).get("keys"):
             said.append(f"SSH keys still work, and a token may have added one; see: gitquorum key list{holder.option}")
     change(url, {holder.name: {"tokens": None}}, failed, check_with=check_with)
     result = {"revoked": holder.name, "left": left}

@@ -226,7 +226,7 @@ def _new_history(copy: Copy, source: str, url: str) -> Check:
 
 def _is_archived(url: str, name: str) -> bool:
     with suppress(CommandError, NodeSilent):
-        return bool(record(url, name.lower()).get("archived"))
+        return bool(record(url, name.lower(), entries=False).get("archived"))
     return False
 
 

@@ -18,6 +18,7 @@ LEFT_OUT_AS = {
     "archive_lfs": "large files in archives",
     "quota_bytes": "quota",
     "grants": "grant",
+    "tokens": "token",
     "protect": "protection",
 }
 """The word by which a restore lists each setting that it leaves out."""

@@ -14,7 +14,7 @@ import msgspec
 
 from node.access.edit import edited
 from node.access.records import RecordRefused, encode, tag_of, tokens_of
-from node.access.rules import roles_of
+from node.access.roles import roles_of
 from node.access.snapshot import Snapshot
 from node.access.tokens import Token, added, sha256_of
 from node.protocol.model.ids import RepoId
@@ -55,7 +55,7 @@ class AccessNode(Server):
                     return 200, {"repositories": [{"repo_id": name} for name in self.repositories]}, {}
                 case "GET", path if path.endswith("/access"):
                     roles = roles_of(self.snapshot, RepoId(path[len("/repos/") : -len("/access")]), NOW)
-                    return 200, {"access": [{"who": who, "may": str(may), "because": why} for who, may, why in roles]}, {}
+                    return 200, {"access": [{"who": who, "may": str(may), "because": why} for _, (who, may, why) in roles]}, {}
         except (RecordRefused, NameRefused) as error:
             return 422, {"detail": f"{error}."}, {}
         return 404, {"detail": "No such path."}, {}

@@ -96,7 +96,7 @@ def test_unchanged_records_are_left_out_of_an_edit() -> None:
         ({"acme/api": {"grants": {"carol": "read"}}}, "acme/api cannot refer to carol"),
         ({"acme/web": {"grants": {"bob": "write", "qa": "read"}}, "qa": None}, "acme/web cannot refer to qa"),
         ({"acme/web": {"protect": {"HEAD": {"push": ["qa", "write"]}}}}, "acme/web cannot refer to qa"),
-        ({"acme": {"members": {"acme": "read"}}}, "acme is a group, and groups cannot be nested"),
+        ({"acme": {"members": {"acme": "read"}}}, "groups cannot be nested: add the members of the group acme"),
         ({"bob": None, "acme/api": {"grants": {"bob": "read"}}}, "acme/api cannot refer to bob"),
         ({"bob": {"tokens": {"x": {"sha256": sha256_of("ada-all")}}}}, "the token bob/x has the same secret as another token"),
         ({"bob": {"tokens": {"x": {"sha256": HASH}, "y": {"sha256": HASH}}}}, "has the same secret as another token"),

@@ -8,7 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.access.records import Name, check_name
-from node.access.rules import CLUSTER, Credential, Login, Right, Ruling, decide, hidden, identify, right_of, roles_of
+from node.access.roles import roles_of
+from node.access.rules import CLUSTER, Credential, Login, Right, Ruling, decide, hidden, identify, right_of
 from node.access.snapshot import Snapshot
 from node.protocol.model.ids import NodeId, RepoId
 from tests.support.values.access import NOW, access, group, shows, tokens, user
@@ -143,7 +144,7 @@ def test_the_access_list_shows_who_has_which_role_and_why() -> None:
         "acme": group(carol="admin", eve="admin"),
         "acme/web": {"public": True, "grants": {"bob": "write", "qa": "read"}, "tokens": tokens("acme/web", "read")},
     }
-    table = "\n".join(f"{who} {may} {why}" for who, may, why in roles_of(access(records), RepoId("acme/web"), NOW))
+    table = "\n".join(f"{who} {may} {why}" for _, (who, may, why) in roles_of(access(records), RepoId("acme/web"), NOW))
     assert table == (
         "ada admin cluster admin\n"
         "bob write granted\n"
@@ -166,7 +167,7 @@ def test_rights_agree_with_the_slow_model(world: World, account: str, repository
 @given(worlds, st.sampled_from(REPOSITORIES))
 def test_the_access_list_of_a_repository_agrees_with_the_slow_model(world: World, repository: str) -> None:
     """Accounts that have only public access may be left out."""
-    told = {who: str(may) for who, may, _ in roles_of(access(world), RepoId(repository), NOW)}
+    told = {who: str(may) for _, (who, may, _) in roles_of(access(world), RepoId(repository), NOW)}
     for account in ACCOUNTS:
         active = account in world and not world[account]["disabled"]
         assert told.get(account, told.get("everybody", told.get("all", "none")) if active else "none") == (
@@ -237,4 +238,4 @@ def test_a_ci_job_gets_access_only_if_all_its_token_claims_match() -> None:
         assert asked(signed("github", SUBJECT, **other), Right.FETCH, "acme/web", LOGINS) is Ruling.UNIDENTIFIED
     assert asked(signed("github", f"{SUBJECT}x", **said), Right.FETCH, "acme/web", LOGINS) is Ruling.UNIDENTIFIED
     assert asked(signed("corp", SUBJECT, **said), Right.FETCH, "acme/web", LOGINS) is Ruling.UNIDENTIFIED
-    assert ("deploy", Right.WRITE, "CI job, by github") in roles_of(LOGINS, RepoId("acme/web"), NOW)
+    assert ("deploy", Right.WRITE, "CI job, by github") in dict(roles_of(LOGINS, RepoId("acme/web"), NOW)).values()

@@ -20,6 +20,7 @@ from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from node.access.records import ABOUT_MAX, SHORT_ABOUT_MAX
 from node.command.access.records import change, record
 from node.command.client import NodeSilent, authorization, get, request
 from node.command.lfs import upload_all
@@ -187,7 +188,12 @@ class _Import:
         left_out += (f"large file {line}: {reason}" for line in missing)
         if missing and not job.missing_files:
             problem = f"{self._name} lacks {counted(len(missing), 'large file')}; run the command again"
-        self._set({"about": job.about, "public": job.public, "archived": job.archived})
+        about, warnings = job.about, warnings_about(redirects, clone_url(self._url, self._name))
+        most = ABOUT_MAX if Feature.LONG_DESCRIPTIONS.allowed_at(self._limits.get("level", LOWEST)) else SHORT_ABOUT_MAX
+        if about and len(about) > most:
+            about = f"{about[: most - 1]}…"
+            warnings.append(f"the description is cut to {most} characters")
+        self._set({"about": about, "public": job.public, "archived": job.archived})
         return Report(
             repo_id=str(self._repository),
             source=shown(job.source),
@@ -202,7 +208,7 @@ class _Import:
             uploaded=len(files),
             missing_files=missing,
             left_out=left_out,
-            warnings=warnings_about(redirects, clone_url(self._url, self._name)),
+            warnings=warnings,
             problem=divergence(self._name, differing) if differing else problem,
         )
 

@@ -56,14 +56,14 @@ async def migration(folder, capsys, monkeypatch):
 
 async def test_a_repeated_import_copies_only_the_remaining_repositories(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch) as move:
-        move.add("open", anonymous=True, description="long\n" * 50)
+        move.add("open", anonymous=True, description="long\n" * 80)
         move.add("behind-sign-in", archived=True)
         move.describe("late")
         move.describe("yarn.lock")
         results = await move.run("team", code=1)
         assert results == {"open": "imported", "behind-sign-in": "imported", "late": "failed", "yarn.lock": "refused"}
         assert move.found["open"]["comparison"]["refs"] == {"source": 1, "equal": 1, "differing": [], "only_here": []}
-        about = ("long " * 50)[:159] + "…"
+        about = ("long " * 80)[:349] + "…"
         assert await move.records() == {
             "team/open": {"about": about, "public": True},
             "team/behind-sign-in": {"archived": True},

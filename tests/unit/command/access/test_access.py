@@ -168,7 +168,7 @@ def test_a_group_has_members_with_roles(node: AccessNode, capsys: Capture) -> No
     assert "these repositories are team's now: Team/Shop" in capsys.readouterr().out
     groups.set_member(node.url, "team", "bob", "admin", Output())
     assert capsys.readouterr().out == ""
-    groups.show_list(node.url, Output())
+    groups.show_list(node.url, None, Output())
     assert printed(capsys)[1:] == ["acme   bob (write)", "team   bob (admin)"]
     groups.set_member(node.url, "team", "bob", "none", Output())
     assert not node.record("team").get("members")
@@ -237,10 +237,11 @@ def test_a_token_can_be_replaced_only_by_rotating_it(node: AccessNode) -> None:
 def test_listing_tokens_without_permission_is_an_error(node: AccessNode, capsys: Capture) -> None:
     tokens.show_list(node.url, Holder("carol/old"), Output())
     assert printed(capsys) == ["carol/old has no tokens"]
-    node.answer("GET /access?limit=1000", 200, {"records": {}, "next": None})
+    node.answer("GET /access?limit=1000&entries=5000&name=bob", 200, {"records": {}, "next": None})
     with refused(Exit.NOT_FOUND, "bob does not exist, or you need"):
         tokens.show_list(node.url, Holder("bob"), Recorder())
-    node.answer("GET /repos/alice/project/access", 403, {"detail": "This needs admin."})
+    node.answer("GET /access?limit=1000&entries=5000&name=alice/project", 200, {"records": {}, "next": None})
+    node.answer("GET /repos/alice/project/access?account=everybody", 403, {"detail": "This needs admin."})
     with refused(Exit.FAILED, "alice/project: This needs admin"):
         tokens.show_list(node.url, Holder("alice/project"), Recorder())
 
@@ -277,7 +278,7 @@ def test_a_mass_revocation_revokes_the_tokens_of_the_caller_last(node: AccessNod
     tokens.revoke_everybodys(node.url, Recorder(), lambda question: True)
     patched = [list(json.loads(each.body)) for each in node.asked if each.method == "PATCH"]
     assert patched[-1] == ["ada"]
-    assert not node.snapshot.tokens
+    assert not any(node.record(name).get("tokens") for name in node.snapshot.records)
 
 
 def test_a_token_created_during_a_mass_revocation_is_reported(node: AccessNode, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -293,7 +294,7 @@ def test_a_token_created_during_a_mass_revocation_is_reported(node: AccessNode, 
 
 
 def test_a_restricted_token_gets_an_explanation_when_it_lists_tokens(node: AccessNode) -> None:
-    node.answer("GET /access?limit=1000", 200, {"records": {}, "next": None})
+    node.answer("GET /access?limit=1000&entries=5000&name=bob", 200, {"records": {}, "next": None})
     node.answer("GET /whoami", 200, {"name": "bob/write", "account": "bob"})
     with refused(Exit.FAILED, "the token bob/write may only revoke itself; .*--may all"):
         tokens.show_list(node.url, Holder("bob"), Recorder())

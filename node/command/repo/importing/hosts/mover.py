@@ -21,7 +21,6 @@ from node.command.repo.repositories import counted, path_of, repository_name
 from node.protocol.levels import LOWEST
 from node.protocol.model.outpost_refs import recovered_ref
 
-ABOUT_LENGTH_MAX = 160
 SHOWN_MAX = 3
 
 
@@ -45,7 +44,12 @@ class Mover:
         was = self._present_visibility(move) if self._with_settings and found.ok else "private"
         if self._with_settings:
             public = self._visibility(move, exists=found.ok, was=was)
-            job = replace(job, about=_about(move), public=public, archived=move.hosted.archived)
+            job = replace(
+                job,
+                about=" ".join((move.hosted.description or "").split()) or None,
+                public=public,
+                archived=move.hosted.archived,
+            )
         move.report = report = import_repository(self._url, job, _Named(self._output, move.name, self._stopping))
         changed = report.written or report.deleted or report.uploaded or not found.ok
         move.result = "unchanged" if not changed else "imported" if report.created else "updated"
@@ -99,14 +103,6 @@ class Mover:
         if differing and not move.problem:
             move.result, move.code = "differs", Exit.FAILED
             move.problem = f"{_some(differing)} changed during the import; run the command with --update"
-
-
-def _about(move: Move) -> str | None:
-    about = " ".join((move.hosted.description or "").split())
-    if len(about) > ABOUT_LENGTH_MAX:
-        move.notes.append(f"the description is cut to {ABOUT_LENGTH_MAX} characters")
-        return f"{about[: ABOUT_LENGTH_MAX - 1]}…"
-    return about or None
 
 
 def _some(refs: list[str]) -> str:
