@@ -32,9 +32,9 @@ class Listed(Generic[Row]):
 
 
 def start_of(req: PageRequest, name: str) -> str:
-    """Returns the name at which the viewer wants the list ``name`` to begin. Only tokens have names with capital letters."""
+    """Returns the name at which the viewer wants the list ``name`` to begin. Only names of owners are in lower case."""
     start = req.query(name + SUFFIX).strip()[:NAME_LENGTH_MAX]
-    return start if name == "tokens" else start.lower()
+    return start if name == "tokens" or start.startswith("/") else start.lower()
 
 
 def listed(req: PageRequest, name: str, rows: Iterable[tuple[str, Row]], following: str = "") -> Listed[Row]:

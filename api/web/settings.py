@@ -4,6 +4,8 @@ Changes that can remove a protection require the token again. That includes a ne
 """
 
 import asyncio
+from collections.abc import Iterator
+from datetime import datetime
 from itertools import islice
 
 import msgspec
@@ -16,9 +18,11 @@ from api.web.forms import ROWS_MAX, UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.access.protect import rules_of
 from node.access.records import SYSTEM, RepositoryRecord
-from node.access.roles import roles_of
+from node.access.roles import ACCOUNTS, Holder, roles_of
 from node.access.rules import Right
+from node.access.snapshot import Snapshot
 from node.access.visibility import VISIBILITIES, Visibility, patch_for
+from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 
 HEADS = "refs/heads/"
@@ -34,8 +38,9 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     access, key = req.service.access, req.name.key
     hooks = await req.service.hooks.states(req.by, forms.record_of(req))  # this asks a majority for the newest records
     await access.require(req.by, Right.ADMIN, key)
-    snapshot, now, refs = access.snapshot, access.now, req.register.refs
-    holders = await asyncio.to_thread(lambda: [each for _, each in islice(roles_of(snapshot, key, now), ROWS_MAX + 1)])
+    snapshot, refs = access.snapshot, req.register.refs
+    holders = _holders(snapshot, key, access.now, paging.start_of(req, "permissions"))
+    permissions = await asyncio.to_thread(paging.listed, req, "permissions", holders)
     branches = sorted(islice((ref.removeprefix(HEADS) for ref in refs if ref.startswith(HEADS)), ROWS_MAX + 1))
     tokens = paging.entries(req, "tokens", snapshot.repository(key).tokens)
     return req.page(
@@ -48,7 +53,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         head=req.register.head.removeprefix(HEADS),
         branches=branches,
         rules=rules_of(snapshot, key),
-        roles=holders,
+        roles=permissions,
         hooks=hooks[:ROWS_MAX],
         grants=paging.entries(req, "grants", snapshot.repository(key).grants),
         tokens=tokens,
@@ -58,6 +63,15 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         readers=_READERS,
         ROWS_MAX=ROWS_MAX,
     )
+
+
+def _holders(snapshot: Snapshot, repository: RepoId, now: datetime, start: str) -> Iterator[tuple[str, Holder]]:
+    """Yields everyone with access, from the place ``start`` on. An account's place is its name, so that a viewer can type it.
+    Any other place is a slash and a position of ``roles_of``."""
+    first = start[1:] if start.startswith("/") else start and ACCOUNTS + start
+    just_before = first and f"{first[:-1]}{chr(max(ord(first[-1]), 1) - 1)}\x7f"
+    for position, holder in roles_of(snapshot, repository, now, just_before):
+        yield position.removeprefix(ACCOUNTS) if position.startswith(ACCOUNTS) else f"/{position}", holder
 
 
 async def change(req: PageRequest) -> Page | Response:

@@ -17,6 +17,9 @@ from node.access.terms import Term
 from node.access.tokens import Token
 from node.protocol.model.ids import RepoId
 
+ACCOUNTS = "1"
+"""In ``roles_of``, the position of an account is this prefix and its name."""
+
 
 class Holder(NamedTuple):
     """An account, a credential or the public, with its highest right."""
@@ -91,7 +94,7 @@ def roles_of(access: Snapshot, repository: RepoId, now: datetime, after: str = "
 
     jobs = {name: Holder(name, RIGHTS[job.may], f"CI job, by {job.issuer}") for name, job in settings.jobs.items()}
     sections: dict[str, Callable[[str], Iterator[tuple[str, Holder]]]] = {
-        "1": partial(accounts_of, access, repository),
+        ACCOUNTS: partial(accounts_of, access, repository),
         "2": partial(credentials, settings.tokens, "repository token"),
         "3": partial(credentials, settings.keys, "deploy key"),
         "4": partial(parts.after, jobs),

@@ -153,16 +153,18 @@ async def test_long_lists_are_paged(here: WebSite, monkeypatch: pytest.MonkeyPat
     await here.edit({"acme": {"kind": "group", "members": roles}, "ada/web": {"grants": roles}})
     for name in roles:
         await confirm(boss, HOOKS, {**HOOK, "name": name, "repos": "acme/*"})
+    following = re.compile(r'rel="next" href="(\?(?!permissions)[^"#]*)')
     for path, query in ((ACCOUNTS, "?q=item"), (ACME, ""), (SETTINGS, ""), (HOOKS, "")):
         first = (await boss.get(path + query)).body.decode()
-        second = (await boss.get(path + unescape(re.findall(r'rel="next" href="([^"#]*)', first)[0]))).body.decode()
+        second = (await boss.get(path + unescape(following.findall(first)[0]))).body.decode()
         listed = [sorted({*re.findall(r'(?:value="|accounts/)(item\d)', page)}) for page in (first, second)]
-        assert (listed, 'rel="next"' in second) == ([["item1", "item2"], ["item3"]], False), path
+        assert (listed, bool(re.search(r'rel="next" href="\?(?!permissions)', second))) == (
+            [["item1", "item2"], ["item3"]],
+            False,
+        ), path
 
 
-async def test_a_list_can_begin_at_any_name_and_a_form_returns_there(
-    here: WebSite, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_list_can_begin_at_any_name_and_a_form_returns_there(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(owners, "EXAMINED_MAX", 100)
     boss, roles = await here.account("boss", admin=True), {f"item{number:03}": "read" for number in range(120)}
     await here.edit({name: {"kind": "user"} for name in roles})
@@ -175,6 +177,9 @@ async def test_a_list_can_begin_at_any_name_and_a_form_returns_there(
             assert shown[:40] == [*roles][first:][:40], (page, start)
             assert len(shown) <= page_request.PAGE_ROWS
     assert re.findall(r"Job\d(?= read ·)", await boss.reads(f"{SETTINGS}?tokens_from=Job1")) == ["Job1", "Job2"]
+    for start, expected in (("item119", ["item119", "Job0", "Job1", "Job2"]), ("/2Job1", ["Job1", "Job2"])):
+        text = await boss.reads(f"{SETTINGS}?permissions_from={start}")
+        assert re.findall(r"(\w+) read (?:granted|repository token)", text) == expected
     assert "No matches so far" in await boss.reads(f"{ACCOUNTS}?q=119")
     assert "item119" in await boss.reads(f"{ACCOUNTS}?q=119&names_from=item090")
     address, fields = f"{ACME}?members_from=item100", {"do": "withdraw", "name": "item100"}
