@@ -35,6 +35,7 @@ def main() -> int:
     )
     parser.add_argument("--regions", action="store_true", help="three more nodes behind 80 ms, and cuts of their region")
     parser.add_argument("--outposts", action="store_true", help="--regions, and two repositories with an outpost there")
+    parser.add_argument("--grants", action="store_true", help="grant and revoke access, with access_max_age_s = 3")
     parser.add_argument("--pace", type=float, default=1.0, help="multiplies the clients' pauses, to need less processor (1)")
     parser.add_argument("--persons", type=int, default=6, help="clients that speak HTTP by themselves (6)")
     parser.add_argument("--git-users", type=int, default=1, help="clients that are stock git, behind a load balancer (1)")
@@ -47,6 +48,8 @@ def main() -> int:
     options = parser.parse_args()
     if options.long_list and not options.placement:
         parser.error("--long-list needs --placement")
+    if options.grants and (options.regions or options.outposts):
+        parser.error("--grants cannot be used with --regions or --outposts, which need a long access_max_age_s")
     if options.judge is not None:
         return judge(options.judge)
     if why := missing():
@@ -66,6 +69,7 @@ def main() -> int:
         long_list=options.placement and options.long_list is not False,
         regions=options.regions or options.outposts,
         outposts=options.outposts,
+        grants=options.grants,
         pace=options.pace,
     )
     began = time.monotonic()

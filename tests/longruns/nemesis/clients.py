@@ -236,7 +236,7 @@ def _one_connection(headers: Mapping[str, str]) -> aiohttp.ClientSession:
     return aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=TIMEOUT_S), headers=headers, trace_configs=[trace])
 
 
-def _refused(status: int, data: bytes) -> ParsedResponse:
+def refusal_of(status: int, data: bytes) -> ParsedResponse:
     """Interprets a problem document. Storage failures and internal errors leave the outcome unknown."""
     try:
         document = json.loads(data)
@@ -257,18 +257,18 @@ def _of_rest(status: int, headers: Mapping[str, str], data: bytes) -> ParsedResp
         return ParsedResponse(Outcome.COMMITTED, "", body["version"], body["transaction_id"])
     if status == 202:
         return ParsedResponse(Outcome.UNKNOWN, "202", transaction=json.loads(data)["transaction_id"])
-    return _refused(status, data)
+    return refusal_of(status, data)
 
 
 def _of_rename(status: int, headers: Mapping[str, str], data: bytes) -> ParsedResponse:
     if status == 200:
         return ParsedResponse(Outcome.COMMITTED, renamed=json.loads(data)["id"])
-    return ParsedResponse(Outcome.UNKNOWN, f"202 {data[:250]!r}") if status == 202 else _refused(status, data)
+    return ParsedResponse(Outcome.UNKNOWN, f"202 {data[:250]!r}") if status == 202 else refusal_of(status, data)
 
 
 def _of_push(status: int, headers: Mapping[str, str], data: bytes) -> ParsedResponse:
     if status != 200:
-        return _refused(status, data)
+        return refusal_of(status, data)
     bands = bands_of(data)
     if b"outcome unknown" in (remarks := bands[2] + bands[3]):
         return told_refused(remarks.decode())
@@ -320,7 +320,7 @@ def _of_ls_refs(status: int, headers: Mapping[str, str], data: bytes) -> ParsedR
 
 def _not_read(status: int, data: bytes) -> ParsedResponse:
     """Interprets a read's error response. A 404 for an absent repository counts as a successful read; other errors do not."""
-    told = _refused(status, data)
+    told = refusal_of(status, data)
     if status == 404 and "repository-absent" in told.reason:
         return ParsedResponse(Outcome.COMMITTED, told.reason)
     return told

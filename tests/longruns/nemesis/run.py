@@ -23,6 +23,8 @@ from tests.longruns.nemesis.checks.repository_model import RepositoryModel, call
 from tests.longruns.nemesis.clients import Client, Recorder
 from tests.longruns.nemesis.faulty_cluster import FAR, FaultyCluster, is_renamed
 from tests.longruns.nemesis.git_client import GitClient
+from tests.longruns.nemesis.grants import SETTINGS as GRANT_SETTINGS
+from tests.longruns.nemesis.grants import Grants
 from tests.longruns.nemesis.history import History, Kind, Outcome
 from tests.longruns.nemesis.long_list import BUILT, lengthen_list
 from tests.longruns.nemesis.members import unfinished_moves
@@ -103,6 +105,10 @@ class Summary:
     repeats: dict[str, int] = field(default_factory=dict)
     """The number of repeated pushes by the outcome that git reported."""
     list_indexes_built: int = 0
+    grants: dict[str, int] = field(default_factory=dict)
+    """The number of grants and revocations by outcome, and of the reads that were checked against them."""
+    revocation_s: float = 0.0
+    """The longest time after a revocation at which a node still allowed a read."""
     write_availability: float = 0.0
     """Acknowledged writes as a fraction of attempted writes. Unsent and rejected writes are not counted."""
     read_availability: float = 0.0
@@ -148,6 +154,7 @@ class RunOptions:
     long_list: bool = False
     regions: bool = False
     outposts: bool = False
+    grants: bool = False
     pace: float = 1.0
     """Multiplies the clients' pauses."""
 
@@ -157,14 +164,15 @@ class RunOptions:
 
 async def run(options: RunOptions, say: Say) -> Summary:
     """Performs a run. All child processes are stopped before this function returns or raises."""
-    settings = FEWER_BITMAPS if options.pace > 1 else {}
+    settings = (FEWER_BITMAPS if options.pace > 1 else {}) | (GRANT_SETTINGS if options.grants else {})
     cluster = FaultyCluster(options.folder, placed=options.placement, regions=options.regions, settings=settings)
     recorder = Recorder(History(options.folder / "history.jsonl"))
     renames = Renames(cluster, recorder, options.seed)
     balancer = Balancer(cluster.urls, options.seed)
     more = [renames.kind] * options.placement + balancer.kinds * bool(options.git_users)
     kinds, impossible = chosen(options.faults, cluster, more)
-    cluster.closed = bool(options.ssh_users) or any(kind.group == "clients" for kind in kinds)
+    grants = Grants(cluster, recorder, options.seed) if options.grants else None
+    cluster.closed = options.grants or bool(options.ssh_users) or any(kind.group == "clients" for kind in kinds)
     summary = Summary(options.seed, _git_commit(), faults_not_possible=impossible)
     for each in impossible:
         say(f"not possible here: {each}")
@@ -181,8 +189,10 @@ async def run(options: RunOptions, say: Say) -> Summary:
         if cluster.regions:
             summary.bad += await unfinished_moves(cluster)
         ledgers = await _make_outposts(cluster) if options.outposts else []
+        if grants:
+            await grants.prepare()
         began = time.monotonic()
-        await _storm(options, cluster, balancer, kinds, repositories, renames, ledgers, recorder, tally, say)
+        await _storm(options, cluster, balancer, kinds, repositories, renames, grants, ledgers, recorder, tally, say)
         summary.seconds = round(time.monotonic() - began, 1)
         say("peace: everything is mended")
         await _log_tail(cluster, repositories, recorder)
@@ -192,6 +202,7 @@ async def run(options: RunOptions, say: Say) -> Summary:
         unsettled += await unfinished_moves(cluster) if cluster.listed else []
         for ledger in ledgers:
             await _judge_outpost(summary, cluster, ledger)
+        unsettled += await grants.settle() if grants else []
         unsettled += await replicas.settled(cluster, names)
         for number in await cluster.without_broker():
             summary.bad.append(f"node-{number} has not returned to the broker")
@@ -220,6 +231,10 @@ async def run(options: RunOptions, say: Say) -> Summary:
     _judge(summary, options, recorder, seen, unsettled, families)
     if options.placement:
         _judge_renames(summary, cluster, recorder)
+    if grants:
+        found = grants.judge(options.folder / "grants.json")
+        summary.grants, summary.revocation_s = dict(found.counts), round(found.stale_s, 2)
+        summary.bad += found.bad[:20]
     if cluster.regions:
         _judge_regions(summary, cluster, recorder, seen)
     for number, node in cluster.nodes.items():
@@ -258,6 +273,7 @@ async def _storm(
     kinds: Sequence[Any],
     repositories: Repositories,
     renames: Renames,
+    grants: Grants | None,
     ledgers: Sequence[Ledger],
     recorder: Recorder,
     tally: Tally,
@@ -289,6 +305,8 @@ async def _storm(
                 group.create_task(user.live(enough, options.pace))
             if options.placement:
                 group.create_task(renames.live(enough, options.pace, renamers_git))
+            if grants:
+                group.create_task(grants.live(enough, options.pace))
             writers = [group.create_task(write_branches(cluster, each, options.seed, enough, options.pace)) for each in ledgers]
             group.create_task(sweep(cluster, repositories, options.seed, enough, options.pace))
             progress = group.create_task(_progress(recorder, tally, say))

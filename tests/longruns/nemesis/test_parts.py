@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.longruns.nemesis.clients import Client, Recorder, _of_rest, _refused, told_committed, told_refused
+from tests.longruns.nemesis.clients import Client, Recorder, _of_rest, refusal_of, told_committed, told_refused
 from tests.longruns.nemesis.faults import KINDS
 from tests.longruns.nemesis.faulty_cluster import FaultyCluster
 from tests.longruns.nemesis.history import ZERO, History, Outcome, Update
@@ -74,7 +74,7 @@ def test_an_acknowledgement_contains_the_version_and_the_transaction_id() -> Non
     ],
 )
 def test_a_problem_document_is_mapped_to_the_right_outcome(status: int, document: dict[str, str], outcome: Outcome) -> None:
-    assert _refused(status, json.dumps(document).encode()).outcome is outcome
+    assert refusal_of(status, json.dumps(document).encode()).outcome is outcome
 
 
 def test_status_202_is_mapped_to_an_unknown_outcome() -> None:
