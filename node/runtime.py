@@ -105,6 +105,7 @@ from node.service.lfs.in_bucket import BucketUpkeep
 from node.service.lfs.locks import LockService
 from node.service.lfs.missing import MissingFiles
 from node.service.lfs.relatives import Relatives
+from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.store import MetadataStore
 from node.service.read.bundles import BundleCache
 from node.service.read.contents import RepositoryContents
@@ -123,7 +124,6 @@ from node.service.write.outcomes import Outcomes
 from node.service.write.protection import Protector
 from node.service.write.push import Pushes
 from node.service.write.quotas import QuotaService
-from node.service.write.required_statuses import RequiredStatuses
 from node.service.write.writes import Writes
 from node.telemetry import readings
 from node.telemetry.text import Reading

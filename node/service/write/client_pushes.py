@@ -19,10 +19,9 @@ from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
 from node.service.write.command import PushRequest
 from node.service.write.metadata_pushers import ReleasePusher, RestorePusher
-from node.service.write.protection import Protector
+from node.service.write.protection import Protector, Requirement
 from node.service.write.push import Pushes
 from node.service.write.pusher import ClientPusher
-from node.service.write.required_statuses import Requirement
 from node.service.write.writes import Writes
 
 

@@ -1,12 +1,12 @@
 """Once a push's objects are validated, checks its refs against the repository's rules, and then runs the operator's program.
 
 ``access/protect.py`` evaluates the rules. git checks ancestry only for branches that this client may not rewind, and
-statuses are read only for refs whose rules require them (``required_statuses.py``).
+statuses are read only for refs whose rules require them (``metadata/required.py``).
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from node.access.protect import Inherited, inherited, refused, required_of_head
 from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Who, client_of, right_of
@@ -17,7 +17,7 @@ from node.config import Config
 from node.ports.errors import AccessRefused
 from node.ports.objects import Quarantine
 from node.protocol.model.change import RefUpdate
-from node.protocol.model.ids import RefName
+from node.protocol.model.ids import Oid, RefName, RepoId
 from node.protocol.model.incomplete import TEMPORARY_PREFIXES
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import conflict_ref, is_kept
@@ -25,7 +25,6 @@ from node.protocol.model.reasons import Reason
 from node.replica.replicas import Replicas
 from node.service.access.authorizer import Access
 from node.service.write.command import Refusals
-from node.service.write.required_statuses import RequiredStatuses, Requirement
 from node.service.write.revalidation import Revalidation
 
 REWINDS_MAX = 64
@@ -34,6 +33,17 @@ _TOO_MANY = f"more than {REWINDS_MAX} protected refs in one push, push it again"
 
 JUDGED_S = 30.0
 """How long a push may wait for a slot to run the ``pre_receive`` program."""
+
+
+class Requirement(NamedTuple):
+    commit: Oid
+    """The commit that a ref would point to. An annotated tag is peeled."""
+    contexts: Sequence[str]
+
+
+class StatusCheck(Protocol):
+    async def unmet(self, home: RepoId, required: Mapping[RefName, Requirement]) -> Refusals:
+        """Returns the reason for each ref whose commit lacks a success. Raises ``ReadUnavailable`` and ``RepositoryAbsent``."""
 
 
 class ProtectionVerdict(NamedTuple):
@@ -49,7 +59,7 @@ class ProtectionVerdict(NamedTuple):
 class Protector:
     """Applies branch protection and ``pre_receive`` to this node's pushes."""
 
-    def __init__(self, config: Config, replicas: Replicas, access: Access, statuses: RequiredStatuses) -> None:
+    def __init__(self, config: Config, replicas: Replicas, access: Access, statuses: StatusCheck) -> None:
         self._open = config.access == "open"
         self._program = config.pre_receive
         self._judged = ConcurrencyLimiter(

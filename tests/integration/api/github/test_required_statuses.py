@@ -9,9 +9,9 @@ from node.ports.objects import EMPTY_PACK
 from node.protocol.messages import Commit, Pong, Prepare
 from node.protocol.model.names import RepositoryName
 from node.service.metadata import statuses
+from node.service.metadata.required import RequiredStatuses
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
-from node.service.write.required_statuses import RequiredStatuses
 from tests.support.github import NATIVE, WEB, Api, file, files
 from tests.support.in_process.outposts import MAIN, world
 from tests.support.in_process.patience import _wait_for_records  # noqa: F401

@@ -5,15 +5,15 @@ that is reported while the write is under way may not. Statuses are stored only 
 """
 
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
 
 from node.ports.errors import NodeError, ReadUnavailable, RepositoryAbsent
-from node.protocol.model.ids import Oid, RefName, RepoId
+from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.names import RepositoryName
 from node.service.metadata import statuses
 from node.service.metadata.statuses import Status
 from node.service.metadata.store import MetadataStore
 from node.service.read.reads import Consistency, Reads
+from node.service.write.protection import Requirement
 
 NAMED_MAX = 10
 """How many contexts a refusal names."""
@@ -21,20 +21,13 @@ NAMED_MAX = 10
 _WORDS = {"pending": "is pending", "failure": "has failed", "error": "has failed with an error"}
 
 
-class Requirement(NamedTuple):
-    commit: Oid
-    """The commit that a ref would point to. An annotated tag is peeled."""
-    contexts: Sequence[str]
-
-
 class RequiredStatuses:
-    """Reads statuses for this node's writes."""
+    """Implements ``StatusCheck`` for this node's writes."""
 
     def __init__(self, reads: Reads, metadata: MetadataStore) -> None:
         self._reads, self._metadata = reads, metadata
 
     async def unmet(self, home: RepoId, required: Mapping[RefName, Requirement]) -> dict[RefName, str]:
-        """Returns the reason for each ref whose commit lacks a success. Raises ``ReadUnavailable`` and ``RepositoryAbsent``."""
         try:
             register = await self._reads.read(RepositoryName.parse(home), Consistency.LINEARIZABLE)
             found = await statuses.of_commits(self._metadata, register, {each.commit for each in required.values()})
