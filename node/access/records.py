@@ -113,6 +113,8 @@ class Protection(_Strict, frozen=True):
     """Whether the new commit must contain the old one, even if ``force`` would allow a rewind."""
     bypass: tuple[str, ...] = ()
     """Who is exempt from ``statuses`` and ``strict``."""
+    terraform: Literal["contexts", "checks"] | None = None
+    """The argument in which Terraform has listed ``statuses``. It has no effect on pushes (``status_checks.py``)."""
 
     def __post_init__(self) -> None:
         _check_owners(self.names.difference(ROLES))
@@ -302,7 +304,8 @@ def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]
     yield Feature.GITHUB_SETTINGS, "a key title that is not a valid, unused key name", any(key.title for key in keys)
     yield Feature.OWNER_RULES, "a rule for all repositories of an owner", isinstance(record, User | Group) and record.protect
     for rule in protect_of(record).values():
-        yield Feature.REQUIRED_STATUSES, "requiring statuses", rule.statuses is not None or rule.strict or rule.bypass
+        checks = rule.statuses is not None or rule.strict or rule.bypass or rule.terraform
+        yield Feature.REQUIRED_STATUSES, "requiring statuses", checks
     yield Feature.FURTHER_LINKS, "a second link at one issuer", isinstance(record, User) and any(map(is_further, record.links))
     yield Feature.GITHUB_SETTINGS, "a team", isinstance(record, Group) and record.team
     yield Feature.OWNER_RENAMES, "renaming an account or a group", isinstance(record, Removed) and record.renamed_to

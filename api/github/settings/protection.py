@@ -4,8 +4,8 @@
     lock_branch           ``push`` lists no account or team
     allow_force_pushes    ``force`` has the role ``write``, which also allows deletions
     enforce_admins        if false, ``push``, ``force`` and ``bypass`` also have the role ``admin``
-    required_status_checks    ``statuses`` and ``strict`` (``status_checks.py``)
 
+``status_checks.py`` translates ``required_status_checks``.
 Reviews, signatures and a linear history cannot be enforced, so they are refused.
 """
 
@@ -28,7 +28,7 @@ from node.workers.objects.shapes import Json, escaped
 
 _LACKING = "required_linear_history required_conversation_resolution required_signatures allow_fork_syncing"
 _FIXED = dict.fromkeys(_LACKING.split(), False)
-_UNCHECKED: Json = {"statuses": None, "strict": False, "bypass": ()}
+_UNCHECKED: Json = {"statuses": None, "strict": False, "bypass": (), "terraform": None}
 _WRITERS = frozenset({"read", "write"})
 
 
@@ -78,6 +78,7 @@ async def update(req: ApiRequest) -> Json:
     fields: Json = {"push": (*push, *(() if push == ["write"] else exempt)), "force": (*force, *exempt), **_UNCHECKED}
     if checks := asked.required_status_checks:
         fields |= {"statuses": status_checks.contexts_of(checks), "strict": bool(checks.strict), "bypass": exempt}
+        fields["terraform"] = status_checks.argument_of(req, checks)
     await records.edit(req, {"protect": {_ref(req): fields}})
     return _shown(req, Protection(**fields))
 
@@ -180,7 +181,7 @@ def _shown(req: ApiRequest, rule: Protection) -> Json:
     shown["enforce_admins"] = {"url": f"{url}/enforce_admins", "enabled": "admin" not in rule.names}
     shown["required_signatures"]["url"] = f"{url}/required_signatures"
     if status_checks.are_enabled(rule):
-        shown["required_status_checks"] = status_checks.shown(f"{url}/required_status_checks", rule)
+        shown["required_status_checks"] = status_checks.shown(req, f"{url}/required_status_checks", rule)
     if restricted:
         shown["restrictions"] = {
             "url": f"{url}/restrictions",

@@ -1,17 +1,24 @@
 """Translates between GitHub's ``required_status_checks`` and the statuses that a protection rule requires.
 
 ``contexts`` and ``checks`` are two spellings of one list. There are no GitHub Apps, so a check cannot be tied to one.
+
+GitHub returns both spellings. Older versions of Terraform's provider then plan a change forever, because their configuration
+has only one. The rule therefore records which one such a provider has sent, and the other one is empty in the responses to it.
 """
 
+import re
 from collections.abc import Iterable
 
 from msgspec import Struct
 
+from api.github.request import ApiRequest, from_terraform
 from api.github.settings import fixed
 from node.access.records import Protection
 from node.workers.objects.shapes import Json
 
 _ANY_APP = (None, -1)
+_LIBRARY, _TOLERANT_LIBRARY = re.compile(r"go-github/v([0-9]{1,4})\b"), 67
+"""The provider's user agent names only its library. From this version of the library on, it gets GitHub's responses."""
 
 
 class _Check(Struct, forbid_unknown_fields=True):
@@ -29,6 +36,19 @@ def contexts_of(asked: StatusChecks) -> list[str]:
     if any(check.app_id not in _ANY_APP for check in asked.checks or ()):
         raise fixed.invalid("gitquorum has no GitHub Apps, so any writer may report a status: omit app_id, or set it to -1.")
     return unique([*(check.context for check in asked.checks or ()), *(asked.contexts or ())])
+
+
+def argument_of(req: ApiRequest, asked: StatusChecks) -> str | None:
+    """Returns the argument that an older provider was configured with. It sends ``contexts`` as checks with the app ID -1."""
+    apps = {check.app_id for check in asked.checks or ()}
+    if len(apps) != 1 or not _is_older_provider(req):
+        return None
+    return "contexts" if apps == {-1} else "checks"
+
+
+def _is_older_provider(req: ApiRequest) -> bool:
+    library = _LIBRARY.match(req.request.headers.get("user-agent", ""))
+    return library is not None and int(library[1]) < _TOLERANT_LIBRARY and from_terraform(req.request.headers)
 
 
 def unique(contexts: Iterable[str]) -> list[str]:
@@ -49,5 +69,8 @@ def listed(contexts: Iterable[str]) -> Json:
     return {"contexts": names, "checks": [{"context": name, "app_id": None} for name in names]}
 
 
-def shown(url: str, rule: Protection) -> Json:
-    return {"url": url, "strict": rule.strict, **listed(rule.statuses or ()), "contexts_url": f"{url}/contexts"}
+def shown(req: ApiRequest, url: str, rule: Protection) -> Json:
+    lists = listed(rule.statuses or ())
+    if rule.terraform and _is_older_provider(req):
+        lists = {name: value if name == rule.terraform else [] for name, value in lists.items()}
+    return {"url": url, "strict": rule.strict, **lists, "contexts_url": f"{url}/contexts"}

@@ -17,7 +17,7 @@ from node.command.repo.repositories import path_of, repository_name
 Target = Annotated[str, typer.Argument(help="owner/name, or an owner for all of its repositories.", metavar="OWNER[/REPO]")]
 
 _DEFAULT = {"push": ["write"], "force": ["admin"]}
-_NO_STATUSES = dict.fromkeys(("statuses", "strict", "bypass"))
+_NO_STATUSES = dict.fromkeys(("statuses", "strict", "bypass", "terraform"))
 
 
 def protect(

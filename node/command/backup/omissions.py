@@ -91,5 +91,6 @@ def _differences(name: str, saved: Record, present: Record) -> Iterator[str]:
 
 
 def _rule(rule: Record) -> str:
-    said = (field if value is True else f"{field}: {', '.join(value) or 'nobody'}" for field, value in rule.items())
+    lists = {field: value for field, value in rule.items() if isinstance(value, list)}
+    said = [f"{field}: {', '.join(value) or 'nobody'}" for field, value in lists.items()] + ["strict"] * ("strict" in rule)
     return "; ".join(said) or "the default"

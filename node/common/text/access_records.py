@@ -50,7 +50,7 @@ def _text(value: Any) -> str:
         case list() | tuple():
             return " ".join(map(_text, value))
         case dict() if not value or value.keys() & {"push", "force", "statuses", "strict", "bypass"}:
-            joints = {what: " " if what == "statuses" else " by " for what in value}
+            joints = {what: " " if what in ("statuses", "terraform") else " by " for what in value}
             said = (what if each is True else f"{what}{joints[what]}{_text(each)}" for what, each in value.items())
             return ", ".join(said) or "protected"
         case dict() if "issuer" in value:

@@ -91,8 +91,9 @@ resource "github_branch_protection_v3" "main" {
     teams = [github_team.platform.slug]
   }
   required_status_checks {
-    strict = var.changed
-    checks = var.changed ? ["ci/build", "lint"] : ["ci/build"]
+    strict   = var.changed
+    contexts = var.changed ? null : ["ci/build", "old"]
+    checks   = var.changed ? ["ci/build", "lint"] : null
   }
   dynamic "required_pull_request_reviews" {
     for_each = var.reviews ? [1] : []
@@ -147,6 +148,11 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
     def records():
         return nodes.get(1, "/access", **bearer).body["records"]
 
+    def rule_of(records):
+        ((pattern, rule),) = records["acme/web"]["protect"].items()
+        assert pattern == "refs/heads/main"
+        return rule | {"statuses": set(rule["statuses"])}
+
     def push(path, secret, branch="main"):
         """Commits a file, and returns the body of the event after checking its signature."""
         answer = request(
@@ -171,8 +177,8 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
 
     first, team = apply(), "acme-platform-team"
     assert first["acme/web"]["grants"] == {"bob": "read", team: "write"}
-    rule = {"push": [team, "ada", "admin"], "force": ["admin"], "statuses": ["ci/build"], "bypass": ["admin"]}
-    assert first["acme/web"]["protect"] == {"refs/heads/main": rule}
+    rule = {"push": [team, "ada", "admin"], "force": ["admin"], "statuses": {"ci/build", "old"}, "bypass": ["admin"]}
+    assert rule_of(first) == rule | {"terraform": "contexts"}
     assert [each["may"] for each in first["acme/web"]["keys"].values()] == ["read"]
     assert first["acme/web"]["topics"] == ["go", "site"]
     assert first[team]["members"] == {"eve": "read"}
@@ -183,13 +189,8 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
     second = apply(changed=True)
     assert (second["acme/web"]["about"], second["acme/web"]["public"]) == ("The shop", True)
     assert second["acme/web"]["grants"] == {"bob": "admin", team: "admin"}
-    rule = second["acme/web"]["protect"]["refs/heads/main"]
-    assert rule | {"statuses": sorted(rule["statuses"])} == {
-        "push": [team, "ada"],
-        "force": [],
-        "statuses": ["ci/build", "lint"],
-        "strict": True,
-    }
+    rule = {"push": [team, "ada"], "force": [], "statuses": {"ci/build", "lint"}, "strict": True}
+    assert rule_of(second) == rule | {"terraform": "checks"}
     refused = request(nodes.url(2), "PUT", "/api/v3/repos/acme/web/contents/untested", body=file(), headers=bearer)
     assert (refused.status, "lint is missing" in refused.body["message"]) == (422, True)
     topic = {"ref": "refs/heads/topic", "sha": nodes.get(1, "/api/v3/repos/acme/web/commits/main", **bearer).body["sha"]}
