@@ -15,9 +15,9 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from itertools import count, cycle, takewhile
 from multiprocessing import get_context
@@ -58,7 +58,7 @@ def rejoin(options: argparse.Namespace) -> dict[str, object]:
             if len(models) == len(everyone):
                 break
         write = partial(_add_repositories, options.names, options.repositories, models, commit(ZERO, "idle\n"))
-        _while_stopped(cluster, sys.executable, write)
+        while_stopped(cluster, sys.executable, write)
         settle(cluster)
         names, pushed = [name_of(number) for number in range(min(20, options.repositories))], list[tuple[str, Pushed]]()
         figures: dict[str, object] = {"names": options.names, "with_content": options.repositories}
@@ -76,7 +76,7 @@ def rejoin(options: argparse.Namespace) -> dict[str, object]:
 
         def push_until(ended: Event) -> None:
             for name in takewhile(lambda _: not ended.is_set(), cycle(names)):
-                pushed.append((name, _try_push(cluster, STEADY, name)))
+                pushed.append((name, try_push(cluster, STEADY, name)))
 
         for step in (lose_disk, drain):
             _tell(step.__name__)
@@ -129,14 +129,26 @@ def _add_names(names: int, _: list[Path], file: Path) -> None:
     asyncio.run(list_idlers(Config.from_file(file), range(names)))
 
 
-def upgrade(options: argparse.Namespace) -> dict[str, object]:
-    old = str(options.release.resolve() / ".venv/bin/python")
+def python_of(release: Path) -> str:
+    return str(release.resolve() / ".venv/bin/python")
+
+
+@contextmanager
+def released_cluster(release: Path, nodes: int = 3) -> Iterator[Lab]:
+    """Yields a new cluster of an earlier release, and stops it afterwards. Requests in the block are made as an operator."""
     with ExitStack() as stack:
         home = Home(Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gitquorum-list-"))) / "state")
-        stack.callback(_gitquorum, sys.executable, home, "down")
-        _gitquorum(old, home, "up", "--nodes", "3", "--broker", "direct", "--base-port", str(free_port_range(3)))
+        stack.callback(gitquorum, sys.executable, home, "down")
+        ports = str(free_port_range(3))
+        gitquorum(python_of(release), home, "up", "--nodes", str(nodes), "--broker", "direct", "--base-port", ports)
         stack.enter_context(acting_with(CredentialStore(home)))
-        cluster = Lab(home, home.load())
+        yield Lab(home, home.load())
+
+
+def upgrade(options: argparse.Namespace) -> dict[str, object]:
+    old = python_of(options.release)
+    with ExitStack() as stack:
+        cluster = stack.enter_context(released_cluster(options.release))
         stack.enter_context(keeping_logs(cluster))
         seed(cluster)
         names, url = create(cluster, max(options.repositories, 3)), cluster.node(1).url
@@ -145,7 +157,7 @@ def upgrade(options: argparse.Namespace) -> dict[str, object]:
         for name in names[2::3]:
             assert request(url, "DELETE", f"/repos/{name}").ok
         _tell("adding names")
-        _while_stopped(cluster, old, partial(_add_names, options.names))
+        while_stopped(cluster, old, partial(_add_names, options.names))
         renamed = [f"{name}-renamed" for name in names[1::3]]
         before, pushed = _answers(cluster, 1, names + renamed), list[Pushed]()
         assert len(before["ids"]) > options.names + len(names)
@@ -156,7 +168,7 @@ def upgrade(options: argparse.Namespace) -> dict[str, object]:
 
         def push_until_ended(client: int) -> None:
             while not ended.is_set():
-                pushed.append(_try_push(cluster, running[client], names[0]))
+                pushed.append(try_push(cluster, running[client], names[0]))
 
         with ThreadPoolExecutor(3) as pool:
             clients = [pool.submit(push_until_ended, client) for client in (0, -1)]
@@ -168,7 +180,7 @@ def upgrade(options: argparse.Namespace) -> dict[str, object]:
                     cluster.start(number)
                     cluster.wait_well(PATIENCE_S)
                     running.append(number)
-                pool.submit(_gitquorum, sys.executable, home, "upgrade", "finalize")
+                pool.submit(gitquorum, sys.executable, cluster.home, "upgrade", "finalize")
                 interrupted = _kill_while_building(cluster)
             finally:
                 ended.set()
@@ -208,7 +220,7 @@ def _answers(cluster: Lab, number: int, names: list[str]) -> dict[str, list[obje
     return found | {"names": [(each.status, each.body.get("repo_id")) for each in answers]}
 
 
-def _while_stopped(cluster: Lab, python: str, write: Callable[[list[Path], Path], None]) -> None:
+def while_stopped(cluster: Lab, python: str, write: Callable[[list[Path], Path], None]) -> None:
     """Stops the nodes, calls ``write`` with all configuration files and each node's own, and starts the nodes with ``python``.
     A last creation gives the new history a certificate and a digest of its value."""
     for node in cluster.nodes:
@@ -230,7 +242,7 @@ def _wait_for_list(url: str) -> None:
     wait(lambda: request(url, "GET", "/-/trash", timeout_s=PATIENCE_S).ok, PATIENCE_S, "the node has the list", 0.5)
 
 
-def _try_push(cluster: Lab, number: int, name: str) -> Pushed:
+def try_push(cluster: Lab, number: int, name: str) -> Pushed:
     time.sleep(0.1)
     word, client = str(time.time_ns()), cluster.client(number, name)
     try:
@@ -247,7 +259,7 @@ def _logged(cluster: Lab, number: int, event: str) -> bool:
     return f'"{event}"' in cluster.node(number).log.read_text(errors="replace")
 
 
-def _gitquorum(python: str, home: Home, *arguments: str) -> None:
+def gitquorum(python: str, home: Home, *arguments: str) -> None:
     command = [python, "-P", "-m", "node", "-C", str(home.folder), *arguments]
     subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, timeout=PATIENCE_S, check=True)
 

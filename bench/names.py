@@ -33,11 +33,11 @@ RATIO_MAX, COMPARED = 1.5, ("start_s", "memory_mb", "create_ms", "rename_ms")
 def measure(clusters: Sequence[Lab], rounds: int) -> list[dict[str, float]]:
     """Returns the figures of each cluster. The clusters take turns, because the machine's speed drifts."""
     results = []
-    for starts in zip(*([_restart(cluster) for cluster in clusters] for _ in range(STARTS)), strict=True):
+    for starts in zip(*([restart(cluster) for cluster in clusters] for _ in range(STARTS)), strict=True):
         start_s, start_cpu_s = map(statistics.median, zip(*starts, strict=True))
         results.append({"start_s": start_s, "start_cpu_s": start_cpu_s})
     for cluster in clusters:
-        _settle(cluster)
+        settle(cluster)
     for what, work in (("create", _create), ("rename", _rename)) if rounds else ():
         before_s = [_cpu_s(cluster) for cluster in clusters]
         times = [[_timed(work, cluster, number) for cluster in clusters] for number in range(rounds)]
@@ -49,9 +49,9 @@ def measure(clusters: Sequence[Lab], rounds: int) -> list[dict[str, float]]:
     return [{name: round(value, 2) for name, value in figures.items()} for figures in results]
 
 
-def _restart(cluster: Lab) -> tuple[float, float]:
+def restart(cluster: Lab) -> tuple[float, float]:
     """Restarts node-1. Returns the elapsed time and the CPU time of its startup."""
-    _settle(cluster)
+    settle(cluster)
     processes.stop(cluster.nodes[:1], TIMEOUT_S)
     started_at = cluster.start(1)
     wait(lambda: cluster.local(1, f"/repos/{SEED}"), TIMEOUT_S, "node-1 serves")
@@ -69,7 +69,7 @@ def _rename(cluster: Lab, number: int) -> None:
 
 def _add_names(cluster: Lab, numbers: range, *, build: bool) -> dict[str, float]:
     """Adds the entries. With ``build``, node-1 builds its index of the list again, and the cost of that is returned."""
-    _settle(cluster)
+    settle(cluster)
     processes.stop(cluster.nodes, TIMEOUT_S)
     began_at, first = time.monotonic(), cluster.node(1)
     if build:
@@ -98,7 +98,7 @@ def _cpu_s(cluster: Lab) -> float:
     return float(sum(process_of(cluster, 1).cpu_times()[:4]))
 
 
-def _settle(cluster: Lab) -> None:
+def settle(cluster: Lab) -> None:
     """Waits until all nodes have the newest list, and have had time to sync it."""
     cluster.wait_well(TIMEOUT_S)
     wait(

@@ -23,7 +23,7 @@ from tempfile import TemporaryDirectory
 
 from node.access.records import ACCESS_REPOSITORY
 from node.catalog.index import terms_of
-from node.catalog.repositories import ENTRY_PREFIX, Entry, Listing, entry_tag, key_of
+from node.catalog.repositories import ENTRY_PREFIX, Entry, Listing, entry_tag, stays_on_disk
 from node.command.client import request
 from node.command.drill.push import ZERO, commit
 from node.config import Config
@@ -109,7 +109,7 @@ async def list_idlers_in_bulk(configs: Sequence[Config], numbers: range) -> None
         paths = (path for each in configs for path in (each.data_dir / FOLDER).glob("*.sqlite"))
         indexes = [stack.enter_context(closing(sqlite3.connect(path, check_same_thread=False))) for path in paths]
         refs = (await journals[0].load(ACCESS_REPOSITORY.key, configs[0].voters)).register.refs
-        listed = ((tag, ref.oid) for tag, ref in refs.items() if key_of(tag))
+        listed = ((tag, ref.oid) for tag, ref in refs.items() if stays_on_disk(tag))
         totals = Totals().counting(
             (tag, oid, None, row_sum("refs", ACCESS_REPOSITORY.key, tag, oid, None)) for tag, oid in listed
         )
