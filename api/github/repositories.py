@@ -15,6 +15,7 @@ from api.github.pushes import require_committed
 from api.github.request import PREFIX, ApiRequest, from_terraform
 from api.github.settings import fixed
 from api.problems import Problem, problem
+from node.access.numbers import number_of
 from node.access.records import Group, RecordRefused
 from node.access.rules import CLUSTER, Right
 from node.access.visibility import Visibility, patch_for
@@ -230,7 +231,7 @@ def summary(req: ApiRequest, register: Register) -> Json:
     """Describes a repository. Its dates are omitted, because they would have to be read from history."""
     permissions = {name: req.may(right, register.repository) for name, right in PERMISSIONS.items()}
     name = req.full_name(register)
-    req.backend.numbers[str(github.number_of(register.repository))] = register.repository
+    req.backend.numbers[str(number_of(register.repository))] = register.repository
     return github.repository(_config(req), register.repository, name, register.head, req.service.access.snapshot, 0) | {
         "url": f"{req.site_url}{PREFIX}/repos/{name}",
         "permissions": permissions,

@@ -34,7 +34,7 @@ def _candidates(access: Snapshot, holder: str, after: str) -> Iterator[str]:
     if after < f"{PREFIX}~":
         hooked = {*owners, holder.partition("/")[0], *(owner for grantee in grantees for owner in _granting(access, grantee))}
         sources += (access.names(Term.HOOK_OWNER, owner, after) for owner in hooked)
-        sources.append(access.names(Term.HOOK_MAKER, holder, after))
+        sources += (access.names(Term.HOOK_MAKER, name, after) for name in access.names_of(holder))
     return (name for name, _ in groupby(merge(*sources)))
 
 

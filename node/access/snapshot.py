@@ -9,7 +9,7 @@ nothing. It lifts no restriction either, as long as restrictions are read from t
 A snapshot never changes, so a reader can keep using an old snapshot while the node switches to a new one.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from heapq import merge
@@ -129,6 +129,12 @@ class Snapshot:
             return replace(self, lists=lists)
         terms = term_changes({tag: self.blobs.get(tag) for tag in rights}, rights)
         return Snapshot(self.blobs.changed(rights), self.index.changed(terms), lists)
+
+    def followed_by(self, blobs: Blobs, index: FrozenIndex, changed: Iterable[RefName]) -> "Snapshot":
+        """Returns the records of a later version, in which only the ``changed`` tags differ. The other tags stay cached."""
+        later = Snapshot(blobs, index)
+        later._caches.stored = self._caches.stored.without(changed)
+        return later
 
     # ------------------------------------------------------------ tags and terms
 

@@ -1,5 +1,6 @@
 """A cache that is bounded by the total size of its entries, and whose hits cost one dictionary lookup."""
 
+from collections.abc import Iterable
 from typing import Generic, TypeVar
 
 Key = TypeVar("Key")
@@ -31,3 +32,12 @@ class Recent(Generic[Key, Value]):
         self._newer[key] = value, size
         self._size += size
         return value
+
+    def without(self, keys: Iterable[Key]) -> "Recent[Key, Value]":
+        """Returns an independent copy that lacks these keys."""
+        twin = Recent[Key, Value](2 * self._size_max)
+        twin._newer, twin._older, twin._size = self._newer.copy(), self._older.copy(), self._size
+        for key in keys:
+            twin._newer.pop(key, None)
+            twin._older.pop(key, None)
+        return twin

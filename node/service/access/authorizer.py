@@ -476,7 +476,7 @@ class Access:
             followed = await follower.follow(register, continuous=incarnation == self._loaded[0]) if follower else None
             # There must be no await from here on, so that names and rights change together (N4).
             if followed:
-                stored = Snapshot(followed.blobs, followed.terms, replace(stored.lists, entries=followed.entries))
+                stored = replace(followed.rights, lists=replace(stored.lists, entries=followed.entries))
                 read = {**read, **followed.changed}
             if stored is not self.stored:
                 self.stored, self.snapshot = stored, Snapshot(lists=stored.lists) if self.open else stored

@@ -24,7 +24,7 @@ import msgspec
 import structlog
 
 from node.access.records import ACCESS_REPOSITORY
-from node.access.snapshot import Blobs, Snapshot, term_changes
+from node.access.snapshot import Snapshot, term_changes
 from node.access.stored_blobs import StoredBlobs
 from node.access.terms import Term, unreadable_term
 from node.catalog.index import Changes, FrozenIndex, Index, IndexVersion, changes_between
@@ -72,8 +72,7 @@ class Followed:
 
     entries: StoredEntries
     index: Index
-    blobs: Blobs
-    terms: FrozenIndex
+    rights: Snapshot
     changed: Mapping[RefName, bytes | None]
 
 
@@ -83,6 +82,8 @@ class _IndexedList:
     def __init__(self, file: IndexFile) -> None:
         self.file, self.index, self.position = file, Index(file), file.position
         self.version = IndexVersion(self.index)
+        self.rights = Snapshot()
+        """The records at ``position``, once they were followed in this process."""
         self.unread: set[RefName] | None = None
         """The records to read again. After a start these are all unreadable ones, and later those whose blobs are lost."""
         self.register: Register | None = None
@@ -274,8 +275,8 @@ class ListFollower:
         known.position, known.register = register.position, register
         if self._saving is None or self._saving.done():
             self._saving = self._tasks.spawn(self._save())
-        entries, records = StoredEntries(refs, known.entry, {}), StoredBlobs(refs, known.needed_blob, {})
-        return Followed(entries, known.index, records, FrozenIndex(known.version), after)
+        known.rights = known.rights.followed_by(StoredBlobs(refs, known.needed_blob, {}), FrozenIndex(known.version), moves)
+        return Followed(StoredEntries(refs, known.entry, {}), known.index, known.rights, after)
 
     async def _read(self, register: Register, tags: Collection[tuple[RefName, Oid]]) -> tuple[dict[Oid, bytes], set[RefName]]:
         """Reads blobs from the packs. Also returns the records whose blobs are lost. A lost list entry is an error, or else its

@@ -29,8 +29,8 @@ ROWS = 64
 """The number of rows in the first read from a journal."""
 NAMES = 256
 """The number of names that are scanned before other tasks may run."""
-PREFIX_COST = 16
-"""The minimum cost of looking up one owner's repositories, measured in scanned names."""
+PREFIX_COST, NAME_COST = 16, 4
+"""The minimum cost of looking up one owner's repositories, and the cost of looking up one name, measured in scanned names."""
 
 
 @dataclass(slots=True)
@@ -85,7 +85,7 @@ class Directory:
                 names = await self._below(text, reached) if is_prefix else self._exactly(RepoId(text))
                 reached = names[-1][0] if is_prefix and names else None
                 page += names
-                if (work := work + max(len(names), PREFIX_COST if is_prefix else 1)) >= NAMES:
+                if (work := work + max(len(names), PREFIX_COST if is_prefix else NAME_COST)) >= NAMES:
                     yield page
                     page, work = [], 0
                     await asyncio.sleep(0)

@@ -1,4 +1,4 @@
-"""Adds many entries to the list of repositories before a run, so that the list is long enough to be stored on disk (N7).
+"""Adds many entries to the list of repositories before a run, so that the faults meet a long list on disk (N7).
 
 The added entries are all former names of one repository. Real repositories would each have voters, so every membership change
 would need thousands of handovers. That would take up the whole run.

@@ -136,7 +136,7 @@ class Node:
     async def follow(self):
         followed = await self.follower.follow(self.register, continuous=True)
         self.catalog.advance(Lists(followed.entries), self.register.position.version, (), followed.index)
-        return Rights(followed.blobs, followed.terms)
+        return followed.rights
 
     async def check_list(self):
         """Checks that lookups and paginated queries return the same results as a scan of the in-memory list."""
