@@ -192,7 +192,7 @@ class Removed(_Strict, frozen=True, tag_field="kind", tag="removed"):
 
     def refusal(self, name: str) -> str:
         if self.renamed_to:
-            return f"{name} was renamed to {self.renamed_to}: use that name, or choose another one"
+            return f"the account or group {name} was renamed to {self.renamed_to}: use that name, or choose another one"
         return f"{name} was removed, and its name is never used again: choose another one"
 
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from node.access import parts
 from node.access.edit import CHANGED_BYTES_MAX, CHANGED_MAX
 from node.access.former_names import ROLE_FIELDS, with_names
+from node.access.hooks import PREFIX
 from node.access.records import (
     RESERVED,
     Group,
@@ -50,12 +51,14 @@ def renamed(access: Snapshot, old: str, new: str) -> Tags:
     if not isinstance(record, User | Group):
         raise RecordRefused(f"there is no account or group {old}: check the spelling")
     if new in RESERVED:
-        raise RecordRefused(f"{new} is reserved: choose another name")
+        raise RecordRefused(f"the name {new} is reserved: choose another one")
     former = [name for name in access.names_of(old) if name != new]
     if access.stored(tag_of(new)) and access.present_owner(new) != old:
         raise RecordRefused(f"the name {new} is in use, or was used before: choose another one")
+    if new not in access.names_of(old) and (hook := next(access.names(Term.HOOK_OWNER, new), "")):
+        raise RecordRefused(f"the webhook {hook.removeprefix(PREFIX)} covers {new}: remove it first, or choose another name")
     if len(former) > FORMER_NAMES_MAX:
-        raise RecordRefused(f"{old} has {FORMER_NAMES_MAX} former names already: choose one of those, such as {former[-1]}")
+        raise RecordRefused(f"an owner can have {FORMER_NAMES_MAX} former names: choose one of those, such as {former[-1]}")
     tombstones = {tag_of(name): encode(Removed(renamed_to=new)) for name in former}
     return {tag_of(new): encode(record), **tombstones, **hook_edits.owner_renamed(access, old, new)}
 

@@ -65,7 +65,7 @@ def created(
 def check_present_owner(access: Snapshot, name: RepositoryName) -> None:
     """Raises ``RecordRefused`` if the name begins with a former name of an account or a group."""
     if (present := access.present_owner(name.owner_id)) != name.owner_id:
-        raise RecordRefused(f"{name.owner_id} was renamed to {present}: use the name {present}/{name.name}")
+        raise RecordRefused(f"the owner {name.owner_id} was renamed to {present}: use the name {present}/{name.name}")
 
 
 def is_free_for(access: Snapshot, name: RepositoryName, account: str) -> bool:

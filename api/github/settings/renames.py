@@ -20,6 +20,6 @@ async def rename(kind: type[User | Group], req: ApiRequest) -> Response:
     if not isinstance(req.snapshot.record(req.snapshot.present_owner(old)), kind):
         raise records.not_found()
     if not (await req.service.owners.rename(old, new, by=req.by)).finished:
-        raise problem("busy", f"{old} is now {new}, but repositories or records still use the old name. Repeat the request.")
+        raise problem("busy", f"The name is now {new}, but repositories or records still use {old}. Repeat the request.")
     url = f"{req.site_url}{PREFIX}/{'users' if kind is User else 'orgs'}/{new}"
     return req.answer({"message": f"Renamed {old} to {new}.", "url": url}, 202)

@@ -106,7 +106,7 @@ async def _rename(req: PageRequest, fields: Fields) -> Response:
     forms.confirm(req, fields, f"Rename {old} to {new}", message, opens=True)
     if not (await req.service.owners.rename(old, new, by=req.by)).finished:
         command = f"gitquorum {'user' if kind == 'account' else kind} rename {old} {new}"
-        raise problem("busy", f"{old} is now {new}, but repositories or records still use the old name. To finish: {command}")
+        raise problem("busy", f"The name is now {new}, but repositories or records still use {old}. To finish: {command}")
     return forms.redirect(f"{req.here.rpartition('/')[0]}/{new}?done=rename#rename")
 
 

@@ -109,10 +109,10 @@ class OwnerRenames:
         tags = owner_edits.renamed(access, old, new)
         if tags and access.present_owner(new) != old:
             if self._live(new, "") or self._trashed(new):
-                raise RecordRefused(f"{new} already owns repositories: choose another name, or transfer or purge them first")
+                raise RecordRefused(f"the name {new} already owns repositories: choose another one, or transfer or purge them")
             if issuers := self.issuers_of(new):
                 advice = "choose another name, or add that mapping only after the rename"
-                raise RecordRefused(f"node.toml maps a group of {issuers[0]} to {new}: {advice}")
+                raise RecordRefused(f"in node.toml, the issuer {issuers[0]} maps a group to {new}: {advice}")
         return tags
 
     async def _replace(self, former: str, progress: Progress, actor: str, admit: Admit, ends_at: float) -> None:
@@ -145,7 +145,7 @@ class OwnerRenames:
             try:
                 return repository_edits.renamed(access, repository, name, step, keep_access=True)
             except repository_edits.NameTaken:
-                raise RecordRefused(f"{listing.name} cannot move, because {name} exists: rename one of the two") from None
+                raise RecordRefused(f"cannot move {listing.name}, because {name} exists: rename one of the two") from None
 
         try:
             if await self._transitions.change(actor, edit, admit):
@@ -155,7 +155,7 @@ class OwnerRenames:
         except (RecordRefused, AccessRefused) as error:
             progress.problems.append(error)
         except NodeError as error:
-            progress.problems.append(ReadUnavailable(f"{self._catalog.name_of(repository)} is not fully renamed yet: {error}"))
+            progress.problems.append(ReadUnavailable(f"cannot move {self._catalog.name_of(repository)} yet: {error}"))
 
     def _remains(self, former: str) -> bool:
         return bool(self._live(former, "") or self._trashed(former) or any(owner_edits.mentions(self._access.snapshot, former)))

@@ -127,6 +127,7 @@ async def test_no_name_changes_hands_through_a_rename():
     async with company() as world:
         await world.make("orphans/left", "trashed/left")
         await world.edit({"lea": None})
+        await world.hook("watched/*", by=OPERATOR)
         client, rename = Client(world), world.service.owners.rename
         committed(await client.delete("trashed/left"))
         for old, new, words in (
@@ -134,6 +135,7 @@ async def test_no_name_changes_hands_through_a_rename():
             ("acme", "lea", "was used before"),
             ("acme", "orphans", "already owns"),
             ("acme", "trashed", "already owns"),
+            ("acme", "watched", "the webhook ci covers"),
             ("acme", "admin", "reserved"),
             ("lea", "leah", "was removed"),
             ("orphans", "found", "no account or group"),
@@ -169,7 +171,7 @@ async def test_a_repository_that_cannot_move_is_named_and_holds_up_nothing_else(
             await rename("acme", "corp", by=OPERATOR)
         assert not (await rename("acme", "corp", by=OPERATOR)).finished
         assert client.lists.name_of("acme/web") == "corp/web"
-        with pytest.raises(RecordRefused, match="acme/api cannot move, because corp/api exists"):
+        with pytest.raises(RecordRefused, match="cannot move acme/api, because corp/api exists"):
             await rename("acme", "corp", by=OPERATOR)
         committed(await client.rename("acme/api", "corp/api-2"))
         assert (await rename("acme", "corp", by=OPERATOR)).finished

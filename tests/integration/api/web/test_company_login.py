@@ -212,7 +212,7 @@ async def test_a_sign_in_follows_renames_that_the_configuration_lacks(tmp_path: 
     async with world(tmp_path, groups={**GROUPS, "Planned": {"later": "admin"}}) as it:
         browser, rename = it.browser(), it.here.service.owners.rename
         await browser.sign_in(groups=["Web team"])
-        with pytest.raises(RecordRefused, match=r"node\.toml maps"):
+        with pytest.raises(RecordRefused, match="maps a group to later"):
             await rename("acme", "later", by=OPERATOR)
         await rename("acme", "firm", by=OPERATOR)
         assert not (await rename("bob", "rob", by=OPERATOR)).finished
