@@ -15,10 +15,12 @@ from node.command.writes import settled, write
 from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import check_owner
 
-PAGE, ENTRIES_PER_PAGE = 1000, 5000
+PAGE, ENTRIES_PER_PAGE = 1000, 2000
 REQUEST_BYTES_MAX = 48 * 1024
 PIECE_BYTES_MAX = 60 * 1024
 """A longer patch of one record is split, and so no longer atomic."""
+ENTRY_BYTES_MIN = 48
+"""This limits a piece to about 1,000 entries. Each is a ref update, and a busy node may not vote in time on many more."""
 TOUCHED_BYTES_MAX = 128 * 1024
 
 Record = dict[str, Any]
@@ -119,7 +121,8 @@ def _pieces(patch: Record | None) -> Iterator[Record | None]:
     length = _length(piece)
     entries = [(field, key, value) for field, each in long.items() for key, value in each.items()]
     for field, key, value in sorted(entries, key=lambda entry: entry[2] is not None):
-        if length + (more := _length({key: value})) > REQUEST_BYTES_MAX and piece:
+        more = max(_length({key: value}), ENTRY_BYTES_MIN)
+        if length + more > REQUEST_BYTES_MAX and piece:
             yield piece
             piece, length = {}, 0
         piece.setdefault(field, {})[key] = value

@@ -237,10 +237,10 @@ def test_a_token_can_be_replaced_only_by_rotating_it(node: AccessNode) -> None:
 def test_listing_tokens_without_permission_is_an_error(node: AccessNode, capsys: Capture) -> None:
     tokens.show_list(node.url, Holder("carol/old"), Output())
     assert printed(capsys) == ["carol/old has no tokens"]
-    node.answer("GET /access?limit=1000&entries=5000&name=bob", 200, {"records": {}, "next": None})
+    node.answer("GET /access?limit=1000&entries=2000&name=bob", 200, {"records": {}, "next": None})
     with refused(Exit.NOT_FOUND, "bob does not exist, or you need"):
         tokens.show_list(node.url, Holder("bob"), Recorder())
-    node.answer("GET /access?limit=1000&entries=5000&name=alice/project", 200, {"records": {}, "next": None})
+    node.answer("GET /access?limit=1000&entries=2000&name=alice/project", 200, {"records": {}, "next": None})
     node.answer("GET /repos/alice/project/access?account=everybody", 403, {"detail": "This needs admin."})
     with refused(Exit.FAILED, "alice/project: This needs admin"):
         tokens.show_list(node.url, Holder("alice/project"), Recorder())
@@ -294,7 +294,7 @@ def test_a_token_created_during_a_mass_revocation_is_reported(node: AccessNode, 
 
 
 def test_a_restricted_token_gets_an_explanation_when_it_lists_tokens(node: AccessNode) -> None:
-    node.answer("GET /access?limit=1000&entries=5000&name=bob", 200, {"records": {}, "next": None})
+    node.answer("GET /access?limit=1000&entries=2000&name=bob", 200, {"records": {}, "next": None})
     node.answer("GET /whoami", 200, {"name": "bob/write", "account": "bob"})
     with refused(Exit.FAILED, "the token bob/write may only revoke itself; .*--may all"):
         tokens.show_list(node.url, Holder("bob"), Recorder())
