@@ -31,6 +31,7 @@ from api.replicate import Replicate, require_mutual_tls
 from api.request_log import RequestLog
 from api.rest import openapi
 from api.rest.access import AccessRoutes
+from api.rest.departures import DepartureRoutes
 from api.rest.hooks import HookRoutes
 from api.rest.last_use import LastUseRoutes
 from api.rest.missing_files import MissingFileRoutes
@@ -132,6 +133,7 @@ def create_app(
         OutpostRoutes(service, config).router,
         TransactionRoutes(service).router,
         AccessRoutes(service, config).router,
+        DepartureRoutes(service, config).router,
         LastUseRoutes(service).router,
         QuotaRoutes(service).router,
         MissingFileRoutes(service).router,

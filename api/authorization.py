@@ -92,6 +92,9 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", "/access/log"): ANYBODY,  # covers only the records that the caller may edit
     ("PATCH", "/access"): ANYBODY,  # rights depend on the records in the request body
     ("POST", "/tokens"): ANYBODY,  # rights depend on the token's holder, which is in the request body
+    ("GET", "/-/departures"): ADMIN,
+    ("GET", "/-/departures/{owner}"): ADMIN,
+    ("POST", "/-/departures/{owner}"): ADMIN,
     ("GET", "/-/last-use"): ANYBODY,  # rights depend on the holder, which is in the query
     ("POST", "/-/owners/{owner}/rename"): ADMIN,
     ("GET", "/-/renames"): ADMIN,

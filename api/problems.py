@@ -62,6 +62,7 @@ KINDS = _catalogue(
         "Check the id. After an unknown outcome, use the full URL that came with it, including repo and base.",
     ),
     ProblemType("hook-absent", 404, "Hook does not exist", "Check the name: GET /hooks lists yours."),
+    ProblemType("owner-absent", 404, "Account or group does not exist", "Check the name: GET /access lists them."),
     ProblemType("node-absent", 404, "Node does not exist", "Check the name: GET /-/nodes lists the members."),
     ProblemType("content-absent", 404, "Not in the repository", "Check the branch, commit or path."),
     ProblemType("method-not-allowed", 405, "Method not allowed", "Use one of the methods in the Allow header."),

@@ -9,6 +9,7 @@ from functools import cached_property
 
 from node.protocol import messages as m
 from node.protocol.location_queries import Latest, LatestPage, Locate, Locations
+from node.protocol.lock_queries import LockPage, LockQuery
 from node.protocol.use_queries import UseQuery, UseReport
 
 _KIB, _MIB = 1024, 1024 * 1024
@@ -82,6 +83,7 @@ DIRECT_REPLIES = (
     Kind(m.AcceptorPage, "acceptor-page", PAGE_BYTES_MAX),
     Kind(m.HookCursorPage, "hook-mark-page", 4 * _MIB),
     Kind(m.UploadPage, "upload-page", PAGE_BYTES_MAX),
+    Kind(LockPage, "lock-page", 1 * _MIB),
     Kind(UseReport, "use-report", 256 * _KIB),
 )
 DIRECT_REQUESTS = (
@@ -106,6 +108,7 @@ DIRECT_REQUESTS = (
     Kind(m.AcceptorRecords, "acceptor-records", 512 * _KIB, ("acceptor-page",)),
     Kind(m.HookCursors, "hook-marks", 512 * _KIB, ("hook-mark-page",)),
     Kind(m.Uploads, "uploads", 16 * _KIB, ("upload-page",)),
+    Kind(LockQuery, "lock-query", 64 * _KIB, ("lock-page",)),
     Kind(UseQuery, "use-query", 256 * _KIB, ("use-report",)),
 )
 

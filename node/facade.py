@@ -14,6 +14,7 @@ from node.service.admin.sign_ins import SignIns
 from node.service.cluster.nodes import NodeService
 from node.service.cluster.overview import NodeOverview
 from node.service.cluster.status import NodeStatus
+from node.service.departures.departures import Departures
 from node.service.lfs.archives import LargeFileArchives
 from node.service.lfs.files import LargeFileService
 from node.service.lfs.in_bucket import BucketUpkeep
@@ -66,6 +67,7 @@ class Service:
     forks: Forks
     snapshots: NodeSnapshots
     edits: AccessEdits
+    departures: Departures
     access_log: AccessLogReader
     hooks: HookService
     sign_ins: SignIns

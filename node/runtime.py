@@ -98,6 +98,8 @@ from node.service.cluster.problems import NodeProblems
 from node.service.cluster.readiness import NodeReadiness
 from node.service.cluster.shared_keys import SharedKeyService
 from node.service.cluster.status import DataStatus, NodeStatus
+from node.service.departures.cleanup import Cleanup
+from node.service.departures.departures import Departures
 from node.service.disk import Disk
 from node.service.lfs.archives import LargeFileArchives
 from node.service.lfs.files import LargeFileService
@@ -207,6 +209,7 @@ class Runtime:
             admin.outposts.on_lists_changed,
             lambda tags: rebalancer.enter(),
         )
+        admin.edits.subscribe_to_removals(admin.cleanup.on_removal)
         self.cluster.locator.subscribe(self.git.directory.locations)
         peers.heartbeats.subscribe(placement.lag_detector.since)
         peers.subscribe_to_suspicion(replicas.suspect)
@@ -228,6 +231,7 @@ class Runtime:
         spawn(supervisor("the saving of peers' epochs", peers.epochs.run))
         spawn(supervisor("the refresh of access rights", self.service.access.run))
         spawn(supervisor("the saving of last uses", self.placement.last_uses.run))
+        spawn(supervisor("the cleanup of removed names", self.admin.cleanup.run))
         spawn(supervisor("the list of repositories", self.service.names.transitions.run))
         spawn(supervisor("the removal of dropped entries", self.admin.part_removal.run))
         spawn(supervisor("the disk monitor", self.base.disk.watch))
@@ -437,6 +441,7 @@ class Administration:
         hooks, levels = placement.hooks.exchange, storage.journal.levels
         self.edits = AccessEdits(access, reads, writes, writer, issuers, hooks, levels, base.tasks)
         self.part_removal = PartRemoval(config.me, cluster, access, writer)
+        self.cleanup = Cleanup(access, self.edits, cluster.peers)
         self.names = NameService(env, cluster, access, reads, writes, self.edits, writer, git.quotas)
         distributor, relays = replication.distributor, replication.relays
         self.carrier = Carrier(env, storage.store, activity.files, replicas, distributor, relays, writes, git.pushes)
@@ -477,6 +482,7 @@ def _client_service(
     replicas, records, distributor = replication.replicas, replication.records, replication.distributor
     reads, writes, contents, quotas = git.reads, git.writes, git.contents, git.quotas
     writer, edits, names = admin.writer, admin.edits, admin.names
+    locks = LockService(env, reads, writes, access)
     return Service(
         status=health.status,
         access=access,
@@ -497,13 +503,14 @@ def _client_service(
         bucket=git.bucket,
         missing_files=MissingFiles(storage, contents, access),
         archives=LargeFileArchives(access, git.lfs),
-        locks=LockService(env, reads, writes, access),
         metadata=git.metadata,
+        locks=locks,
         names=names,
         owners=OwnerRenames(env, cluster.catalog, journal.levels, access, writer, names.transitions),
         forks=Forks(env, storage, cluster.catalog, replicas, distributor, reads, writes, access, names, quotas),
         snapshots=NodeSnapshots(env, storage, cluster, transfers, replicas, reads, writes),
         edits=edits,
+        departures=Departures(env.config, journal, cluster, access, edits, git.directory, locks, admin.cleanup),
         access_log=AccessLogReader(journal, replicas, reads),
         hooks=HookService(env.clock, journal.levels, access, edits, placement.hooks),
         overview=NodeOverview(env, journal, cluster, activity, replicas, records, disk, housekeeping.usage),

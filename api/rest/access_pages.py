@@ -5,6 +5,7 @@ from itertools import islice
 from typing import Any
 
 from node.access import parts
+from node.access.departure.removed import without_removed
 from node.access.records import Record, as_json, collections_of, encode, parts_of, with_fields
 from node.access.snapshot import Snapshot
 
@@ -30,7 +31,7 @@ def records_page(
         size += len(encode(record)) + ENTRY_BYTES * sum(part.count for part in parts_of(record).values())
         if shown and size > PAGE_BYTES_MAX:
             break
-        shown[name] = as_json(record, hashes=hashes)
+        shown[name] = without_removed(access, as_json(record, hashes=hashes))
         if cut:
             return shown, f"{name} {cut}"
         if entries and not left:

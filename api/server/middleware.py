@@ -41,6 +41,7 @@ from node.ports.errors import (
     VersionNotReached,
 )
 from node.protocol.model.names import NameRefused
+from node.service.departures.departures import OwnerAbsent
 
 log = structlog.get_logger(__name__)
 
@@ -147,6 +148,8 @@ def as_problem(error: Exception) -> Problem:
             return problem("token-exists", f"{_sentence(str(error))}.")
         case HookExists() | HookAbsent():
             return problem("hook-exists" if isinstance(error, HookExists) else "hook-absent", f"{_sentence(str(error))}.")
+        case OwnerAbsent():
+            return problem("owner-absent", f"{_sentence(str(error))}.")
         case RecordRefused():
             return problem("bad-record", f"{_sentence(str(error))}.")
         case EditRefused():

@@ -140,8 +140,18 @@ def check_token(req: PageRequest, fields: Fields) -> None:
         raise NotDone(f"Not done: the value you entered is not {wanted}.", 403, "token")
 
 
-def confirm(req: PageRequest, fields: Fields, title: str, message: str, *, opens: bool = False) -> None:
-    """Raises ``Unconfirmed`` until the user confirms. The confirmation page resubmits the form and adds the field ``sure``."""
+def confirm(
+    req: PageRequest,
+    fields: Fields,
+    title: str,
+    message: str,
+    *,
+    opens: bool = False,
+    template: str = "question.html",
+    details: Mapping[str, Any] | None = None,
+) -> None:
+    """Raises ``Unconfirmed`` until the user confirms. The confirmation page resubmits the form and adds the field ``sure``.
+    ``template`` may extend the usual one, and gets ``details``."""
     if req.service.access.open or ("sure" in fields and not opens):
         return
     typed = SubmittedForm(fields)
@@ -154,7 +164,7 @@ def confirm(req: PageRequest, fields: Fields, title: str, message: str, *, opens
     tab = "settings" if req.found else req.request.scope["path"].split("/")[2]  # such as "account" or "admin"
     back = _address(req) + position(req)
     values: dict[str, Any] = {"message": message, "opens": opens, "kept": kept, "back": back, "typed": typed}
-    raise Unconfirmed(req.page("question.html", title, status=typed.status, tab=tab, **values))
+    raise Unconfirmed(req.page(template, title, status=typed.status, tab=tab, **values, **details or {}))
 
 
 def _address(req: PageRequest) -> str:

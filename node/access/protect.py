@@ -105,7 +105,9 @@ def required_of_head(access: Snapshot, who: Who, repository: RepoId) -> tuple[st
     """Returns the contexts that the tip of a branch needs before this client may make it the default branch."""
     has = right_of(access, who, repository)
     rules = (rule.protection for rule in rules_of(access, repository) if rule.pattern == "HEAD")
-    return tuple(context for rule in rules if not _any(access, who, has, rule.bypass) for context in rule.statuses or ())
+    return tuple(
+        context for rule in rules if not lists_client(access, who, has, rule.bypass) for context in rule.statuses or ()
+    )
 
 
 class _Rules:
@@ -117,7 +119,7 @@ class _Rules:
         self._who, self._head, self._refs, self._owner = who, head, refs, OwnerId(rules[0].owner)
         has = right_of(access, who, repository)
         self._may_lift = (right_of(access, who, self._owner) if self._owner else has) >= Right.ADMIN
-        is_among = partial(_any, access, who, has)
+        is_among = partial(lists_client, access, who, has)
         self._push, self._force = (
             self._lookup(
                 (rule, f"{rule.protected}: {_needs(how, names, who)}")
@@ -220,7 +222,7 @@ def _needs(how: str, names: Sequence[str], who: Who) -> str:
     return f"{said}; no SSH key acts as admin, but a rule may name accounts" if who.noun == "key" and "admin" in names else said
 
 
-def _any(access: Snapshot, who: Who, has: Right, names: Iterable[str]) -> bool:
+def lists_client(access: Snapshot, who: Who, has: Right, names: Iterable[str]) -> bool:
     """Whether one of the names matches the client. Each can be the name of a role, an account or a group."""
     return any(has >= RIGHTS[name] if name in RIGHTS else _is(access, who, access.present_owner(name)) for name in names)
 

@@ -13,10 +13,12 @@ from enum import StrEnum, unique
 from hashlib import sha256
 
 from node.access.entries import PART_PREFIX, Dropped, PartEntry, decode_part_tag
-from node.access.hooks import Hook
+from node.access.hooks import OPERATOR, Hook
 from node.access.numbers import number_of
 from node.access.records import (
+    ROLES,
     Group,
+    Job,
     Record,
     RecordRefused,
     Removed,
@@ -24,14 +26,17 @@ from node.access.records import (
     User,
     decode,
     fingerprints_of,
+    keys_of,
     mentioned,
     name_of,
     named_by_rules,
     parts_of,
+    protect_of,
     subjects_of,
     tag_of,
     tokens_of,
 )
+from node.access.ssh_keys import Key
 from node.access.tokens import Token
 from node.access.words import term_texts
 from node.protocol.model.ids import RefName
@@ -76,6 +81,12 @@ class Term(StrEnum):
     """The records that name an account or a group in a grant or a protection rule. The text is that account or group."""
     RENAMED = "F"
     """The former names of accounts and groups. Each has one term without a text, and one whose text is the present name."""
+    RULE_NAME = "GR"
+    """The records whose protection rules name an account or a group. The text is that account or group."""
+    MAKER = "C"
+    """The records with a token, key or CI job that another account has created. The text is that account."""
+    MAKER_ENTRY = "CE"
+    """Like ``MAKER``, for the tokens in parts. Each is named ``PART/TOKEN``."""
     HOOK_PATTERN = "HP"
     """Webhooks. The text is one of the hook's patterns: ``acme/web``, ``acme/*`` or ``*``. It may also be the key of a
     deleted repository."""
@@ -132,6 +143,9 @@ def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
     yield from ((Term.SUBJECT, subject_text(*pair), name) for pair in subjects_of(value))
     if isinstance(value, User | Group):
         yield from ((Term.GRANTEE, grantee, name) for grantee in named_by_rules(value))
+    yield from ((Term.RULE_NAME, each, name) for rule in protect_of(value).values() for each in rule.names.difference(ROLES))
+    held = (*tokens_of(value).values(), *keys_of(value).values(), *getattr(value, "jobs", {}).values())
+    yield from ((Term.MAKER, maker, name) for maker in set(map(maker_of, held)) - {"", name})
     match value:
         case Removed(renamed_to=present) if present:
             yield from ((Term.RENAMED, text, name) for text in ("", present))
@@ -167,6 +181,8 @@ def _terms_in_part(entry: PartEntry | Dropped) -> Iterator[tuple[Term, str, str]
     yield Term.ENTRY, entry.part, entry.key
     if isinstance(token := entry.value, Token):
         yield Term.TOKEN_ENTRY, token.sha256, entry.part
+        if maker := maker_of(token):
+            yield Term.MAKER_ENTRY, maker, f"{entry.part}/{entry.key}"
         if token.expires_at:
             yield Term.EXPIRY, entry.part, f"{max(0, int(token.expires_at.timestamp())):012}"
         return
@@ -177,6 +193,12 @@ def _terms_in_part(entry: PartEntry | Dropped) -> Iterator[tuple[Term, str, str]
 
 def in_part_text(kind: Term, text: str) -> str:
     return f"{kind}:{text}"
+
+
+def maker_of(credential: Token | Key | Job) -> str:
+    """Returns the account that has created a credential, or an empty string if that was an operator or is not known."""
+    account = credential.by.partition("/")[0]
+    return "" if account == OPERATOR else account
 
 
 def subject_text(issuer: str, subject: str) -> str:

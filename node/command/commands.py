@@ -115,9 +115,9 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
             rename="access.renames:user",
             link="access.links:link",
             unlink="access.links:unlink",
-            disable="access.users:disable",
+            disable="access.departure:disable",
             enable="access.users:enable",
-            remove="access.users:remove",
+            remove="access.departure:remove_user",
         ),
         "group": _group(
             "Manage groups. A member's role applies to all of the group's repositories.",
@@ -126,7 +126,7 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
             edit="access.groups:edit",
             rename="access.renames:group",
             set="access.groups:set_member",
-            remove="access.groups:remove",
+            remove="access.departure:remove_group",
         ),
         "token": _group(
             "Manage access tokens: your own, unless --user or --repo is given.",

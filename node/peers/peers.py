@@ -33,6 +33,7 @@ from node.ports.journal import Journal
 from node.ports.system import Clock
 from node.ports.transport import Answers, Direct
 from node.protocol.features import Feature
+from node.protocol.lock_queries import LockPage, LockQuery
 from node.protocol.messages import (
     AcceptorPage,
     AcceptorRecords,
@@ -270,6 +271,8 @@ class Peers:
     async def request(self, to: NodeId, message: Uploads, *, timeout_s: float) -> UploadPage: ...
     @overload
     async def request(self, to: NodeId, message: UseQuery, *, timeout_s: float) -> UseReport: ...
+    @overload
+    async def request(self, to: NodeId, message: LockQuery, *, timeout_s: float) -> LockPage: ...
     @overload
     async def request(self, to: NodeId, message: SnapshotWanted, *, timeout_s: float) -> SnapshotPage: ...
     @overload

@@ -14,10 +14,12 @@ from node.ports.list_index import IncomingList
 from node.protocol.consensus.acceptor import AcceptorRecord, Op, WriteVerdict
 from node.protocol.consensus.outcome import OutcomeKind, VoterReport
 from node.protocol.consensus.set_aside import SetAside
+from node.protocol.lock_queries import LockQuery
 from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import NodeId, Position, RefName, RepoId, TxnId
+from node.protocol.model.lfs import Lock
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 
@@ -254,6 +256,10 @@ class Journal(Protocol):
 
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
         """Returns the existing repositories last changed before sequence number ``before``, most recent first."""
+        ...
+
+    async def locks(self, query: LockQuery) -> Sequence[tuple[RepoId, Lock]]:
+        """Returns a page of the Git LFS locks of some holders, in all repositories."""
         ...
 
     async def recent(self, limit: int) -> Sequence[Committed]:

@@ -36,6 +36,7 @@ class Feature(Enum):
 
     RELEASE_TREES = 4, "releases that cost only what changes"
     PUSH_QUERIES = 4, "recognizing more repeated pushes"
+    LOCK_QUERIES = 4, "finding an account's locks on all nodes"
     LAST_USE = 4, "the last use of tokens and keys on all nodes"
     RECORDS_ON_DISK = 4, "names and rights on disk at any size"
     FURTHER_LINKS = 4, "several company logins of an account at one issuer"

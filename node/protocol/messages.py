@@ -17,6 +17,7 @@ from node.protocol.consensus.outcome import Outcome
 from node.protocol.features import Feature
 from node.protocol.levels import UNAWARE, Levels
 from node.protocol.location_queries import Latest, LatestPage, Locate, Locations
+from node.protocol.lock_queries import LockPage, LockQuery
 from node.protocol.model.certificate import Certificate, Statement, StatementKind
 from node.protocol.model.change import Change, ChangeKind, PackRef, Request
 from node.protocol.model.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
@@ -848,6 +849,7 @@ DirectRequest = (
     | HookCursors
     | Uploads
     | UseQuery
+    | LockQuery
 )
 DirectReply = (
     Staged
@@ -868,6 +870,7 @@ DirectReply = (
     | HookCursorPage
     | UploadPage
     | UseReport
+    | LockPage
 )
 Message = TransportRequest | TransportReply | DirectRequest | DirectReply
 

@@ -11,6 +11,7 @@ from starlette.responses import Response
 
 from api.problems import problem
 from api.web import account, forms, paging, roles, rules
+from api.web.admin import departure
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import NotFound, Page, PageRequest
 from node.access import links
@@ -29,7 +30,6 @@ _FLAGS = {
     # action: (patch, question, consequence, whether the action widens access)
     "promote": ({"admin": True}, "Make {} a cluster admin", "A cluster admin controls every repository and account.", True),
     "demote": ({"admin": False}, "Withdraw the admin role from {}", "The account keeps its groups and grants.", False),
-    "disable": ({"disabled": True}, "Disable {}", "Its access ends. Tokens that it made for others still work.", False),
     "enable": ({"disabled": False}, "Enable {}", "The account's tokens, keys and logins work again.", True),
 }
 
@@ -72,7 +72,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
 
 async def change(req: PageRequest) -> Page | Response:
     changes = _OF_AN_ACCOUNT if isinstance(await _find(req), User) else _OF_A_GROUP
-    return await forms.submit(req, {"rename": _rename, "remove": _remove, **changes}, show)
+    return await forms.submit(req, {"rename": _rename, "remove": departure.remove, **changes}, show)
 
 
 async def _find(req: PageRequest) -> User | Group:
@@ -108,15 +108,6 @@ async def _rename(req: PageRequest, fields: Fields) -> Response:
         command = f"gitquorum {'user' if kind == 'account' else kind} rename {old} {new}"
         raise problem("busy", f"The name is now {new}, but repositories or records still use {old}. To finish: {command}")
     return forms.redirect(f"{req.here.rpartition('/')[0]}/{new}?done=rename#rename")
-
-
-async def _remove(req: PageRequest, fields: Fields) -> Response:
-    """Removes an account or a group. The removal is permanent, so the user must enter the token again."""
-    name = req.parts["name"]
-    message = f"The name can never be used again. The repositories of {name} are kept, and belong to the cluster's admins."
-    forms.confirm(req, fields, f"Remove {name}", message, opens=True)
-    await forms.edit(req, None)
-    return forms.redirect(f"{req.here.rpartition('/')[0]}?done=remove")
 
 
 async def _set_flag(req: PageRequest, fields: Fields) -> None:
@@ -165,6 +156,7 @@ _OF_A_GROUP: dict[str, forms.Change] = {"creators": _set_creators, **roles.CHANG
 _OF_AN_ACCOUNT: dict[str, forms.Change] = {
     "link": _link,
     "unlink": _unlink,
+    "disable": departure.disable,
     **dict.fromkeys(_FLAGS, _set_flag),
     **account.CHANGES,
 }

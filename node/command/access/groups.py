@@ -1,4 +1,4 @@
-"""``gitquorum group add | list | edit | set | remove``: manages groups. A group is a set of accounts, each with a role.
+"""``gitquorum group add | list | edit | set``: manages groups. A group is a set of accounts, each with a role.
 
 A member's role applies to the repositories that the group owns. A name is never reused, so that a new group cannot inherit
 old grants.
@@ -10,7 +10,7 @@ from typing import Annotated, Any, Literal
 import typer
 
 from node.command.access.records import change, check_kind, owned_by, owner_name, records
-from node.command.options import NodeUrl, Question, always_ask
+from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output, table
 
 LIST_COMMAND = "gitquorum group list"
@@ -91,18 +91,3 @@ def set_member(url: NodeUrl, name: Name, account: Account, role: Role, output: O
     if wanted is None and not changed:
         output.warning(f"{account} was not a member of {group}; check the spelling with: {LIST_COMMAND}")
     output.result({"group": group, "account": account, "role": wanted, "changed": changed})
-
-
-def remove(url: NodeUrl, name: Name, output: Output, confirm: Annotated[Question, always_ask("remove")]) -> None:
-    """Remove a group permanently. Asks for confirmation. The name cannot be reused."""
-    group = owner_name(name)
-    check_kind(url, group, "group")
-    left = owned_by(url, group)
-    if not confirm(f"Remove the group {group}? The name cannot be reused."):
-        raise CommandError(f"{group} was not removed")
-    if not change(url, {group: None}, f"{group} was not removed", check_with=LIST_COMMAND):
-        raise CommandError(f"there is no group {group}; see: {LIST_COMMAND}", Exit.NOT_FOUND)
-    lines = [f"removed {group}"]
-    if left:
-        lines.append(f"these repositories belong to the cluster's admins now: {', '.join(left)}")
-    output.result({"group": group, "removed": True, "repositories": left}, "\n".join(lines))

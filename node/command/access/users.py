@@ -1,4 +1,4 @@
-"""``gitquorum user add | list | disable | enable | remove``: manages the accounts of people and bots.
+"""``gitquorum user add | list | enable``: manages the accounts of people and bots.
 
 The name of a removed account cannot be reused, because old grants must not pass to a new holder.
 """
@@ -8,14 +8,12 @@ from typing import Annotated, Any
 import typer
 
 from node.command.access import tokens
-from node.command.access.records import change, check_kind, made_by, owned_by, owner_name, records
+from node.command.access.records import change, owned_by, owner_name, records
 from node.command.client import NodeSilent
-from node.command.options import NodeUrl, Question, always_ask
-from node.command.output import CommandError, Exit, Output, table
+from node.command.options import NodeUrl
+from node.command.output import CommandError, Output, table
 
 LIST_COMMAND = "gitquorum user list"
-OUTDATED_S = 10
-"""The default of ``access_max_age_s``."""
 
 Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]
 
@@ -109,35 +107,8 @@ def show_list(url: NodeUrl, output: Output) -> None:
     output.result(found, table(("account", "state", "tokens", "groups"), rows) if found else "no accounts that you may edit")
 
 
-def disable(url: NodeUrl, name: Account, output: Output) -> None:
-    """Disable an account."""
-    account = owner_name(name)
-    change(url, {account: {"disabled": True}}, f"{account} is not locked out", check_with=LIST_COMMAND)
-    late = f"a node that is cut off from the others may still accept {account}'s tokens for up to {OUTDATED_S} s"
-    known, said = made_by(url, account)  # credentials made for others still work, and this user may know their secrets
-    output.result(
-        {"account": account, "disabled": True, "may_know": known}, "\n".join([f"{account} is locked out; {late}", *said])
-    )
-
-
 def enable(url: NodeUrl, name: Account, output: Output) -> None:
     """Enable a disabled account."""
     account = owner_name(name)
     change(url, {account: {"disabled": False}}, f"{account} is still locked out", check_with=LIST_COMMAND)
     output.result({"account": account, "disabled": False}, f"{account} can use git again, with the same tokens as before")
-
-
-def remove(url: NodeUrl, name: Account, output: Output, confirm: Annotated[Question, always_ask("remove")]) -> None:
-    """Remove an account and its tokens permanently. Asks for confirmation. The name cannot be reused."""
-    account = owner_name(name)
-    check_kind(url, account, "user")
-    left = owned_by(url, account)
-    if not confirm(f"Remove {account} and all tokens of this account? The name cannot be used again."):
-        raise CommandError(f"{account} was not removed")
-    if not change(url, {account: None}, f"{account} was not removed", check_with=LIST_COMMAND):
-        raise CommandError(f"there is no account {account}; see: {LIST_COMMAND}", Exit.NOT_FOUND)
-    known, said = made_by(url, account)
-    lines = [f"removed {account}", *said]
-    if left:
-        lines.append(f"these repositories belong to the cluster's admins now: {', '.join(left)}")
-    output.result({"account": account, "removed": True, "repositories": left, "may_know": known}, "\n".join(lines))

@@ -22,6 +22,7 @@ from node.command.doctor import (
     founding,
     incomplete,
     journals,
+    leftovers,
     lfs,
     machine,
     network,
@@ -165,7 +166,7 @@ def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check], *, every: 
         detail = "all nodes work, so only the first repositories were checked for a majority"
         found.append(Check("repositories", "note", detail, "gitquorum doctor --all"))
     found += lfs.never_uploaded(statuses) + webhooks.hooks_run(statuses)  # these must not block recovery advice
-    return found + renames.finished(statuses)
+    return found + renames.finished(statuses) + leftovers.left_behind(statuses, every=every)
 
 
 def _statuses(home: Home, cluster: Cluster, *, link_down: bool) -> Statuses:

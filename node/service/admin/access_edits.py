@@ -30,7 +30,7 @@ from node.access.hooks import Deleted, Hook
 from node.access.new_tokens import PURGED_MAX, new_token, with_tokens
 from node.access.new_tokens import TokenRequest as TokenRequest
 from node.access.parts import ID_BYTES
-from node.access.records import KEYS_TAG, Name, RecordRefused, check_level, check_name, tag_of, tokens_of
+from node.access.records import KEYS_TAG, Name, RecordRefused, Removed, check_level, check_name, tag_of, tokens_of
 from node.access.rules import CLUSTER, Credential, Right, Ruling, Target, Who, client_of, right_of
 from node.access.snapshot import Snapshot
 from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
@@ -110,6 +110,11 @@ class AccessEdits:
         self._waiting_tokens: Counter[str] = Counter()
         self._token_writes: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
         self._combiner = Combiner(self._create_waiting, PURGED_MAX, tasks)
+        self._on_removal: list[Callable[[str], None]] = []
+
+    def subscribe_to_removals(self, removed: Callable[[str], None]) -> None:
+        """``removed`` is called with the name of each account or group that an edit on this node may have removed."""
+        self._on_removal.append(removed)
 
     async def edit(self, by: Credential, patch: Patch, expect: Check | None = None) -> Outcome | None:
         """Changes accounts, groups and rights (``access/edit.py``). Returns ``None`` if the patch changes nothing.
@@ -312,6 +317,9 @@ class AccessEdits:
                     self._judge(by, check_name(name.partition("/")[0]))  # a deleted repository's grants no longer count
             outcome = await self._write(by, needed, changed, old, guards)
             if outcome.kind is not OutcomeKind.REJECTED:
+                for removed in (name for name, record in changed.items() if isinstance(record, Removed)):
+                    for subscriber in self._on_removal:
+                        subscriber(removed)
                 return outcome
         raise Busy("other requests keep changing the same access records; try again")
 

@@ -14,6 +14,7 @@ from node.config import Config
 from node.maintenance.repair.anti_entropy import AntiEntropy
 from node.ports.errors import HistorySkipped, NodeError
 from node.ports.journal import Held
+from node.protocol.lock_queries import LockPage, LockQuery
 from node.protocol.messages import (
     INLINE_TOTAL_BYTES_MAX,
     TINY_PACK_BYTES_MAX,
@@ -92,6 +93,9 @@ class PeerHistory:
 
     async def uses(self, query: UseQuery) -> UseReport:
         return await self._last_uses.report(query)
+
+    async def locks(self, query: LockQuery) -> LockPage:
+        return LockPage(tuple(await self._storage.journal.locks(query)))
 
     async def push(self, query: PushQuery) -> PushReport:
         return (await self._replicas.get(query.repository)).report(query)

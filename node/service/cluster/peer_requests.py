@@ -10,6 +10,7 @@ from node.membership.vouchers import Vouchers
 from node.peers.fencing import Fence
 from node.placement.moves.incoming_copies import IncomingCopies
 from node.protocol.location_queries import Latest, Locate
+from node.protocol.lock_queries import LockQuery
 from node.protocol.messages import (
     SUMMARY_PAGE,
     AcceptorRecords,
@@ -96,6 +97,8 @@ class PeerService:
                 return await self.history.push(message)
             case UseQuery():
                 return await self.history.uses(message)
+            case LockQuery():
+                return await self.history.locks(message)
             case Enrol(incarnation, epoch):
                 return await self.rejoins.enrol(sender, incarnation, epoch)
             case AcceptorRecords():

@@ -30,10 +30,12 @@ from node.ports.errors import DamagedPart, JournalDamaged, MembersChanged, OutOf
 from node.ports.journal import Changed, Committed, Held, Identity, Loaded, TransactionRecord
 from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp, Op, SnapshotOp, WriteVerdict
 from node.protocol.consensus.set_aside import SetAside
+from node.protocol.lock_queries import LockQuery
 from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import NodeId, RepoId, TxnId
+from node.protocol.model.lfs import Lock
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import RefTable
 from node.protocol.model.register import Register
@@ -376,6 +378,9 @@ class SqliteJournal:
 
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
         return await self._query_history(lambda db: reads.latest(db, before, limit))
+
+    async def locks(self, query: LockQuery) -> Sequence[tuple[RepoId, Lock]]:
+        return await self._query_history(lambda db: reads.held_locks(db, query))
 
     async def recent(self, limit: int) -> Sequence[Committed]:
         return await self._query_history(lambda db: reads.recent(db, limit))

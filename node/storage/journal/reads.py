@@ -14,6 +14,7 @@ from typing import TypeVar
 
 from node.ports.errors import DamagedPart, DiskRefused, HistorySkipped, JournalDamaged, JournalRefused, StorageError
 from node.ports.journal import Changed, Committed, Held, Loaded, TransactionRecord
+from node.protocol.lock_queries import LOCKS_PAGE_MAX, LockQuery
 from node.protocol.messages import HistoryEntry, InlinePack, Summary
 from node.protocol.model.ids import ORIGIN, Digest, Position, RefName, RepoId, TxnId
 from node.protocol.model.lfs import NO_FILES, NO_LOCKS, FileTable, Lock
@@ -191,6 +192,16 @@ def latest(db: sqlite3.Connection, before: int | None, limit: int) -> list[Chang
     """Lists recently changed repositories for display, without verifying checksums. Omits names that do not match their key."""
     rows = map(Changed._make, db.execute(_READ_LATEST, (2**62 if before is None else before, limit)))
     return [row for row in rows if row.name.lower() == row.repository]
+
+
+def held_locks(db: sqlite3.Connection, query: LockQuery) -> list[tuple[RepoId, Lock]]:
+    """Lists locks for display, without verifying checksums. There is no index by holder, so this may read all locks."""
+    rows = db.execute(
+        "SELECT repository, id, name, holder, at_ms FROM locks WHERE (repository, name) > (?, ?) "
+        f"AND holder IN ({', '.join('?' * len(query.holders))}) ORDER BY repository, name LIMIT {LOCKS_PAGE_MAX}",
+        (*query.after, *query.holders),
+    )
+    return [(repository, Lock(*rest)) for repository, *rest in rows]
 
 
 def recent(db: sqlite3.Connection, limit: int) -> list[Committed]:

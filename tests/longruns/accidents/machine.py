@@ -78,6 +78,7 @@ class Machine(Box):
             epochs=epochs,
             hooks=HookEdges(lambda: (KEY,), FakeReceivers(FakeReceiver(), self.node), self.cursors),
             access_stamp=self.stamp,
+            uses=self.uses,
             probe=self._probe,
         )
         runtime = self._runtime = Runtime(config, adapters, grace_s=serve.GRACE_HEARTBEATS * config.heartbeat_s)

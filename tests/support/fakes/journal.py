@@ -17,11 +17,12 @@ from node.ports.journal import Changed, Committed, Held, Identity, Loaded, Trans
 from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp, Op, PromiseOp, SnapshotOp, WriteVerdict
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.consensus.set_aside import SetAside, harder
+from node.protocol.lock_queries import LOCKS_PAGE_MAX, LockQuery
 from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Ballot, NodeId, Position, RepoId, TxnId
-from node.protocol.model.lfs import NO_FILES, NO_LOCKS
+from node.protocol.model.lfs import NO_FILES, NO_LOCKS, Lock
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import EMPTY
 from node.protocol.model.register import NO_PACKS, Register
@@ -304,6 +305,12 @@ class MemoryJournal:
             if row.register and row.register.exists and (before is None or row.sequence < before)
         ]
         return sorted(found, reverse=True)[:limit]
+
+    async def locks(self, query: LockQuery) -> Sequence[tuple[RepoId, Lock]]:
+        self._read_history()
+        every = [(key, lock) for key, row in self._rows.items() if row.register for lock in row.register.locks.values()]
+        found = {(key, lock.path): (key, lock) for key, lock in every if lock.holder in query.holders}
+        return [found[each] for each in sorted(found) if each > query.after][:LOCKS_PAGE_MAX]
 
     async def recent(self, limit: int) -> Sequence[Committed]:
         """Returns recent changes, sorted by time. This fake cannot sort by sequence number, as it stores one per repository."""

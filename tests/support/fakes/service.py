@@ -12,6 +12,7 @@ from typing import Any
 
 from msgspec.structs import asdict
 
+from node.access.departure.effects import Effect
 from node.access.edit import TokenExists, edited
 from node.access.last_use import LastUse
 from node.access.log import RecordChange
@@ -40,6 +41,7 @@ from node.service.admin.access_edits import NewToken, TokenRequest
 from node.service.admin.access_log import AccessLogPage
 from node.service.cluster.nodes import ClusterReport
 from node.service.cluster.status import NodeState
+from node.service.departures.departures import EffectPage
 from node.service.read.inspector import ReplicaView
 from node.service.read.reads import Consistency
 from node.service.repositories.fork import Forked
@@ -133,6 +135,16 @@ class FakeOwners:
         return []
 
 
+class FakeDepartures:
+    async def page(self, *_):
+        return EffectPage("user", [Effect("stops", "token", "bob", "laptop", "the token laptop")], None)
+
+    settle = page
+
+    async def leftovers(self, by, after):
+        return {}, None
+
+
 @dataclass
 class FakeService:
     """The fake service, which also stands in for most sub-services. ``fate`` sets the outcome of subsequent writes, and
@@ -165,6 +177,7 @@ class FakeService:
 
     last_uses = status
     owners = FakeOwners()
+    departures = FakeDepartures()
 
     async def of(self, credentials):
         return dict.fromkeys(credentials, LastUse())

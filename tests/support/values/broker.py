@@ -13,6 +13,7 @@ from node.ports.transport import TaggedMessage
 from node.protocol.consensus.acceptor import Accepted
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.location_queries import Latest, LatestPage, Locate, Location, Locations
+from node.protocol.lock_queries import LockPage, LockQuery
 from node.protocol.messages import (
     Abort,
     AcceptorPage,
@@ -66,7 +67,7 @@ from node.protocol.messages import (
 from node.protocol.model.certificate import Certificate, SignedVote
 from node.protocol.model.change import Change, ChangeKind, PackRef, RefUpdate, Request
 from node.protocol.model.ids import ORIGIN, ZERO_OID, Ballot, Digest, NodeId, Oid, RefName, RepoId, TxnId
-from node.protocol.model.lfs import LargeFile
+from node.protocol.model.lfs import LargeFile, Lock
 from node.protocol.model.quorum import VoterSet
 from node.protocol.outpost_reports import OutpostReport
 from node.protocol.recovery.epochs import JournalEpoch, MemberRecord, MemberState
@@ -180,6 +181,8 @@ EVERY_KIND: tuple[Message, ...] = (
     TransactionReport(TxnId("tx-1"), '{"a": 1}'),
     PushQuery(REPO, "push 7c1e", "9d4a"),
     PushReport(True, 7, 3),
+    LockQuery(("ada",), (REPO, "a.psd")),
+    LockPage(((REPO, Lock("tx-1", "b.psd", "ada", 5)),)),
     UseQuery((PACK.sha256,)),
     UseReport(((PACK.sha256, 20_818),), 20_800),
     Enrolment(True, 2),

@@ -11,7 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.access.edit import merged
-from node.command.access import groups, jobs, links, log, protect, records, settings, tokens, transfer, users
+from node.command.access import departure, groups, jobs, links, log, protect, records, settings, tokens, transfer, users
+from node.command.access.departure import Choices
 from node.command.access.records import change
 from node.command.access.tokens import Holder, whose
 from node.command.client import NodeSilent, acting_with
@@ -92,7 +93,7 @@ def test_an_invalid_name_is_refused_before_any_request(node: AccessNode, name: s
 
 
 def test_disabling_a_user_lists_tokens_that_the_user_may_know(node: AccessNode, capsys: Capture) -> None:
-    users.disable(node.url, "bob", Output())
+    departure.disable(node.url, "bob", Output(), Choices(), lambda _: None)
     assert node.record("bob")["disabled"]
     said = capsys.readouterr().out
     assert said.startswith(
@@ -111,7 +112,7 @@ def test_a_revocation_lists_the_credentials_that_the_user_created(node: AccessNo
     assert [line.strip() for line in printed(capsys)[-2:]] == commands
     tokens.revoke_all(node.url, Holder("bob"), Output())
     assert [line.strip() for line in printed(capsys)[-2:]] == commands
-    users.remove(node.url, "bob", Output(), lambda _: True)
+    departure.remove_user(node.url, "bob", Output(), Choices(), lambda _: True)
     assert [line.strip() for line in printed(capsys) if line.startswith("  gitquorum")] == commands
 
 
@@ -128,15 +129,15 @@ def test_a_new_secret_is_shown_even_if_the_node_stops_responding(
 
 def test_removing_a_user_requires_confirmation_and_the_name_is_never_reused(node: AccessNode) -> None:
     with refused(Exit.FAILED, "bob was not removed"):
-        users.remove(node.url, "bob", Recorder(), lambda question: False)
+        departure.remove_user(node.url, "bob", Recorder(), Choices(), lambda question: False)
     assert node.record("bob")["kind"] == "user"
-    users.remove(node.url, "bob", Recorder(), lambda question: True)
+    departure.remove_user(node.url, "bob", Recorder(), Choices(), lambda question: True)
     with refused(Exit.USAGE, "never used again"):
         users.add(node.url, "bob", Recorder(), admin=False)
 
 
 def test_the_user_list_includes_all_pages_and_the_details_of_each_user(node: AccessNode, capsys: Capture) -> None:
-    users.disable(node.url, "bob", Recorder(as_json=True))
+    departure.disable(node.url, "bob", Recorder(as_json=True), Choices(), lambda _: None)
     capsys.readouterr()
     users.show_list(node.url, Output())
     rows = [line.split() for line in capsys.readouterr().out.splitlines()]
@@ -181,13 +182,13 @@ def test_a_group_has_members_with_roles(node: AccessNode, capsys: Capture) -> No
 def test_only_an_existing_user_or_group_can_be_removed(node: AccessNode) -> None:
     before = node.snapshot.records
     for remove, name, said in (
-        (groups.remove, "bob", "bob is a user, not a group"),
-        (users.remove, "acme", "acme is a group, not a user"),
-        (groups.remove, "amce", "there is no group amce"),
-        (users.remove, "bbo", "there is no account bbo"),
+        (departure.remove_group, "bob", "bob is a user, not a group"),
+        (departure.remove_user, "acme", "acme is a group, not a user"),
+        (departure.remove_group, "amce", "there is no group amce"),
+        (departure.remove_user, "bbo", "there is no account bbo"),
     ):
         with refused(Exit.NOT_FOUND, said):
-            remove(node.url, name, Recorder(), lambda _: True)
+            remove(node.url, name, Recorder(), Choices(), lambda _: True)
     assert node.snapshot.records == before
 
 
@@ -436,7 +437,7 @@ def test_an_import_restores_what_was_exported(node: AccessNode, capsys: Capture,
     file.write_text(capsys.readouterr().out)
     assert transfer.import_(node.url, file, Recorder(), yes=True) == {}
     before = {name: node.record(name) for name in WORLD}
-    users.disable(node.url, "bob", Recorder(as_json=True))
+    departure.disable(node.url, "bob", Recorder(as_json=True), Choices(), lambda _: None)
     tokens.revoke_all(node.url, Holder("alice/project"), Recorder())
     users.add(node.url, "eve", Recorder(as_json=True), admin=True)
     capsys.readouterr()
@@ -464,7 +465,7 @@ def test_an_import_skips_accounts_and_repositories_that_no_longer_exist(
     }
     (tmp_path / "file").write_text(json.dumps(wanted))
     users.add(node.url, "carol", Recorder(as_json=True), admin=False)
-    users.remove(node.url, "carol", Recorder(), lambda _: True)
+    departure.remove_user(node.url, "carol", Recorder(), Choices(), lambda _: True)
     output = Recorder()
     transfer.import_(node.url, tmp_path / "file", output, yes=True)
     assert node.record("bob")["disabled"]
@@ -479,7 +480,7 @@ def test_an_import_skips_accounts_and_repositories_that_no_longer_exist(
 def test_importing_an_invalid_file_changes_nothing(
     node: AccessNode, tmp_path: Path, mistake: dict[str, Any], yes: bool
 ) -> None:
-    users.disable(node.url, "bob", Recorder())
+    departure.disable(node.url, "bob", Recorder(), Choices(), lambda _: None)
     (tmp_path / "file").write_text(json.dumps(WORLD | mistake))
     with refused(Exit.USAGE, "nothing was changed: .*(disabeld|bbo)"):
         transfer.import_(node.url, tmp_path / "file", Recorder(), yes=yes)

@@ -1,0 +1,176 @@
+"""``/-/departures``: what disabling or removing an account or a group affects, and what removed names have left behind."""
+
+from itertools import chain
+from typing import Annotated, Literal
+
+import msgspec
+from fastapi import Path, Query, Request, Response
+from pydantic import BaseModel, Field
+
+from api.authorization import by
+from api.rest.answers import answer, link_next
+from api.rest.bodies import read_json
+from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
+from api.rest.parameters import CURSOR_LENGTH_MAX, Cursor, Limit, read_cursor, write_cursor
+from api.rest.router import RestRouter
+from api.rest.schemas.common import example
+from api.rest.tagged import TaggedRoute
+from node.access.departure import effects
+from node.config import Config
+from node.facade import Service
+from node.protocol.model.names import check_owner
+from node.service.departures.departures import Departure, EffectPage, remedy_of
+
+LEFTOVERS_SHOWN = 10
+
+Owner = Annotated[str, Path(description="An account or a group. It may already be disabled or removed.", examples=["bob"])]
+Action = Literal["disable", "remove"]
+
+_EFFECT = {
+    "fate": "survives",
+    "kind": "token",
+    "record": "alice/project",
+    "name": "ci",
+    "text": "the token ci of alice/project, which bob created",
+    "command": "gitquorum token revoke ci --repo alice/project",
+    "revocable": True,
+    "transferable": True,
+    "done": "",
+}
+
+
+class Effect(BaseModel):
+    """Something that stops, survives or becomes unusable."""
+
+    model_config = example(_EFFECT)
+    fate: effects.Fate = Field(description="unknown marks something that could not be checked.")
+    kind: effects.Kind
+    record: str = Field(description="The account, group, repository or hook. Empty for the whole cluster.")
+    name: str = Field(description="The credential, the rule's pattern or the locked path. Empty for the record itself.")
+    text: str
+    command: str = Field(description="The command that revokes only this item, if there is one.")
+    revocable: bool
+    transferable: bool
+    done: str = Field(description="What this request did: revoked, handed over, or nothing.")
+
+
+class DeparturePage(BaseModel):
+    """A page of effects. It may be empty although more follow."""
+
+    model_config = example({"name": "bob", "kind": "user", "effects": [_EFFECT], "next": "MSBjaQ"})
+    name: str
+    kind: str = Field(description="user, group, removed, or unreadable.")
+    effects: list[Effect]
+    next: str | None = Field(description="Cursor of the next page.")
+
+
+class Leftover(BaseModel):
+    """What a removed account or group has left to revoke or hand over."""
+
+    model_config = example({"name": "bob", "count": 1, "cluster_admin": "alice", "effects": [_EFFECT]})
+    name: str
+    count: int = Field(description="There are at least this many effects.")
+    cluster_admin: str = Field(description="An account that could take over: the caller or another cluster admin, if any.")
+    effects: list[Effect] = Field(description=f"The first {LEFTOVERS_SHOWN}.")
+
+
+class LeftoverPage(BaseModel):
+    """Removed names that have left something behind. A page may be empty although more follow."""
+
+    model_config = example(
+        {"removed": [{"name": "bob", "count": 1, "cluster_admin": "alice", "effects": [_EFFECT]}], "next": "Ym9i"}
+    )
+    removed: list[Leftover]
+    next: str | None = Field(description="Cursor of the next page; the Link header has it too.")
+
+
+class _Settle(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    action: Action = "remove"
+    revoke: bool = False
+    hand_over: str = ""
+    cursor: Annotated[str, msgspec.Meta(max_length=CURSOR_LENGTH_MAX)] | None = None
+
+
+SETTLE_BODY = {
+    "title": "SettleDeparture",
+    "type": "object",
+    "additionalProperties": False,
+    "properties": {
+        "action": {"enum": ["disable", "remove"], "description": "The change whose effects are meant. Default: remove."},
+        "revoke": {"type": "boolean", "description": "Revoke what is revocable. With hand_over, webhooks are handed over."},
+        "hand_over": {"type": "string", "description": "The account that gets what is transferable."},
+        "cursor": {"type": ["string", "null"], "maxLength": CURSOR_LENGTH_MAX, "description": "From the previous response."},
+    },
+    "example": {"action": "disable", "revoke": True, "hand_over": "alice"},
+}
+
+
+class DepartureRoutes:
+    def __init__(self, service: Service, config: Config) -> None:
+        self._service, self._config = service, config
+        self.router = RestRouter(tags=["access"], route_class=TaggedRoute)
+        add, link, refusals = self.router.add, {200: ("Link",)}, ("bad-name", "bad-record", "owner-absent", "no-such-path")
+        left = documented({200: LeftoverPage}, READ_PROBLEMS, headers=link)
+        shown = documented({200: DeparturePage}, (*refusals, *READ_PROBLEMS), headers=link)
+        settled = documented({200: DeparturePage}, (*refusals, *BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS))
+        add("GET", "/-/departures", self.leftovers, "listLeftovers", left, query=["cursor"])
+        add("GET", "/-/departures/{owner}", self.show, "showDeparture", shown, query=["action", "hand_over", "cursor", "limit"])
+        add("POST", "/-/departures/{owner}", self.settle, "settleDeparture", settled, body=SETTLE_BODY)
+
+    async def show(
+        self,
+        request: Request,
+        owner: Owner,
+        action: Annotated[Action, Query(description="The change whose effects are meant.")] = "remove",
+        hand_over: Annotated[str, Query(max_length=64, description="Also check that this account can take over.")] = "",
+        cursor: Cursor = None,
+        limit: Limit = 100,
+    ) -> Response:
+        """List what stops, survives or becomes unusable if an account or a group is disabled or removed. Changes nothing."""
+        departure = Departure(check_owner(owner), action == "remove", successor=hand_over and check_owner(hand_over))
+        shown = _shown(owner, await self._service.departures.page(by(request), departure, read_cursor(cursor), limit))
+        return answer(shown, headers=link_next(request, action=action, cursor=shown.next, limit=limit) if shown.next else None)
+
+    async def settle(self, request: Request, owner: Owner) -> Response:
+        """Revoke or hand over one page of effects, and list those. Repeat with the cursor until there is none. This neither
+        disables nor removes: PATCH /access does."""
+        wish = await read_json(request, _Settle, self._config)
+        successor = wish.hand_over and check_owner(wish.hand_over)
+        departure = Departure(check_owner(owner), wish.action == "remove", wish.revoke, successor)
+        return answer(
+            _shown(owner, await self._service.departures.settle(by(request), departure, read_cursor(wish.cursor)), departure)
+        )
+
+    async def leftovers(self, request: Request, cursor: Cursor = None) -> Response:
+        """List the removed accounts and groups that have left something to revoke or hand over."""
+        found, after = await self._service.departures.leftovers(by(request), read_cursor(cursor))
+        access = self._service.access.snapshot
+        admins = chain([request.state.who.holder], access.admins())
+        admin = next((name for name in admins if (user := access.user(name)) and not user.disabled), "")
+        removed = [
+            Leftover(name=name, count=len(left), cluster_admin=admin, effects=list(map(_effect, left[:LEFTOVERS_SHOWN])))
+            for name, left in found.items()
+        ]
+        following = after and write_cursor(after)
+        return answer(
+            LeftoverPage(removed=removed, next=following), headers=link_next(request, cursor=following) if following else None
+        )
+
+
+def _shown(name: str, page: EffectPage, settled: Departure | None = None) -> DeparturePage:
+    found = [_effect(each, remedy_of(settled)(each) if settled else None) for each in page.effects]
+    return DeparturePage(name=name, kind=page.kind, effects=found, next=page.next and write_cursor(page.next))
+
+
+def _effect(effect: effects.Effect, done: str | None = None) -> Effect:
+    return Effect(
+        fate=effect.fate,
+        kind=effect.kind,
+        record=effect.record,
+        name=effect.name,
+        text=effect.text,
+        command=effect.command,
+        revocable=effect.revocable,
+        transferable=bool(effect.handover),
+        done=done or "",
+    )

@@ -1,0 +1,68 @@
+"""The forms that disable an account, or remove an account or a group. Their confirmation lists what the change affects."""
+
+from starlette.responses import Response
+
+from api.web import forms
+from api.web.forms import Fields, NotDone
+from api.web.page_request import PageRequest
+from node.access.departure.effects import HEADINGS, Effect
+from node.protocol.model.names import check_owner
+from node.service.departures.departures import Departure
+
+SHOWN_MAX = 500
+PAGES_MAX = 20
+"""How many pages of effects one request reads or settles. The command has no such limit."""
+
+
+async def disable(req: PageRequest, fields: Fields) -> None:
+    """Locks the account out before it revokes anything, unless that would lock out the viewer."""
+    departure = await _confirmed(req, fields, "Its tokens, keys and logins stop working until it is enabled again.")
+    if is_own := departure.name == req.who.holder:
+        await _settle(req, departure)
+    await forms.edit(req, {"disabled": True})
+    if not is_own:
+        await _settle(req, departure)
+
+
+async def remove(req: PageRequest, fields: Fields) -> Response:
+    """The removal is permanent, so the user must enter the token again."""
+    await _settle(req, await _confirmed(req, fields, "The name can never be used again."))
+    await forms.edit(req, None)
+    return forms.redirect(f"{req.here.rpartition('/')[0]}?done=remove")
+
+
+async def _confirmed(req: PageRequest, fields: Fields, message: str) -> Departure:
+    """Returns what the user has confirmed. A handover widens access, so it needs the token again."""
+    name, action, successor = req.parts["name"], fields["do"], fields.get("successor", "").strip().lower()
+    departure = Departure(name, action == "remove", "revoke" in fields, successor and check_owner(successor))
+    effects: list[Effect] = []
+    cursor: str | None = ""
+    for _ in range(PAGES_MAX):
+        if cursor is not None and len(effects) < SHOWN_MAX:
+            _, found, cursor = await req.service.departures.page(req.by, departure, cursor, SHOWN_MAX - len(effects))
+            effects += found
+    message += " This is your own account, so you will lose access to this page." * (name == req.who.holder)
+    details = {
+        "headings": HEADINGS,
+        "effects": effects,
+        "rest": cursor and f"{_command(req, departure)} --dry-run",
+        "asked": ("revoke", "successor"),
+    }
+    title, opens = f"{action.title()} {name}", departure.removing or bool(successor)
+    forms.confirm(req, fields, title, message, opens=opens, template="departure.html", details=details)
+    return departure
+
+
+async def _settle(req: PageRequest, departure: Departure) -> None:
+    cursor: str | None = "" if departure.revoke or departure.successor else None
+    for _ in range(PAGES_MAX):
+        if cursor is not None:
+            cursor = (await req.service.departures.settle(req.by, departure, cursor)).next
+    if cursor is not None:
+        options = " --revoke" * departure.revoke + f" --hand-over {departure.successor}" * bool(departure.successor)
+        raise NotDone(f"Not finished: too much is left for one request. Run: {_command(req, departure)}{options}")
+
+
+def _command(req: PageRequest, departure: Departure) -> str:
+    kind = "user" if req.parts["kind"] == "account" else "group"
+    return f"gitquorum {kind} {'remove' if departure.removing else 'disable'} {departure.name}"

@@ -1,0 +1,72 @@
+"""One consequence of a departure, with its remedies. Every front end shows these sentences as they are."""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, Literal
+
+from node.access.snapshot import Snapshot
+from node.protocol.model.ids import RepoId
+from node.protocol.model.lfs import Lock
+
+Fate = Literal["unusable", "survives", "stops", "unknown"]
+Kind = Literal[
+    "token", "key", "login", "job", "hook", "membership", "grant", "rule", "group", "repository", "lock", "cluster", "setting"
+]
+Patch = Mapping[str, Any]
+
+HEADINGS: Mapping[Fate, str] = {
+    "unusable": "Becomes unusable",
+    "survives": "Survives",
+    "stops": "Stops",
+    "unknown": "Not checked",
+}
+"""In the order in which they are shown."""
+
+
+@dataclass(frozen=True, slots=True)
+class Effect:
+    fate: Fate
+    kind: Kind
+    record: str
+    """The account, group, repository or hook that is affected. It is empty for the whole cluster."""
+    name: str
+    """The name of the credential, the pattern of the rule, or the path of the lock. It is empty for the record itself."""
+    text: str
+    command: str = ""
+    """The command that revokes only this item."""
+    revocation: Patch | None = None
+    handover: Patch | None = None
+    lock: tuple[RepoId, Lock] | None = None
+    """A lock with its repository's ID. Revoking releases it."""
+
+    @property
+    def revocable(self) -> bool:
+        return bool(self.revocation or self.lock)
+
+    def remedy(self, *, revoke: bool, hand_over: bool) -> Literal["revoked", "handed over"] | None:
+        """Chooses the remedy. If both are wanted, a hook is handed over, but a credential is revoked, as it is a secret."""
+        if revoke and self.revocable and not (hand_over and self.handover and self.kind == "hook"):
+            return "revoked"
+        return "handed over" if hand_over and self.handover else None
+
+
+def joined(patches: Iterable[Patch]) -> dict[str, Any]:
+    """Combines merge patches into one. Where they disagree, the later one wins."""
+    result: dict[str, Any] = {}
+    for patch in patches:
+        for key, value in patch.items():
+            both = isinstance(value, Mapping) and isinstance(result.get(key), Mapping)
+            result[key] = joined((result[key], value)) if both else value
+    return result
+
+
+def still_applies(patch: Patch, before: Snapshot, now: Snapshot) -> bool:
+    """Whether the entries that a patch changes are as they were when it was made. Other entries may have changed."""
+
+    def entries(access: Snapshot, name: str, fields: Patch | None) -> object:
+        record = access.record(name)
+        if fields is None or access.hook(name):
+            return record
+        return [getattr(record, field, {}).get(key) for field, keys in fields.items() for key in keys]
+
+    return all(entries(before, name, fields) == entries(now, name, fields) for name, fields in patch.items())

@@ -1,0 +1,268 @@
+"""Finds the effects of a departure through the index. The name may already be disabled or removed.
+
+Each section yields (position, effects) for one record or entry after another, in the order of the positions, and can resume
+after any of them. The caller can therefore stop or pause anywhere. The effects of a position may be empty.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import datetime
+from functools import cached_property
+from heapq import merge
+from itertools import groupby
+from shlex import quote
+from typing import Any
+
+from msgspec.structs import replace
+
+from node.access import hook_rights, parts
+from node.access.departure.effects import Effect, Fate, Kind, Patch
+from node.access.departure.remaining import Remaining
+from node.access.entries import inline
+from node.access.hooks import PREFIX, Hook
+from node.access.protect import ALWAYS
+from node.access.records import (
+    NAME_LISTS,
+    ROLES,
+    Group,
+    Job,
+    Removed,
+    User,
+    encode,
+    keys_of,
+    protect_of,
+    tag_of,
+    tokens_of,
+)
+from node.access.ref_patterns import lookup
+from node.access.rules import Right
+from node.access.snapshot import Snapshot
+from node.access.ssh_keys import Key
+from node.access.terms import Term, maker_of
+from node.access.tokens import Token
+from node.protocol.features import Feature
+from node.protocol.model.ids import RepoId
+from node.protocol.model.lfs import Lock
+
+Section = Iterator[tuple[str, list[Effect]]]
+
+_CREDENTIALS: Mapping[type, tuple[Kind, str, str]] = {
+    Token: ("token", "tokens", "token"),
+    Key: ("key", "keys", "SSH key"),
+    Job: ("job", "jobs", "CI job"),
+}
+"""The kind, the record's field and the noun of each type of credential."""
+
+
+class Survey:
+    """``successor`` is the account that the effects' handovers go to. They must not be applied if it is empty."""
+
+    def __init__(self, access: Snapshot, name: str, now: datetime, level: int, *, removing: bool, successor: str = "") -> None:
+        self.access, self.name, self.record, self.removing = access, name, access.record(name), removing
+        self._now, self._level, self._successor = now, level, successor
+        left = replace(self.record, disabled=True) if isinstance(self.record, User) and not removing else Removed()
+        self._after = access if left == self.record else access.updated({tag_of(name): encode(left)})
+        self._remaining = Remaining(self._after)
+        self.names = tuple(access.names_of(name))
+        """Its present and former names, by which other records and locks may refer to it."""
+
+    # ------------------------------------------------------------ its own record
+
+    def own(self, after: str) -> Section:
+        """The account's or group's own settings, and then its tokens."""
+        if not after:
+            yield "!", list(self._own_settings())  # this position sorts before the name of any token
+        for label, token in parts.after(tokens_of(self.record), after):
+            yield label, [] if token.ended(self._now) else [self._stops("token", label, f"the token {label}")]
+
+    def _own_settings(self) -> Iterator[Effect]:
+        record, name = self.record, self.name
+        if isinstance(record, User):
+            if record.admin and not any(map(self._remaining.is_enabled, self._after.admins())):
+                yield Effect("unusable", "cluster", "", "", "no cluster admin is left: only an operator can appoint one")
+            for label, key in sorted(record.keys.items()):
+                if not key.ended(self._now):
+                    yield self._stops("key", label, f"the SSH key {label}")
+            for issuer in sorted(record.links):
+                yield self._stops("login", issuer, f"the login at {issuer}")
+        if isinstance(record, Group) and record.members:
+            yield self._stops("membership", "", f"the roles of the members of {name} ({len(record.members):,})")
+        if isinstance(record, Group) and record.team:
+            yield self._stops("setting", "team", f"the team {record.team.name} of {record.team.organization}")
+        if self.removing and isinstance(record, User | Group):
+            if record.quota_bytes is not None:
+                yield self._stops("setting", "quota_bytes", f"the quota of {name} no longer limits its repositories")
+            for pattern in sorted(record.protect):
+                yield self._stops("rule", pattern, f"the rule for {pattern} no longer protects the repositories of {name}")
+
+    def _stops(self, kind: Kind, label: str, text: str) -> Effect:
+        return Effect("stops", kind, self.name, label, text)
+
+    # ------------------------------------------------------------ what it has created
+
+    def created(self, after: str) -> Section:
+        """The tokens, keys and CI jobs that the account has created for others."""
+        for holder in _merged(self.access.names(Term.MAKER, name, after) for name in self.names):
+            record = self.access.record(holder)
+            held: dict[str, Token | Key | Job] = {**inline(tokens_of(record)), **keys_of(record), **getattr(record, "jobs", {})}
+            yield holder, [effect for label, each in sorted(held.items()) for effect in self._credential(holder, label, each)]
+
+    def created_in_parts(self, after: str) -> Section:
+        """Like ``created``, for the holders of many tokens."""
+        for position in _merged(self.access.names(Term.MAKER_ENTRY, name, after) for name in self.names):
+            part, _, label = position.partition("/")
+            holder = self.access.holder_of(part)
+            token = holder and tokens_of(holder.value).get(label)
+            yield position, list(self._credential(holder.name, label, token)) if holder and token else []
+
+    def _credential(self, holder: str, label: str, held: Token | Key | Job) -> Iterator[Effect]:
+        if holder == self.name or maker_of(held) not in self.names or (not isinstance(held, Job) and held.ended(self._now)):
+            return
+        (kind, field, noun), option = _CREDENTIALS[type(held)], f"--{'repo' if '/' in holder else 'user'} {holder}"
+        command = {
+            "token": f"gitquorum token revoke {quote(label)} {option}",
+            "key": f"gitquorum key remove {label} {option}",
+            "job": f"gitquorum repo job {holder} {label} --off",
+        }[kind]
+        text = f"the {noun} {label} of {holder}, which {self.name} created"
+        text += ", and which may have created other tokens" * (held.may == "all")
+        handover = {holder: {field: {label: {"by": f"{self._successor}/from-{self.name}"}}}}
+        yield Effect("survives", kind, holder, label, text, command, {holder: {field: {label: None}}}, handover)
+
+    def hooks(self, after: str) -> Section:
+        """The webhooks that the account has created, and those for all repositories of the account or group."""
+        made = (self.access.names(Term.HOOK_MAKER, name, after) for name in self.names)
+        for name in _merged([*made, self.access.names(Term.HOOK_PATTERN, f"{self.name}/*", after)]):
+            hook = self.access.hook(name)
+            yield name, [self._hook(name, hook)] if hook and not hook.ended else []
+
+    def _hook(self, name: str, hook: Hook) -> Effect:
+        short, own = name.removeprefix(PREFIX), f"{self.name}/*"
+        stopped = {own}.intersection(hook.repos).union(hook_rights.stopped(self._after, hook, self._now))
+        fate: Fate = "stops" if stopped else "survives"
+        text = f"the webhook {short} to {hook.target}, for {' '.join(sorted(stopped) or hook.repos) or 'deleted repositories'}"
+        is_maker, serves_others = hook.by in self.names, hook.repos != (own,)
+        text += f", which {self.name} created" * is_maker
+        revocation: Patch | None = None
+        if (is_maker and (self.removing or not stopped.issuperset(hook.repos))) or (self.removing and not serves_others):
+            revocation = {name: None}
+        handover = None
+        if serves_others and (is_maker or stopped - {own}):
+            handover = {
+                name: {"by": self._successor} | ({"owned": True} if Feature.OWNED_HOOKS.allowed_at(self._level) else {})
+            }
+        return Effect(fate, "hook", name, "", text, f"gitquorum hook remove {short}" * bool(revocation), revocation, handover)
+
+    # ------------------------------------------------------------ groups and repositories
+
+    @cached_property
+    def _groups(self) -> dict[str, str]:
+        """The account's role in each of its groups."""
+        access = self.access
+        return {group: access.role_among(access.members(group), self.name) or "" for group in access.groups_of(self.name)}
+
+    def _names_of(self, groups: Iterable[str]) -> list[str]:
+        return [name for group in groups for name in self.access.names_of(group)]
+
+    @cached_property
+    def _without_admin(self) -> set[str]:
+        return {group for group, role in self._groups.items() if role == "admin" and not self._remaining.owner_has_admin(group)}
+
+    @cached_property
+    def _emptied(self) -> set[str]:
+        return {group for group in self._groups if not self._remaining.has_account(group)}
+
+    def groups(self, after: str) -> Section:
+        """The account's memberships."""
+        for group in sorted(each for each in self._groups if each > after):
+            effects = [Effect("stops", "membership", group, "", f"the role {self._groups[group]} in the group {group}")]
+            if group in self._without_admin:
+                text, handover = f"the group {group} has no admin left", {group: {"members": {self._successor: "admin"}}}
+                effects.append(Effect("unusable", "group", group, "", text, handover=handover))
+            yield group, effects
+
+    @property
+    def owners(self) -> list[str]:
+        """The owners all of whose repositories are affected."""
+        return [*self.names, *self._names_of(self._without_admin)]
+
+    def records(self, after: str, owned: Iterable[Iterable[str]]) -> Section:
+        """The repositories, and the rules of owners. ``owned`` has the sorted names of the repositories of each of ``owners``,
+        from ``after`` on."""
+        granted = (self.access.names(Term.GRANTEE, name, after) for name in (*self.names, *self._names_of(self._emptied)))
+        ruled = (self.access.names(Term.RULE_NAME, name, after) for name in (*self.names, *self._names_of(self._groups)))
+        for name in _merged([*owned, *granted, *ruled]):
+            gone = self.removing and name == self.name
+            yield name, [] if gone else [*self._rules(name), *(self._repository(name) if "/" in name else ())]
+
+    def _repository(self, name: str) -> Iterator[Effect]:
+        settings, owner = self.access.named(name), self.access.present_owner(name.partition("/")[0])
+        if role := self.access.role_among(settings.grants, self.name):
+            yield Effect("stops", "grant", name, "", f"the role {role} in the repository {name}")
+        if owner in self.names:
+            state = f", which stays {settings.visibility}" if settings.visibility != "private" else ""
+            yield Effect("survives", "repository", name, "", f"the repository {name}{state}, with its grants and credentials")
+        if isinstance(self.record, Group):
+            yield from self._hooks_of_members(name)
+        through_group = owner in self._without_admin or any(
+            self.access.role_among(settings.grants, each) == "admin" for each in self._emptied
+        )
+        if (owner in self.names or role == "admin" or through_group) and not self._remaining.repository_has_admin(name):
+            handover = {owner: {"members": {self._successor: "admin"}}} if owner in self._without_admin else None
+            handover = handover or {name: {"grants": {self._successor: "admin"}}}
+            yield Effect("unusable", "repository", name, "", f"the repository {name} has no admin left", handover=handover)
+
+    def _hooks_of_members(self, repository: str) -> Iterator[Effect]:
+        """The hooks that read as their creator, who can read the repository only as a member of the group."""
+        for name, hook in hook_rights.of_pattern(self.access, repository):
+            before, after = (hook_rights.stopped(each, hook, self._now).keys() for each in (self.access, self._after))
+            if repository == min(after - before, default="") and f"{self.name}/*" not in hook.repos:
+                yield self._hook(name, hook)
+
+    def _rules(self, record: str) -> Iterator[Effect]:
+        """A push must satisfy each rule together with all rules whose patterns cover that rule's pattern."""
+        rules, owner = protect_of(self.access.record(record)), self.access.present_owner(record.partition("/")[0])
+        gives_role = isinstance(self.record, Group) and "/" in record  # the listed accounts may have written through the group
+        applying = {owner: protect_of(self._after.record(owner)), record: {**ALWAYS, **rules} if "/" in record else rules}
+        matchers = {each: lookup({each: "yes"}) for patterns in applying.values() for each in patterns} if rules else {}
+        for pattern, rule in sorted(rules.items()):
+            if places := [each for each in NAME_LISTS if not set(self.names).isdisjoint(getattr(rule, each))]:
+                text = f"the right to {' and '.join(places)} in the rule for {pattern} of {record}"
+                yield Effect("stops", "rule", record, pattern, text)
+            covering = [
+                (where, each) for where in applying for each in applying[where] if each == pattern or matchers[each](pattern)
+            ]
+            for actions, verb in (("push",), "push to"), (("push", "force"), "force-push or delete"):
+                lists = {(where, each, how): getattr(applying[where][each], how) for where, each in covering for how in actions}
+                named = {self.access.present_owner(name) for names in lists.values() for name in names}
+                involved = gives_role or not named.isdisjoint((*self.names, *self._groups))
+                by_name = any(set(ROLES).isdisjoint(names) for (_, _, how), names in lists.items() if how == actions[-1])
+                if involved and by_name and all(lists.values()) and not self._remaining.has_pusher(record, [*lists.values()]):
+                    text, handover = f"nobody can {verb} {pattern} in {record}", self._rule_handover(record, lists)
+                    yield Effect("unusable", "rule", record, pattern, text, handover=handover)
+
+    def _rule_handover(self, record: str, lists: Mapping[tuple[str, str, str], tuple[str, ...]]) -> Patch:
+        """Adds the successor to each list that excludes it, and lets it write."""
+        patch: dict[str, Any] = {}
+        for (where, pattern, action), names in lists.items():
+            if "write" not in names and "read" not in names and not self._remaining.is_among(self._successor, record, names):
+                rule = patch.setdefault(where, {"protect": {}})["protect"].setdefault(pattern, {})
+                rule[action] = [*names, self._successor]
+        if "/" in record and self._remaining.right(self._successor, record) < Right.WRITE:
+            patch.setdefault(record, {})["grants"] = {self._successor: "write"}
+        return patch
+
+    # ------------------------------------------------------------ outside the records
+
+    def in_trash(self, repository: RepoId) -> Effect:
+        name = self.access.lists.name_of(repository)
+        return Effect("survives", "repository", name, "", f"the repository {name}, which is in the trash")
+
+    def locked(self, repository: RepoId, lock: Lock) -> Effect:
+        name = self.access.lists.name_of(repository)
+        command = f"gitquorum lfs unlock {name} {'-- ' * lock.path.startswith('-')}{quote(lock.path)}"
+        text = f"the lock on {lock.path} in {name}"
+        return Effect("survives", "lock", name, lock.path, text, command, lock=(repository, lock))
+
+
+def _merged(names: Iterable[Iterable[str]]) -> Iterator[str]:
+    return (name for name, _ in groupby(merge(*names)))

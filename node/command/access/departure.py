@@ -1,0 +1,207 @@
+"""``gitquorum user disable | remove`` and ``group remove``. Each first shows what the change affects, as the node computes it
+(``/-/departures``), and can revoke or hand over what is left."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import islice
+from typing import Annotated, Any
+from urllib.parse import quote
+
+import typer
+
+from node.access.departure.effects import HEADINGS
+from node.command.access.records import Record, change, check_kind, made_by, owned_by, owner_name
+from node.command.client import NodeSilent, get
+from node.command.options import Confirm, From, NodeUrl, Question, always_ask
+from node.command.output import CommandError, Exit, Output, Progress
+from node.command.writes import settled, write
+from node.common.text.printable import printable
+
+OUTDATED_S = 10
+"""The default of ``access_max_age_s``."""
+PAGE = 1000
+PAGES_BEFORE_LOCKOUT = 10
+"""Further effects are listed after the account is disabled, so that a long list does not delay that."""
+SETTLE_TIMEOUT_S = 120.0
+
+Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]
+GroupName = Annotated[str, typer.Argument(help="Name of the group.", metavar="GROUP")]
+
+
+@dataclass(frozen=True, slots=True)
+class Choices:
+    dry_run: bool = False
+    revoke: bool = False
+    successor: str = ""
+
+    @property
+    def settles(self) -> bool:
+        return self.revoke or bool(self.successor)
+
+
+def _choices(
+    *,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would be affected.")] = False,
+    revoke: Annotated[
+        bool, typer.Option("--revoke", help="Also revoke the credentials, webhooks and locks that would be left.")
+    ] = False,
+    hand_over: Annotated[
+        str | None,
+        typer.Option(
+            help="This account takes over webhooks, what has no admin or pusher left and, without --revoke, credentials.",
+            metavar="ACCOUNT",
+        ),
+    ] = None,
+) -> Choices:
+    return Choices(dry_run, revoke, "" if hand_over is None else owner_name(hand_over))
+
+
+Chosen = Annotated[Choices, From(_choices)]
+AskToRemove = Annotated[Question, always_ask("remove")]
+
+
+def disable(url: NodeUrl, name: Account, output: Output, choices: Chosen, confirm: Confirm) -> None:
+    """Disable an account. First shows what stops, survives or becomes unusable."""
+    leaving = _Departure(url, owner_name(name), "user", "disable", choices, output)
+    account, pages = leaving.name, leaving.pages()
+    try:
+        leaving.show(list(islice(pages, None if choices.dry_run else PAGES_BEFORE_LOCKOUT)))
+    except (CommandError, NodeSilent) as error:
+        if choices != Choices():
+            raise
+        output.warning(str(error))  # this must not prevent a lockout
+    if choices.dry_run:
+        leaving.report({"account": account, "disabled": False}, "nothing was changed")
+        return
+    confirm(f"Disable {account}?")
+    is_own = leaving.is_own()
+    if is_own:
+        leaving.settle()
+    change(url, {account: {"disabled": True}}, f"{account} is not locked out", check_with="gitquorum user list")
+    if not is_own:
+        if rest := list(pages):
+            leaving.show(rest)
+        leaving.settle(f"{account} is locked out, but ")
+    late = f"a node that is cut off from the others may still accept {account}'s tokens for up to {OUTDATED_S} s"
+    leaving.report({"account": account, "disabled": True}, f"{account} is locked out; {late}")
+
+
+def remove_user(url: NodeUrl, name: Account, output: Output, choices: Chosen, confirm: AskToRemove) -> None:
+    """Remove an account and its tokens permanently. First shows what is affected, and asks. The name cannot be reused."""
+    _remove(_Departure(url, owner_name(name), "user", "remove", choices, output), confirm)
+
+
+def remove_group(url: NodeUrl, name: GroupName, output: Output, choices: Chosen, confirm: AskToRemove) -> None:
+    """Remove a group permanently. First shows what is affected, and asks. The name cannot be reused."""
+    _remove(_Departure(url, owner_name(name), "group", "remove", choices, output), confirm)
+
+
+def _remove(leaving: "_Departure", confirm: Question) -> None:
+    """With ``--dry-run``, ``--revoke`` or ``--hand-over``, the name may have been removed already."""
+    url, name, kind, choices = leaving.url, leaving.name, leaving.kind, leaving.choices
+    noun, listing = "account" if kind == "user" else kind, f"gitquorum {kind} list"
+    absent = CommandError(f"there is no {noun} {name}; see: {listing}", Exit.NOT_FOUND)
+    pages = list(leaving.pages())
+    if not pages:
+        check_kind(url, name, kind)
+    found = pages[0]["kind"] if pages else kind
+    if found in ("user", "group") and found != kind:
+        raise CommandError(f"{name} is a {found}, not a {kind}; see: gitquorum {found} list", Exit.NOT_FOUND)
+    if (was_removed := found == "removed") and choices == Choices():
+        raise absent
+    leaving.show(pages)
+    result = {noun: name, "removed": was_removed, "repositories": owned_by(url, name)}
+    if choices.dry_run:
+        leaving.report(result, "nothing was changed")
+        return
+    if not confirm(f"Settle what {name} has left?" if was_removed else f"Remove the {noun} {name}? The name cannot be reused."):
+        raise CommandError("nothing was changed" if was_removed else f"{name} was not removed")
+    is_own = leaving.is_own()
+    leaving.settle("" if was_removed else f"{name} was not removed, and ")
+    if not was_removed:
+        if not change(url, {name: None}, f"{name} was not removed", check_with=listing):
+            raise absent
+        if not is_own:
+            leaving.settle(f"{name} is removed, but ")  # the account may have created something until it was removed
+    leaving.report(result | {"removed": True}, f"{name} was removed earlier" if was_removed else f"removed {name}")
+
+
+class _Departure:
+    """One run of a command, with the effects that it has shown."""
+
+    def __init__(self, url: str, name: str, kind: str, action: str, choices: Choices, output: Output) -> None:
+        self.url, self.name, self.kind, self.choices = url, name, kind, choices
+        self._action, self._output = action, output
+        self._path, self._command = f"/-/departures/{name}", f"gitquorum {kind} {action} {name}"
+        self._effects: dict[str, Record] = {}
+        self._is_old_node = False
+
+    def pages(self) -> Iterator[Record]:
+        """Yields nothing if the node is older than 0.5.0, and the command line has no option that needs a newer one."""
+        path = f"{self._path}?action={self._action}&hand_over={self.choices.successor}&limit={PAGE}"
+        first, failed = get(self.url, path), f"cannot list what depends on {self.name}"
+        if first.status == 404 and not str(first.body.get("type")).endswith("owner-absent"):
+            if self.choices != Choices():
+                raise CommandError("this node is too old for --dry-run, --revoke and --hand-over: upgrade it", Exit.USAGE)
+            self._is_old_node = True
+            return
+        yield (page := first.require(failed))
+        while page["next"] is not None:
+            yield (page := get(self.url, f"{path}&cursor={quote(page['next'])}").require(failed))
+
+    def show(self, pages: Sequence[Record]) -> None:
+        effects = [effect for page in pages for effect in page["effects"]]
+        self._effects |= {effect["text"]: effect for effect in effects}
+        lines = []
+        for fate, heading in HEADINGS.items():
+            listed = [effect for effect in effects if effect["fate"] == fate]
+            lines += [f"{heading}:"] * bool(listed)
+            for effect in listed:
+                lines += [
+                    f"  {printable(effect['text'])}",
+                    *([f"      {printable(effect['command'])}"] * bool(effect["command"])),
+                ]
+        if pages and not effects:
+            lines.append(f"nothing depends on {self.name}")
+        if lines and self._output.as_json and not self.choices.dry_run:
+            self._output.progress("\n".join(lines))
+        elif lines and not self._output.as_json:
+            self._output.result(None, "\n".join(lines))
+
+    def is_own(self) -> bool:
+        """Whether the caller is about to lose the right to settle anything."""
+        return self.choices.settles and get(self.url, "/whoami").body.get("account") == self.name
+
+    def settle(self, state: str = "") -> None:
+        """Revokes and hands over what the command line asks for. ``state`` begins the message of a failure."""
+        body: Record = {"action": self._action, "revoke": self.choices.revoke, "hand_over": self.choices.successor}
+        progress, count = Progress(self._output), 0
+        while self.choices.settles:
+            answer = write(
+                self.url, "POST", self._path, body, check_with=f"{self._command} --dry-run", timeout_s=SETTLE_TIMEOUT_S
+            )
+            page = settled(answer, f"{state}not everything was revoked or handed over, so run the command again")
+            self._effects |= {effect["text"]: effect for effect in page["effects"]}
+            progress.report(f"revoked or handed over {(count := count + len(page['effects'])):,} so far")
+            if page["next"] is None:
+                return
+            body["cursor"] = page["next"]
+
+    def report(self, result: Record, outcome: str) -> None:
+        effects, lines = list(self._effects.values()), [outcome]
+        known = [
+            {effect["kind"]: effect["name"], "repository" if "/" in effect["record"] else "account": effect["record"]}
+            for effect in effects
+            if effect["kind"] in ("token", "key", "job") and effect["fate"] == "survives" and effect["done"] != "revoked"
+        ]
+        if self._is_old_node and self.kind == "user":
+            known, said = made_by(self.url, self.name)
+            lines += said
+        for done, words in ("revoked", "revoked"), ("handed over", f"handed over to {self.choices.successor}"):
+            if count := sum(effect["done"] == done for effect in effects):
+                lines.append(f"{words}: {count:,} of the above")
+        for field, option, words in ("revocable", "--revoke", "revoke"), ("transferable", "--hand-over ACCOUNT", "hand over"):
+            if count := sum(effect[field] and not effect["done"] for effect in effects):
+                lines.append(f"to {words} {count:,} of the above: {self._command} {option}")
+        more: dict[str, Any] = {"may_know": known} if self.kind == "user" else {}
+        self._output.result(result | more | {"dry_run": self.choices.dry_run, "effects": effects}, "\n".join(lines))

@@ -1,0 +1,36 @@
+"""Reports what removed accounts and groups have left behind: credentials, webhooks, locks, and whatever has no admin."""
+
+from contextlib import suppress
+from itertools import islice
+from typing import Any
+
+from node.command.client import NodeSilent, get_pages
+from node.command.doctor.check import Check, Statuses
+from node.command.output import CommandError
+
+PAGES_MAX = 10
+NAMES_SHOWN, EFFECTS_SHOWN = 20, 3
+
+
+def left_behind(statuses: Statuses, *, every: bool) -> list[Check]:
+    url = next((node.url for node, state in statuses.items() if state["ready"]), "")
+    with suppress(NodeSilent, CommandError):  # other checks report a node that does not answer, and older nodes lack the route
+        pages = list(islice(get_pages(url, "/-/departures", "", "?cursor="), None if every else PAGES_MAX)) if url else []
+        removed = [each for page in pages for each in page["removed"]]
+        found = [_check(each) for each in removed[: None if every else NAMES_SHOWN]]
+        if len(found) < len(removed) or (pages and pages[-1]["next"]):
+            found.append(Check("removed names", "note", "only the first ones were checked", "gitquorum doctor --all"))
+        return found
+    return []
+
+
+def _check(left: dict[str, Any]) -> Check:
+    name, count, successor = left["name"], left["count"], left["cluster_admin"]
+    detail = f"{name} was removed, and has left: " + "; ".join(each["text"] for each in left["effects"][:EFFECTS_SHOWN])
+    detail += f"; and at least {count - EFFECTS_SHOWN:,} more" * (count > EFFECTS_SHOWN)
+    command = f"gitquorum user remove {name}"
+    fix = f"review it with {command} --dry-run; this revokes credentials and locks"
+    fix += f", and hands the rest to {successor}" if successor else " and webhooks; add --hand-over ACCOUNT for the rest"
+    return Check(
+        "removed names", "note", detail, fix, (f"{command} --yes --revoke" + f" --hand-over {successor}" * bool(successor),)
+    )

@@ -1,0 +1,82 @@
+"""Removes the memberships and grants of removed names in the background, and takes those names out of rules.
+
+The node that accepts a removal starts at once. A daily pass by one node finds whatever a crash or an outage has left, and what
+a repository has brought back from the trash.
+"""
+
+import asyncio
+from contextlib import suppress
+from itertools import islice
+
+import structlog
+
+from node.access.departure.removed import cleanups, is_removed, removed_names
+from node.access.records import RecordRefused
+from node.access.rules import Credential
+from node.peers.peers import Peers
+from node.ports.errors import ListUnreadable, NodeError
+from node.protocol.model.ids import NodeId
+from node.service.access.authorizer import Access
+from node.service.admin.access_edits import AccessEdits
+from node.service.departures.patches import STEP_RECORDS_MAX, write_in_steps
+
+FIRST_PASS_S, PASS_EVERY_S = 300.0, 86_400.0
+WAITING_MAX = 10_000
+"""Further names are left to the daily pass."""
+
+_ACTOR = Credential(operator=NodeId("cleanup"))
+
+log = structlog.get_logger()
+
+
+class Cleanup:
+    def __init__(self, access: Access, edits: AccessEdits, peers: Peers) -> None:
+        self._access, self._edits, self._peers = access, edits, peers
+        self._waiting = asyncio.Queue[str](WAITING_MAX)
+
+    def on_removal(self, name: str) -> None:
+        with suppress(asyncio.QueueFull):
+            self._waiting.put_nowait(name)
+
+    async def run(self) -> None:
+        """Runs until it is cancelled."""
+        clock, peers = self._peers.clock, self._peers
+        pass_at = clock.now() + FIRST_PASS_S
+        while not self._access.open:
+            try:
+                async with asyncio.timeout(pass_at - clock.now()):
+                    name = await self._waiting.get()
+            except TimeoutError:
+                pass_at = clock.now() + PASS_EVERY_S
+                if peers.nodes.me == min({peers.nodes.me, *peers.others - peers.silent}):
+                    await self._clean_all()
+            else:
+                await self._access.try_refresh()
+                await self._clean(name)
+
+    async def _clean_all(self) -> None:
+        name = ""
+        with suppress(ListUnreadable):
+            while self._access.known and (name := next(removed_names(self._access.snapshot, name), "")):
+                await self._clean(name)
+                await asyncio.sleep(0)
+
+    async def _clean(self, removed: str) -> None:
+        with suppress(ListUnreadable):  # the damage is reported where it is found
+            for name in self._access.snapshot.names_of(removed):
+                await self._clean_name(name)
+
+    async def _clean_name(self, name: str) -> None:
+        after = ""
+        while True:
+            snapshot, page = self._access.snapshot, []
+            try:
+                if is_removed(snapshot, name):
+                    page = list(islice(cleanups(snapshot, name, after), STEP_RECORDS_MAX))
+                await write_in_steps(self._edits, _ACTOR, {record: fields for record, fields in page if fields}, snapshot)
+            except (NodeError, RecordRefused) as error:
+                log.info("removed name not cleaned up", name=name, reason=str(error))
+            if len(page) < STEP_RECORDS_MAX or not self._access.known:
+                return
+            after = page[-1][0]
+            await asyncio.sleep(0)

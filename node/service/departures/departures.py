@@ -1,0 +1,234 @@
+"""Lists the effects of disabling or removing an account or a group, and revokes or hands over what is left. The command, REST
+and the web UI all use ``Departures.page``. Every method needs a cluster admin.
+
+A page examines at most ``EXAMINED_MAX`` records or entries, so it may be empty although more follow. Its cursor consists of the
+number of a section and a position in it.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass
+from itertools import islice
+from typing import NamedTuple
+
+from node.access.departure.effects import Effect, joined
+from node.access.departure.removed import removed_names
+from node.access.departure.survey import Section, Survey
+from node.access.records import Group, RecordRefused, Removed, User, tag_of
+from node.access.rules import Credential, Right
+from node.catalog.index import Kind
+from node.config import Config
+from node.ports.journal import Journal
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.lock_queries import HOLDERS_MAX, LockQuery
+from node.protocol.model.names import RepositoryName
+from node.replica.parts import ClusterView
+from node.service.access.authorizer import Access
+from node.service.admin.access_edits import AccessEdits
+from node.service.admin.lists import NotWritten
+from node.service.departures.cleanup import Cleanup
+from node.service.departures.held_locks import held_locks
+from node.service.departures.patches import write_in_steps
+from node.service.lfs.locks import LockService
+from node.service.read.directory import Directory
+
+EXAMINED_MAX = 1000
+SETTLED_MAX = 100
+"""About how many effects one call of ``settle`` handles."""
+REMOVED_MAX = HOLDERS_MAX // 2
+"""How many removed names one call of ``leftovers`` examines. Their former names must fit into the same query for locks."""
+
+_Found = AsyncGenerator[tuple[str, list[Effect]], None]
+
+
+class OwnerAbsent(RecordRefused):
+    """No account or group has ever had this name."""
+
+
+@dataclass(frozen=True, slots=True)
+class Departure:
+    """What is to happen to an account or a group, and to what it leaves behind."""
+
+    name: str
+    removing: bool
+    revoke: bool = False
+    successor: str = ""
+
+
+class EffectPage(NamedTuple):
+    kind: str
+    """One of ``user``, ``group``, ``removed`` and ``unreadable``."""
+    effects: list[Effect]
+    next: str | None
+
+
+class Departures:
+    def __init__(
+        self,
+        config: Config,
+        journal: Journal,
+        cluster: ClusterView,
+        access: Access,
+        edits: AccessEdits,
+        directory: Directory,
+        locks: LockService,
+        cleanup: Cleanup,
+    ) -> None:
+        self._config, self._journal, self._cluster, self._access = config, journal, cluster, access
+        self._edits, self._directory, self._locks, self._cleanup = edits, directory, locks, cleanup
+
+    async def page(self, by: Credential, departure: Departure, cursor: str, limit: int) -> EffectPage:
+        """Returns about ``limit`` effects. Raises ``AccessRefused``, ``RecordRefused`` and ``NodeError``."""
+        return await self._page(await self._survey(by, departure), cursor, limit)
+
+    async def settle(self, by: Credential, departure: Departure, cursor: str) -> EffectPage:
+        """Applies the departure's remedies to one page, and returns the effects that had one. It neither disables nor removes.
+        After an error, some remedies may have been applied, and the call can be repeated."""
+        survey = await self._survey(by, departure)
+        page, chosen = await self._page(survey, cursor, SETTLED_MAX), remedy_of(departure)
+        patches = (
+            effect.revocation if chosen(effect) == "revoked" else effect.handover for effect in filter(chosen, page.effects)
+        )
+        await write_in_steps(self._edits, by, joined(filter(None, patches)), survey.access)
+        for repository, lock in (effect.lock for effect in page.effects if effect.lock and departure.revoke):
+            name = survey.access.lists.resolve(RepositoryName.parse(survey.access.lists.name_of(repository)))
+            outcome = await self._locks.unlock(name, lock, by=by, force=True)
+            if outcome.kind not in (OutcomeKind.COMMITTED, OutcomeKind.REJECTED):  # a rejection means that the lock is gone
+                raise NotWritten(outcome)
+        if page.next is None:
+            self._cleanup.on_removal(departure.name)
+        return page._replace(effects=list(filter(chosen, page.effects)))
+
+    async def leftovers(self, by: Credential, after: str) -> tuple[dict[str, list[Effect]], str | None]:
+        """Examines the next removed names. Returns, for each that has left something to revoke or hand over, such effects on
+        its first page, and the name after which to continue."""
+        await self._admit(by)
+        access, now, level = self._access.snapshot, self._access.now, self._journal.levels.current.active
+        names = list(islice(removed_names(access, after), REMOVED_MAX))
+        surveys = {name: Survey(access, name, now, level, removing=True) for name in names}
+        found: dict[str, list[Effect]] = {}
+        examined = 0
+        for name, survey in surveys.items():
+            effects = (await self._page(survey, "", EXAMINED_MAX, with_locks=False)).effects
+            found[name] = [effect for effect in effects if effect.revocable or effect.handover]
+            if (examined := examined + len(effects)) >= EXAMINED_MAX:
+                break
+        holders = {former: surveys[name] for name in found for former in surveys[name].names}
+        query = LockQuery(tuple(islice(holders, HOLDERS_MAX)))
+        for repository, lock in (await held_locks(self._journal, self._cluster, query)).locks if found else ():
+            if (holder := holders.get(lock.holder)) and access.lists.is_live(repository):
+                found[holder.name].append(holder.locked(repository, lock))
+        more = len(found) < len(names) or len(names) == REMOVED_MAX
+        return {name: effects for name, effects in found.items() if effects}, max(found) if more else None
+
+    async def _admit(self, by: Credential) -> None:
+        await self._access.require(by, Right.ADMIN)
+        await self._access.try_refresh()  # refresh if possible; without a majority, local records are still useful
+
+    async def _survey(self, by: Credential, departure: Departure) -> Survey:
+        await self._admit(by)
+        access, name, successor = self._access.snapshot, departure.name, departure.successor
+        record = access.record(name)
+        if isinstance(record, Removed) and record.renamed_to:
+            raise RecordRefused(record.refusal(name))
+        if record is None and tag_of(name) not in access.unreadable:
+            raise OwnerAbsent(f"there is no account or group {name}")
+        if not (departure.removing or isinstance(record, User)):
+            raise RecordRefused(f"{name} is not an account, so it cannot be disabled")
+        if successor and (successor == name or (user := access.user(successor)) is None or user.disabled):
+            raise RecordRefused(f"cannot hand over to {successor}: choose another account, which must be enabled")
+        level = self._journal.levels.current.active
+        return Survey(access, name, self._access.now, level, removing=departure.removing, successor=successor)
+
+    async def _page(self, survey: Survey, cursor: str, limit: int, *, with_locks: bool = True) -> EffectPage:
+        sections: list[Callable[[Survey, str], _Found]] = [
+            self._configured,
+            *map(_paced, (Survey.own, Survey.created, Survey.created_in_parts, Survey.hooks, Survey.groups)),
+            self._records,
+            self._trash,
+            *([self._held_locks] if with_locks else []),
+        ]
+        first, _, after = (cursor or "0").partition(" ")
+        if first not in map(str, range(len(sections))):
+            raise RecordRefused("the cursor is not valid: use a cursor from an earlier response")
+        kind = str(survey.record.__struct_config__.tag) if survey.record else "unreadable"
+        effects: list[Effect] = []
+        examined = 0
+        for number, section in islice(enumerate(sections), int(first), None):
+            async with aclosing(section(survey, after)) as positions:
+                async for position, found in positions:
+                    effects += found
+                    if (examined := examined + 1) >= EXAMINED_MAX or len(effects) >= limit:
+                        return EffectPage(kind, effects, f"{number} {position}")
+            after = ""
+        return EffectPage(kind, effects, None)
+
+    # ------------------------------------------------------------ the sections that need more than the records
+
+    async def _configured(self, survey: Survey, after: str) -> _Found:
+        """The effects that depend on the nodes' configuration, or on outposts."""
+        if after:
+            return
+        name, record, effects = survey.name, survey.record, []
+        for issuer in self._config.issuers if survey.removing else ():
+            if isinstance(record, User) and issuer.create_accounts and issuer.name in record.links:
+                text = f"the person can sign in with {issuer.name} and get a new account, unless {issuer.name} refuses them"
+                effects.append(Effect("survives", "login", name, issuer.name, text))
+            if name in issuer.filled_groups:
+                text = f"the groups setting of the issuer {issuer.name} in node.toml still names {name}"
+                effects.append(Effect("unusable", "setting", name, issuer.name, text))
+        if isinstance(record, User) and self._cluster.catalog.index.page(Kind.OUTPOSTS, "", 1):
+            text = f"any push by {name} that is still at an outpost: it becomes a conflict ref"
+            effects.append(Effect("stops", "cluster", "", "outposts", text))
+        yield "!", effects
+
+    async def _records(self, survey: Survey, after: str) -> _Found:
+        owned = [await self._owned(owner, after) for owner in survey.owners]
+        async for each in _paced(lambda survey, after: survey.records(after, owned))(survey, after):
+            yield each
+
+    async def _owned(self, owner: str, after: str) -> Sequence[str]:
+        """Returns at least as many of the owner's repositories as one page can examine, unless there are no more."""
+        found: list[str] = []
+        async with aclosing(self._directory.names(f"{owner}/", after=after)) as pages:
+            async for page in pages:
+                found += (name for name, _ in page)
+                if len(found) >= EXAMINED_MAX:
+                    break
+        return found
+
+    async def _trash(self, survey: Survey, after: str) -> _Found:
+        index = self._cluster.catalog.index
+        for key in sorted(key for name in survey.names for key in index.having(Kind.TRASH_OWNER, name, after, EXAMINED_MAX)):
+            yield key, [survey.in_trash(key)]
+            await asyncio.sleep(0)
+
+    async def _held_locks(self, survey: Survey, after: str) -> _Found:
+        more, unasked = not isinstance(survey.record, Group) and after != "~", set[str]()
+        while more:
+            repository, _, path = after.partition(" ")
+            locks, more, silent = await held_locks(
+                self._journal, self._cluster, LockQuery(survey.names[:HOLDERS_MAX], (repository, path))
+            )
+            unasked.update(silent)
+            for key, lock in locks:
+                yield (after := f"{key} {lock.path}"), [survey.locked(key, lock)] if survey.access.lists.is_live(key) else []
+        if unasked:
+            text = f"the locks in repositories that only {', '.join(sorted(unasked))} can show"
+            yield "~", [Effect("unknown", "lock", "", "", text)]  # this position sorts after every repository
+
+
+def remedy_of(departure: Departure) -> Callable[[Effect], str | None]:
+    return lambda effect: effect.remedy(revoke=departure.revoke, hand_over=bool(departure.successor))
+
+
+def _paced(section: Callable[[Survey, str], Section]) -> Callable[[Survey, str], _Found]:
+    """Lets other tasks run after each position."""
+
+    async def paced(survey: Survey, after: str) -> _Found:
+        for each in section(survey, after):
+            yield each
+            await asyncio.sleep(0)
+
+    return paced

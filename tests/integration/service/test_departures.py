@@ -1,0 +1,187 @@
+"""Disabling and removing accounts and groups: what is shown, what is revoked or handed over, and what is cleaned up."""
+
+import asyncio
+import json
+from collections import namedtuple
+
+import pytest
+
+from node.access.records import Removed
+from node.access.rules import Credential
+from node.command.client import acting_with
+from node.command.doctor.leftovers import left_behind
+from node.protocol.model.names import RepositoryName
+from node.service.departures import departures
+from node.service.read.reads import Consistency
+from tests.support.in_process.patience import _wait_for_records  # noqa: F401
+from tests.support.in_process.site import site, words
+from tests.support.in_process.terminal import terminal
+from tests.support.values.access import group, tokens
+from tests.support.values.ssh import public_line
+from tests.support.waiting import until
+
+WEB = RepositoryName.parse("acme/web")
+HOOK = {"url": "https://ci.example.org/secret", "by": "bob", "since": 1}
+BOBS = {
+    "unusable": {
+        "the group solo has no admin left",
+        "the repository solo/tool has no admin left",
+        "the repository bob/notes has no admin left",
+        "nobody can push to refs/heads/release in acme/web",
+    },
+    "survives": {
+        "the token read of acme/web, which bob created",
+        "the SSH key deploy of acme/web, which bob created",
+        "the webhook owned to https://ci.example.org, for acme/web, which bob created",
+        "the repository bob/notes, which stays public, with its grants and credentials",
+        "the lock on -a b.psd in acme/web",
+    },
+    "stops": {
+        "the token browser",
+        "the webhook mine to https://ci.example.org, for bob/*, which bob created",
+        "the role write in the group acme",
+        "the role admin in the group solo",
+        "the role admin in the repository acme/web",
+        "the right to push in the rule for refs/heads/release of acme/web",
+        "the right to push in the rule for refs/heads/shared of acme/web",
+    },
+}
+
+
+@pytest.fixture
+async def world(tmp_path):
+    async with site(tmp_path) as web:
+        await web.account("ada")
+        bob = await web.account("bob")
+        await web.edit({"acme": group(ada="admin", bob="write"), "solo": group(bob="admin")})
+        await web.create(
+            "acme/web",
+            grants={"bob": "admin"},
+            protect={"refs/heads/release": {"push": ["bob"]}, "refs/heads/shared": {"push": ["bob", "ada"]}},
+            tokens={"read": tokens("acme/web", "read")["read"] | {"by": "bob/browser"}} | tokens("acme/web", "write"),
+            keys={"deploy": {"key": public_line(), "by": "bob/browser"}},
+        )
+        await web.create("solo/tool")
+        await web.create("bob/notes", public=True)
+        await web.edit({"hook:owned": HOOK | {"repos": ["acme/web"], "owned": True}})
+        await web.edit({"hook:mine": HOOK | {"repos": ["bob/*"], "owned": True}})
+        await web.service.locks.lock(WEB, "-a b.psd", by=Credential.of(bob.token))
+        yield web
+
+
+def by_fate(effects):
+    return {fate: {each["text"] for each in effects if each["fate"] == fate} for fate in {each["fate"] for each in effects}}
+
+
+async def ran(shell, line):
+    return json.loads((await shell.run(f"{line} --json")).out)
+
+
+async def doctor(shell):
+    node, secrets = namedtuple("Node", "url")(shell.url), type("Secrets", (), {"secret": lambda *_: shell.token})
+    with acting_with(secrets()):
+        return await asyncio.to_thread(left_behind, {node: {"ready": True}}, every=False)
+
+
+async def test_the_command_rest_and_the_page_show_the_same_and_change_nothing(world, capsys, monkeypatch):
+    async with terminal(world, capsys) as shell:
+        root = await world.account("boss", admin=True)
+        before = world.service.access.snapshot
+        assert by_fate((await ran(shell, "user disable bob --dry-run"))["effects"]) == BOBS
+        page, printed = (
+            await root.post("/-/admin/accounts/bob", {"do": "disable"}),
+            await shell.run("user remove bob --dry-run"),
+        )
+        assert all(text in words(page) and text in printed.out for texts in BOBS.values() for text in texts)
+        assert "/secret" not in words(page) + printed.out
+
+        monkeypatch.setattr(departures, "EXAMINED_MAX", 1)
+        paged = (await ran(shell, "user disable bob --dry-run"))["effects"]
+        assert (by_fate(paged), world.service.access.snapshot) == (BOBS, before)
+
+        for line, code in (
+            ("user remove nobody --yes", 3),
+            ("user disable nobody", 2),
+            ("user disable acme", 2),
+            ("user remove acme --yes", 3),
+            ("group remove bob --yes", 3),
+            ("user disable bob --hand-over bob", 2),
+            ("user remove bob --yes --hand-over acme", 2),
+        ):
+            await shell.run(line, code=code)
+        assert (await shell.rest("GET", "/-/departures/bob?cursor=eA")).status == 422
+        assert world.service.access.snapshot is before
+
+
+async def test_disabling_names_commands_that_work_as_printed(world, capsys):
+    async with terminal(world, capsys) as shell:
+        result = await ran(shell, "user disable bob")
+        await until(lambda: world.service.access.snapshot.user("bob").disabled)
+        assert result["may_know"] == [{"key": "deploy", "repository": "acme/web"}, {"token": "read", "repository": "acme/web"}]
+        commands = [each["command"] for each in result["effects"] if each["command"]]
+        assert len(commands) == 4
+        for command in commands:
+            await shell.run(command.removeprefix("gitquorum "))
+        assert not any(each["revocable"] for each in (await ran(shell, "user disable bob --dry-run"))["effects"])
+
+
+async def test_a_removed_name_is_hidden_and_cleaned_up_and_doctor_settles_the_rest(world, capsys):
+    async with terminal(world, capsys) as shell:
+        access = world.service.access
+        await shell.run("user remove bob --yes")
+        assert "bob" not in (await shell.run("group list")).out
+        await until(lambda: access.snapshot.members("acme") == {"ada": "admin"} and not access.snapshot.named(WEB.key).grants)
+        assert access.snapshot.named(WEB.key).protect["refs/heads/shared"].push == ("ada",)
+        await shell.run("user add bob", code=2)
+        await shell.run("user remove bob --yes", code=3)
+
+        (note,) = await doctor(shell)
+        assert note.commands == ("gitquorum user remove bob --yes --revoke --hand-over root",)
+        await shell.run(note.commands[0].removeprefix("gitquorum "))
+        await until(lambda: access.snapshot.members("solo") == {"root": "admin"})
+        await until(lambda: access.snapshot.named(WEB.key).protect["refs/heads/release"].push == ("root",))
+        now = access.snapshot
+        assert (set(now.named(WEB.key).tokens), now.named(WEB.key).keys) == ({"write"}, {})
+        assert (now.hook("hook:owned").by, now.hook("hook:mine")) == ("root", None)
+        assert now.named("bob/notes").grants == {"root": "admin"}
+        assert not (await world.service.reads.read(WEB, Consistency.LINEARIZABLE)).locks
+        assert await doctor(shell) == []
+
+
+async def test_a_handover_on_the_page_needs_the_token_and_keeps_credentials_working(world):
+    root, path = await world.account("boss", admin=True), "/-/admin/accounts/bob"
+    form = {"do": "disable", "sure": "yes", "successor": "ada"}
+    asked = await root.post(path, form)
+    assert (asked.status, asked.body.count(b'name="successor"')) == (403, 1)
+    assert not world.service.access.snapshot.user("bob").disabled
+    assert (await root.post(path, form | {"token": root.token})).status == 303
+    await world.service.access.try_refresh()
+    now = world.service.access.snapshot
+    assert now.user("bob").disabled
+    assert now.named(WEB.key).tokens["read"].by == now.named(WEB.key).keys["deploy"].by == "ada/from-bob"
+    assert now.named(WEB.key).protect["refs/heads/release"].push == ("bob", "ada")
+    assert now.members("solo") == {"bob": "admin", "ada": "admin"}
+
+
+async def test_removing_a_group_shows_what_its_members_lose(world, capsys):
+    async with terminal(world, capsys) as shell:
+        await world.edit(
+            {"acme/web": {"grants": None}, "hook:old": HOOK | {"by": "ada", "repos": ["acme/web"], "owned": False}}
+        )
+        result = await ran(shell, "group remove acme --yes --hand-over ada")
+        assert by_fate(result["effects"]) == {
+            "stops": {"the roles of the members of acme (2)", "the webhook old to https://ci.example.org, for acme/web"},
+            "survives": {"the repository acme/web, with its grants and credentials"},
+            "unusable": {
+                "the repository acme/web has no admin left",
+                "nobody can push to refs/heads/release in acme/web",
+                "nobody can push to refs/heads/shared in acme/web",
+            },
+        }
+        await world.service.access.try_refresh()
+        now = world.service.access.snapshot
+        assert (now.record("acme"), now.named(WEB.key).grants, now.hook("hook:old").owned) == (
+            Removed(),
+            {"ada": "admin"},
+            True,
+        )

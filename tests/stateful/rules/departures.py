@@ -1,0 +1,35 @@
+"""An account joins, works and is removed. The check of the settings then shows that it has left no grant or token behind."""
+
+import time
+from datetime import UTC, datetime
+
+from tests.stateful.rules import faults, rule
+from tests.stateful.scenario import require, require_equal
+
+
+@rule(1)
+def join_and_leave(s):
+    name, account = s.repository()[0], f"leaver{next(s.numbers)}"
+    s.cluster.start_node()
+    s.doubt()
+    s.must("PATCH", "/access", {account: {"kind": "user"}, name: {"grants": {account: "admin"}}})
+    secret = s.must("POST", "/tokens", {"for": account, "name": "laptop", "may": "all", "days": None}).json["token"]
+    earliest = _today()
+    s.must("POST", "/tokens", {"for": name, "name": account}, {"Authorization": f"Bearer {secret}"})
+    latest = _today()
+    if s.chance(0.5):
+        s.cluster.restart_node(s.pick(s.cluster.serving))
+    if s.chance(0.5):
+        faults.let_time_pass(s, s.pick(faults.PERIODS_S[:3]))
+    (use,) = s.read(f"/-/last-use?for={account}")["credentials"]
+    require((use["last_used"] or "") <= latest and earliest <= (use["unused_after"] or earliest), f"{use} excludes {earliest}")
+
+    s.must("PATCH", "/access", {name: {"grants": {account: "write"}}})
+    for _ in range(2):
+        require_equal(s.cluster.operate("user", "remove", account, "--yes", "--revoke").code, 0, "the exit code of user remove")
+    require_equal(s.read("/-/departures")["removed"], [], "what removed names have left")
+    require_equal(s.send("PATCH", "/access", {account: {"kind": "user"}}).status, 422, "the answer to reusing a removed name")
+
+
+def _today():
+    return datetime.fromtimestamp(time.time(), UTC).date().isoformat()

@@ -1,0 +1,142 @@
+"""Departures on three nodes with simulated time: large records, rules, races and the daily cleanup."""
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+
+from node.access.records import RecordRefused, Removed
+from node.access.rules import Credential
+from node.ports.errors import Busy
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.names import RepositoryName
+from node.service.departures.cleanup import FIRST_PASS_S
+from node.service.departures.departures import Departure
+from node.service.departures.patches import write_in_steps
+from tests.support.in_process.runtime import OPERATOR, A, B, InProcessCluster, simulated
+from tests.support.values.access import group, tokens, user
+
+WEB = RepositoryName.parse("acme/web")
+
+
+@asynccontextmanager
+async def company(**web):
+    async with InProcessCluster(access="tokens") as cluster:
+        await edit(cluster, {name: user(name) for name in ("ada", "bob", "eve")} | {"qa": group(bob="read", eve="read")})
+        await edit(cluster, {"acme": group(ada="admin", bob="write")})
+        await cluster[A].service.names.create(WEB, by=OPERATOR, head=None, key=None)
+        await edit(cluster, {WEB.key: web})
+        yield cluster
+
+
+async def edit(cluster, patch):
+    outcome = await cluster[A].service.edits.edit(OPERATOR, patch)
+    assert outcome.kind is OutcomeKind.COMMITTED, outcome
+    await cluster[A].service.access.refresh()
+
+
+async def listed(cluster, fate, name="bob"):
+    found, cursor = [], ""
+    while cursor is not None:
+        _, effects, cursor = await cluster[B].service.departures.page(OPERATOR, Departure(name, True), cursor, 40)
+        found += [each.text for each in effects if each.fate == fate]
+    return found
+
+
+@pytest.mark.parametrize(
+    ("rules", "unusable"),
+    [
+        ({"refs/heads/a": {"push": ["bob", "admin"]}}, []),
+        ({"refs/heads/a": {"push": ["bob", "acme"]}}, []),
+        ({"refs/heads/a": {"push": ["bob"], "force": []}, "refs/heads/*": {"push": []}}, []),
+        ({"refs/heads/a": {"push": ["qa"]}}, ["nobody can push to refs/heads/a in acme/web"]),
+        ({"refs/heads/a": {"force": ["bob"]}}, ["nobody can force-push or delete refs/heads/a in acme/web"]),
+        (
+            {"refs/heads/a": {"push": ["bob", "eve"]}, "refs/heads/*": {"push": ["bob", "ada"]}},
+            ["nobody can push to refs/heads/a in acme/web"],
+        ),
+    ],
+    ids=["a role", "another member", "closed on purpose", "the other member cannot write", "force", "two rules"],
+)
+@simulated
+async def test_refs_are_unusable_only_if_nobody_satisfies_all_rules(rules, unusable):
+    async with company(protect=rules) as cluster:
+        assert await listed(cluster, "unusable") == unusable
+        await cluster[A].service.departures.settle(OPERATOR, Departure("bob", True, successor="eve"), "")
+        assert await listed(cluster, "unusable") == []
+
+
+@simulated
+async def test_tokens_and_members_in_parts_are_found_revoked_and_cleaned_up():
+    made = {
+        f"t{number}": tokens(f"t{number}", "read")["read"] | {"by": ("ada/all", "bob/all")[number % 2]} for number in range(260)
+    }
+    people = [f"p{number}" for number in range(150)]
+    async with company(tokens=made) as cluster:
+        await edit(cluster, {name: {"kind": "user"} for name in people})
+        await edit(cluster, {"big": group(bob="admin", **dict.fromkeys(people, "read"))})
+        assert len(set(await listed(cluster, "survives"))) == 130
+        assert await listed(cluster, "unusable") == ["the group big has no admin left"]
+        service, cursor = cluster[A].service, ""
+        while cursor is not None:
+            cursor = (await service.departures.settle(OPERATOR, Departure("bob", True, True, "eve"), cursor)).next
+        await edit(cluster, {"bob": None})
+        await cluster.settle()
+        now = service.access.snapshot
+        assert {token.by for token in now.named(WEB.key).tokens.values()} == {"ada/all"}
+        assert (len(now.members("big")), now.members("big")["eve"], now.groups_of("bob")) == (151, "admin", [])
+
+
+@simulated
+async def test_a_token_that_was_replaced_meanwhile_is_not_revoked():
+    async with company(tokens=tokens("old", "read")) as cluster:
+        service, basis = cluster[A].service, cluster[A].service.access.snapshot
+        await edit(cluster, {WEB.key: {"tokens": tokens("new", "read")}})
+        with pytest.raises(Busy):
+            await write_in_steps(service.edits, OPERATOR, {WEB.key: {"tokens": {"read": None}}}, basis)
+        assert service.access.snapshot.token(Credential.of("new-read").sha256)
+
+
+@simulated
+async def test_the_daily_pass_cleans_up_if_the_node_that_removed_a_name_crashes():
+    async with company(grants={"bob": "write"}) as cluster:
+        await cluster[A].service.edits.edit(OPERATOR, {"bob": None})
+        await cluster[A].crash()
+        await cluster.settle()
+        access = cluster[B].service.access
+        assert (access.snapshot.record("bob"), access.snapshot.groups_of("bob")) == (Removed(), ["acme", "qa"])
+        await asyncio.sleep(FIRST_PASS_S)
+        assert (access.snapshot.groups_of("bob"), access.snapshot.named(WEB.key).grants) == ([], {})
+
+
+@simulated
+async def test_locks_are_found_on_other_nodes_and_a_silent_node_is_named():
+    async with InProcessCluster(access="tokens", replicas=1) as cluster:
+        await edit(cluster, {"bob": user("bob")})
+        await cluster.settle()
+        for number in range(8):
+            name = RepositoryName.parse(f"bob/r{number}")
+            await cluster[A].service.names.create(name, by=OPERATOR, head=None, key=None)
+            if (voter := cluster[A].runtime.cluster.catalog.wanted(name.key)[0]) != B:
+                break
+        assert voter != B
+        await cluster[voter].service.locks.lock(name, "a.psd", by=Credential.of("bob-all"))
+        assert f"the lock on a.psd in {name}" in await listed(cluster, "survives")
+        await cluster[voter].crash()
+        assert await listed(cluster, "unknown") == [f"the locks in repositories that only {voter} can show"]
+
+
+@simulated
+async def test_what_an_account_did_under_a_former_name_is_found():
+    async with company() as cluster:
+        service, bob = cluster[A].service, Credential.of("bob-all")
+        await edit(cluster, {WEB.key: {"tokens": {"ci": tokens("ci", "read")["read"] | {"by": "bob/all"}}}})
+        await service.locks.lock(WEB, "a.psd", by=bob)
+        await service.owners.rename("bob", "rob", by=OPERATOR)
+        left = ["the token ci of acme/web, which rob created", "the lock on a.psd in acme/web"]
+        assert await listed(cluster, "survives", "rob") == left
+        with pytest.raises(RecordRefused, match="renamed to rob"):
+            await listed(cluster, "survives", "bob")
+        await edit(cluster, {"rob": None})
+        found, _ = await service.departures.leftovers(OPERATOR, "")
+        assert {name: [each.text for each in effects] for name, effects in found.items()} == {"rob": left}
