@@ -13,12 +13,14 @@ import time
 from collections import Counter
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from threading import Barrier
 from typing import Any
 
 from node.command.access.records import portions
 from node.command.client import request
 from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, tell
+from tests.support.waiting import wait
 
 TIMEOUT_S, RATIO_MAX = 120.0, 1.5
 MEMBER = "person-0"
@@ -28,6 +30,15 @@ def _patch(cluster: Lab, patch: Mapping[str, Any]) -> None:
     answer = request(cluster.node(1).url, "PATCH", "/access", body=patch, timeout_s=TIMEOUT_S)
     assert answer.status == 200, answer
     assert answer.body["changed"], answer
+
+
+def _is_written(cluster: Lab, patch: Mapping[str, Any]) -> bool:
+    """A large write may miss its deadline on a busy machine. The caller repeats it then, as an operator would an import."""
+    answer = request(cluster.node(1).url, "PATCH", "/access", body=patch, timeout_s=TIMEOUT_S)
+    assert answer.status in (200, 202, 503), answer
+    if answer.status != 200:
+        sys.stderr.write(f"repeating a step of the set-up: {answer.reason}\n")
+    return answer.status == 200
 
 
 def _seed(cluster: Lab, sizes: list[int]) -> dict[str, str]:
@@ -42,7 +53,7 @@ def _seed(cluster: Lab, sizes: list[int]) -> dict[str, str]:
             f"group-{size}/web": {"grants": roles},
         }
     for portion in portions(patch, {}):
-        _patch(cluster, portion)
+        wait(partial(_is_written, cluster, portion), TIMEOUT_S, "the records are written", 1.0)
     made = request(cluster.node(1).url, "POST", "/tokens", body={"for": MEMBER, "name": "ci", "may": "all"})
     return {"Authorization": f"Bearer {made.require('no token')['token']}"}
 

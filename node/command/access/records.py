@@ -19,8 +19,8 @@ PAGE, ENTRIES_PER_PAGE = 1000, 2000
 REQUEST_BYTES_MAX = 48 * 1024
 PIECE_BYTES_MAX = 60 * 1024
 """A longer patch of one record is split, and so no longer atomic."""
-ENTRY_BYTES_MIN = 48
-"""This limits a piece to about 1,000 entries. Each is a ref update, and a busy node may not vote in time on many more."""
+ENTRY_BYTES_MIN = 96
+"""This limits a piece to about 500 entries. Each is a ref update, and a busy node may not vote in time on many more."""
 TOUCHED_BYTES_MAX = 128 * 1024
 
 Record = dict[str, Any]

@@ -122,7 +122,7 @@ class Draft:
     def _conflict(self, ref: RefName) -> str | None:
         """Return why ``ref`` conflicts with an existing ref, if it does. A name cannot be both a directory and a file."""
         for parent in _parents(ref):
-            if self._get(parent):
+            if self._more_below.get(parent, 0) <= 0 and self._get(parent):  # a folder that this draft added to is not a ref
                 return f"cannot create '{ref}': '{parent}' exists"
         if not self._refs.folders.get(ref, 0) + self._more_below.get(ref, 0):
             return None
