@@ -36,6 +36,11 @@ def test_every_interrupted_push_in_the_benchmark_gets_a_final_outcome() -> None:
     assert set(seen["outcomes"]) <= {"committed", "aborted", "never committed"}
 
 
+def test_every_parallel_request_for_a_token_in_the_benchmark_succeeds() -> None:
+    seen = bench("parts", "--sizes", "150", "--rounds", "2", "--parallel", "120", "--bursts", "1")
+    assert seen["statuses"] == {"201": 120}
+
+
 def test_availability_benchmark_counts_every_attempt() -> None:
     seen = bench("availability", "--pushes", "20", "--case", "dead coordinator")
     case = seen["cases"]["dead coordinator"]
