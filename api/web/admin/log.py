@@ -11,6 +11,7 @@ from urllib.parse import urlencode
 
 from api.access_log import visible_changes
 from api.web.page_request import PAGE_ROWS, Page, PageRequest
+from node.access.hooks import Hook
 from node.access.log import RecordChange, concerns
 from node.access.records import ACCESS_REPOSITORY, for_logs
 from node.common.text.access_records import words
@@ -34,7 +35,7 @@ class Entry(NamedTuple):
 class Filter(NamedTuple):
     account: str
     record: str
-    """The name of a record. An owner's name also selects the owner's repositories."""
+    """The name of a record. An owner's name also selects its repositories, and a repository's name its webhooks."""
     text: str
     from_ms: int | None
     before_ms: int | None
@@ -54,7 +55,7 @@ class Filter(NamedTuple):
     def _matches(self, change: RecordChange) -> bool:
         return (
             (not self.account or concerns(change, self.account))
-            and (not self.record or self.record in (change.name, change.name.partition("/")[0]))
+            and (not self.record or any(self.record in (name, name.partition("/")[0]) for name in _names(change)))
             and (self.from_ms is None or change.at_ms >= self.from_ms)
             and (self.before_ms is None or change.at_ms < self.before_ms)
         )
@@ -110,6 +111,11 @@ async def _search(req: PageRequest, wanted: Filter) -> tuple[list[Entry], int | 
             return found, None
         until = page.next
     return found, until
+
+
+def _names(change: RecordChange) -> list[str]:
+    hooks = (record for record in (change.before, change.after) if isinstance(record, Hook))
+    return [change.name, *(pattern for hook in hooks for pattern in hook.repos)]
 
 
 def _lines(change: RecordChange) -> list[str]:

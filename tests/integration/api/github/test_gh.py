@@ -128,6 +128,9 @@ async def test_gh_manages_repositories_deploy_keys_and_releases(tmp_path):
         await gh.lists("repo list", "ada/own")
         await gh.lists("repo list acme --no-archived", "acme/app", "acme/lib")
         await gh.lists("repo list acme --visibility public", "acme/lib")
+        await here.edit({"acme/app": {"topics": ["machine-learning"]}})
+        await asyncio.gather(*(here.cluster[node].service.access.try_refresh() for node in here.cluster.nodes))
+        await gh.lists("repo list acme --topic machine-learning", "acme/app")
         viewed = await gh("repo view acme/app")
         assert "description:\tFirst" in viewed
         assert "# app" in viewed
