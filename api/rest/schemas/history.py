@@ -3,7 +3,7 @@
 from datetime import datetime
 from typing import Literal
 
-from pydantic import BaseModel, Field
+from pydantic import AliasChoices, BaseModel, Field
 
 from api.rest.schemas.common import DIGEST, SHA1, TIME, TXN, example
 from api.rest.schemas.outcomes import TIMED_VOTE, TimedVote
@@ -87,7 +87,10 @@ class VoterSetState(BaseModel):
     model_config = example(_VOTERS)
     nodes: list[str]
     number: int = Field(description="The number of handovers before this set.")
-    listed: int = Field(description="The version of the list of nodes that it was computed from.")
+    listed: int = Field(
+        description="The version of the list of nodes that it was computed from.",
+        validation_alias=AliasChoices("listed", "nodes_version"),
+    )
 
 
 class HandoverState(BaseModel):
