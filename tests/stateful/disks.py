@@ -24,6 +24,7 @@ from node.storage.git.store import DiskObjects
 from node.storage.hook_cursors import SqliteCursors
 from node.storage.journal import group_commit
 from node.storage.journal.journal import SqliteJournal
+from node.storage.list_index import SqliteIndexFolder
 from node.storage.uses import SqliteUses
 from node.workers import git, pool, worker
 from tests.longruns.accidents.machine import Machine, serving
@@ -83,6 +84,7 @@ class DiskMachine(Machine):
         self.store = DiskObjects(config.data_dir, serve.GitLimits(free_bytes_min=0, warm_max=0))
         self.cursors, self.stamp = SqliteCursors(config.data_dir), AccessStampFile(config.data_dir)
         self.uses = SqliteUses(config.data_dir)
+        self.index_folder = SqliteIndexFolder(config.data_dir)
         self.workers = rest_workers(self.store.git_environment)
 
     async def crash(self):

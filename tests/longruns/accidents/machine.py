@@ -79,6 +79,7 @@ class Machine(Box):
             hooks=HookEdges(lambda: (KEY,), FakeReceivers(FakeReceiver(), self.node), self.cursors),
             access_stamp=self.stamp,
             uses=self.uses,
+            index_folder=self.index_folder,
             probe=self._probe,
         )
         runtime = self._runtime = Runtime(config, adapters, grace_s=serve.GRACE_HEARTBEATS * config.heartbeat_s)
