@@ -38,6 +38,7 @@ from node.command.credential_store import CredentialStore
 from node.command.drill.push import ZERO, Fate, commit
 from node.command.local import processes
 from node.config import Config
+from node.service.access.authorizer import PAUSE_S
 from node.storage.list_index import FOLDER
 from tests.support.cluster.idle_records import add_records, write_pack
 from tests.support.cluster.idle_repositories import SEED, list_idlers_in_bulk, seed
@@ -104,6 +105,7 @@ def _add_records(cluster: Lab, size: int) -> dict[str, float]:
 
 
 def _timed(work: Callable[[], object]) -> float:
+    time.sleep(PAUSE_S)  # otherwise the request would wait out the pause between two queries of a majority
     began_at = time.monotonic()
     work()
     return time.monotonic() - began_at
@@ -153,6 +155,7 @@ def _fetch(cluster: Lab, account: int = 0) -> float:
 def _cold(work: Callable[[Lab, int], float], first_account: int) -> Work:
     def after_an_edit(cluster: Lab, number: int) -> float:
         _edit(cluster, number)
+        time.sleep(PAUSE_S)  # the node applies the edit after it has answered
         return work(cluster, first_account + 2 * number)
 
     return after_an_edit
@@ -222,7 +225,7 @@ def measure(clusters: Sequence[Lab], sized: int, rounds: int) -> list[dict[str, 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--sizes", type=int, nargs="+", default=[2000, 1_000_000])
-    parser.add_argument("--rounds", type=int, choices=range(1, 201), default=50, metavar="1..200")
+    parser.add_argument("--rounds", type=int, choices=range(1, 201), default=40, metavar="1..200")
     parser.add_argument("--nodes", type=int, choices=(1, 3), default=1)
     parser.add_argument("--release", type=Path, help="a checkout with its own .venv")
     parser.add_argument("--json", action="store_true")
