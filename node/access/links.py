@@ -40,10 +40,9 @@ def identity(claims: Mapping[str, Any]) -> tuple[str, str]:
 
 
 def candidates(subject: str, user_id: str) -> list[str]:
-    """Returns the subjects by which a login may be linked, in order of precedence. Okta's login name comes last."""
-    if not user_id:
-        return [subject]
-    return [user_id, subject] if _OKTA_USER.fullmatch(user_id) else [subject, user_id]
+    """Returns the subjects by which a login may be linked, in order of precedence. The subject comes first, because
+    earlier releases know no user IDs, and a login must lead to the same account as it does there."""
+    return [subject, user_id] if user_id else [subject]
 
 
 def admitting(links: Links, issuer: str, subject: str, user_id: str) -> str:

@@ -67,7 +67,8 @@ def usable(key_set: Iterable[Mapping[str, Any]]) -> Keys:
         try:
             implied = _RSA if each.get("kty") == "RSA" else ["EdDSA" if each.get("kty") == "OKP" else None]
             found = [jwt.PyJWK(dict(each), name) for name in ([each["alg"]] if each.get("alg") else implied)]
-            signs = each.get("use", "sig") == "sig" and "verify" in each.get("key_ops", ["verify"])
+            operations = each.get("key_ops") or ["verify"]  # some libraries publish an empty list
+            signs = each.get("use", "sig") == "sig" and ("verify" in operations or "sign" in operations)
         except (jwt.PyJWTError, ValueError, TypeError, NotImplementedError, UnsupportedAlgorithm):
             continue
         keys += [key for key in found if signs and key.algorithm_name in ALGORITHMS]

@@ -68,7 +68,11 @@ class ClaimSources:
             return await self._groups_in_graph()
         else:
             token = await self._distributed(name, source)
-        if (value := (await self.issuers.signed_claims(token, self.now)).get(name)) is None:
+        signed = await self.issuers.signed_claims(token, self.now)
+        # Another issuer has subjects of its own, which cannot be compared.
+        if signed["iss"] == self.issuer.url and signed.get("sub") not in (None, self.id_token["sub"]):
+            raise BadAnswer(f"the source of the claim {name} returned the claims of a different user")
+        if (value := signed.get(name)) is None:
             raise BadAnswer(f"the source of the claim {name} did not return it")
         return value
 

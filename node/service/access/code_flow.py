@@ -99,13 +99,12 @@ async def finish(
     ``needed`` names. With ``again``, the person must have authenticated during this attempt."""
     if attempt.issuer != issuer.name or not secrets.compare_digest(query.get("state", "").encode(), attempt.state.encode()):
         raise SignInRefused("this response does not belong to the last sign-in started in this browser: sign in again")
-    if query.get("iss", issuer.url) != issuer.url:  # RFC 9207
+    # Keycloak may omit iss (RFC 9207) although it advertises it. Each issuer has its own redirect URI, which prevents mix-ups.
+    if query.get("iss", issuer.url) != issuer.url:
         raise SignInRefused(f"this response does not come from {issuer.name}: sign in again")
     if "error" in query or not query.get("code"):
         raise SignInRefused(f"{issuer.name} did not sign you in ({_error_code(query)})")
     metadata = await _metadata(issuers, issuer)
-    if metadata.authorization_response_iss_parameter_supported is True and "iss" not in query:
-        raise SignInRefused(f"this response does not come from {issuer.name}: sign in again")
     try:
         async with asyncio.timeout(REDEEM_S), client_session() as session:
             tokens = await _redeem(session, issuer, metadata, attempt, query["code"], now)

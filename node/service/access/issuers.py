@@ -49,7 +49,6 @@ class Metadata(msgspec.Struct):
     token_endpoint: str | None = None
     userinfo_endpoint: str | None = None
     token_endpoint_auth_methods_supported: tuple[str, ...] | None = None
-    authorization_response_iss_parameter_supported: object = False
     id_token_signing_alg_values_supported: object = None
 
     @property

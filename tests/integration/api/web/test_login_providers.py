@@ -78,13 +78,13 @@ async def test_one_okta_link_admits_both_tokens_of_a_person_and_none_of_another(
         await it.here.edit({"dave": {"kind": "user", "links": {"corp": "d@example.org"}}})
         await it.here.create("bob/web", jobs={"ci": {"issuer": "corp", "sub": "0oaci"}})
         assert await git_account(it, **okta("d@example.org", "00u4")) == "dave"
-        assert await git_account(it, **okta("d@example.org", "00u2")) == "carol", "carol has taken over the login name"
         assert "linked to your login name" in await it.refusal(sub="00u4", preferred_username="d@example.org")
         refs = "/bob/web.git/info/refs?service=git-upload-pack"
         assert (await with_jwt(it, refs, {"sub": "0oaci", "cid": "0oaci", "scp": []})).status == 200
         assert (await with_jwt(it, refs, okta("0oaci", "00u3"))).status == 401
         await it.here.edit({"dave": {"links": {"corp+00000000": "00u4"}}})
         assert await git_account(it, **okta("d@example.org", "00u5")) == "", "the login name has passed to a new person"
+        assert await git_account(it, **okta("d@example.org", "00u2")) == "carol", "carol has taken over the login name"
 
 
 async def test_one_entra_link_admits_all_applications_of_a_person_and_none_of_another(tmp_path):
@@ -275,5 +275,33 @@ async def test_a_sign_in_accepts_what_the_standard_leaves_to_the_issuer(tmp_path
         it.corp.keys, browser = [], it.browser()
         it.corp.discovery = {"id_token_signing_alg_values_supported": ["HS512"], "userinfo_endpoint": None}
         it.corp.discovery["authorization_response_iss_parameter_supported"] = True
-        assert "does not come from corp" in await it.refusal(**with_secret)
+        assert await browser_account(it, **with_secret) == "bob", "Keycloak can omit iss for a single client"
+        foreign = await browser.send(f"{await browser.callback(**with_secret)}&iss={it.corp.url}/ci")
+        assert "does not come from corp" in words(foreign)
         assert (await browser.send(f"{await browser.callback(**with_secret)}&iss={it.corp.url}")).status == 303
+
+
+async def test_a_link_to_an_okta_login_name_keeps_its_account_when_another_account_has_the_user_id(tmp_path):
+    """Release 0.4.0 created the second account when a person who used git first signed in with a browser."""
+    async with world(tmp_path) as it:
+        await it.here.edit({"dave": {"kind": "user", "links": {"corp": "d@example.org"}}})
+        for disabled in (False, True):
+            await it.here.edit({"d": {"kind": "user", "links": {"corp": "00u4"}, "disabled": disabled}})
+            assert await git_account(it, **okta("d@example.org", "00u4")) == "dave"
+
+
+async def test_a_signing_key_is_used_unless_its_operations_rule_that_out(tmp_path):
+    async with world(tmp_path) as it:
+        listed = {"null": None, "empty": [], "sign": ["sign"], "verify": ["verify"], "encrypt": ["encrypt"]}
+        it.corp.keys = [{**it.corp.keys[0], "kid": name, "key_ops": each} for name, each in listed.items()]
+        assert [name for name in listed if await git_account(it, key_id=name)] == ["null", "empty", "sign", "verify"]
+
+
+async def test_claims_that_the_issuer_signed_for_another_person_give_no_role(tmp_path):
+    async with world(tmp_path, groups=GROUPS) as it:
+        own, foreign = (it.corp.signs(sub=each, exp=None, groups=["Web team"]) for each in ("00u1", "00u2"))
+        assert "claims of a different user" in await it.refusal(503, **elsewhere(JWT=foreign))
+        it.corp.distributed = foreign
+        assert "claims of a different user" in await it.refusal(503, **elsewhere(endpoint=f"{it.corp.url}/claims"))
+        assert it.roles("bob") == {}
+        assert (await browser_account(it, **elsewhere(JWT=own)), it.roles("bob")["web"]) == ("bob", "admin")
