@@ -1,5 +1,6 @@
 """Tests the settings in GitHub's API. Every successful response is validated against githubkit's models."""
 
+import asyncio
 import json
 from itertools import count
 from urllib.parse import parse_qs
@@ -208,7 +209,10 @@ async def check_hooks(here, ada, root):
     await ada.shows("Hook", "PATCH", path, {"active": False, "config": {"content_type": "json"}})
     await here.commit(WEB, {"a": "3"})
     version = int((await ada("GET", REPOSITORY)).headers["x-gitquorum-version"])
-    await until(lambda: sender._cursors.of(f"{name}@{stored.since}", WEB).taken >= version, every_s=0.01)
+    key = f"{name}@{stored.since}", WEB
+    async with asyncio.timeout(30):
+        while (await sender._cursors.of([key]))[key].taken < version:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
     await ada("PATCH", path, made | {"config": {"secret": "********"}})
     tip = await here.commit(WEB, {"a": "4"})
     assert [each.id for each in (await event("first sécret")).commits] == [tip]
@@ -234,9 +238,9 @@ async def check_hooks(here, ada, root):
 
     await ada("PUT", "collaborators/eve", {"permission": "admin"})
     eve = Client(here, "eve", set())
-    assert await eve.get("hooks") == []
-    await eve("PATCH", path, {"config": {"url": f"{TARGET}/other"}}, 404)
+    assert [each["id"] for each in await eve.get("hooks")] == [made["id"]]
     await ada("DELETE", "collaborators/eve")
+    await eve("PATCH", path, {"config": {"url": f"{TARGET}/other"}}, 404)
     await ada("DELETE", path, status=204)
 
 
