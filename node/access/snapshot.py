@@ -20,12 +20,12 @@ from typing import Any, NamedTuple, Protocol, Self, TypeVar
 from node.access import parts
 from node.access.entries import Entries, PartEntry, dropped_tag, inline
 from node.access.hooks import PREFIX, Hook
+from node.access.recent import Recent
 from node.access.records import KEYS_TAG, ROLES, Group, Record, Removed, RepositoryRecord, Some, User, tag_of, tokens_of
 from node.access.terms import IN_PARTS, Stored, Term, in_part_text, prefix_of, subject_text, target_of
 from node.access.tokens import Token
 from node.catalog.index import Changes, FrozenIndex
 from node.catalog.repositories import LIST_PREFIXES, Lists
-from node.common.recent import Recent
 from node.protocol.model.ids import RefName
 from node.protocol.model.table import Table
 
