@@ -55,6 +55,7 @@ class Rights:
         self._source, self._folder, self._backup, self._identity = source, folder, backup, identity
         self._unsure = set(map(backup.key_of, backup.unsure))
         self._listed = bool(backup.names)
+        self._ids: dict[str, RepoId] = {backup.key_of(key): key for key in backup.repositories}
         self._saved = saved_records(folder, backup)
         if moved is not None:
             old, new = moved
@@ -150,7 +151,12 @@ class Rights:
         for rename in renames.renames_missing_from(self._present, self._saved):
             deque(renames.steps(self._source.url, *rename), maxlen=0)
             self._caller = get(self._source.url, "/whoami").body
-        patch = self._lost(present := records(self._source.url))
+        present = records(self._source.url)
+        patch = {
+            name: wish
+            for name, wish in self._lost(present).items()
+            if not name.startswith(PREFIX) or hooks.fits(self._wanted[name], present.get(name, {}), self._is_same_repository)
+        }
         if (account := self._caller.get("account")) in patch:
             own, label = patch.pop(account) or {}, self._caller["name"].rpartition("/")[2]
             tokens = (own["tokens"] or dict.fromkeys(present[account]["tokens"])) if "tokens" in own else {}
@@ -170,23 +176,20 @@ class Rights:
 
     def _lost(self, present: Mapping[str, Record]) -> Record:
         """Returns the merge patch that gives the cluster the saved records. It skips repositories that only share a name."""
-        keys: dict[str, RepoId] = {self._backup.key_of(key): key for key in self._backup.repositories}
-
-        def is_same(name: str) -> bool:
-            found = self._source.named(RepoId(name)) if name in keys and name not in self._unsure else None
-            return bool(found and self._identity.relation(self._backup, keys[name], found) != "other")
-
-        there = {name for name in keys if self._wanted.get(name, {}) != present.get(name, {}) and is_same(name)}
+        there = {
+            name for name in self._ids if self._wanted.get(name, {}) != present.get(name, {}) and self._is_same_repository(name)
+        }
         removed = {name for name, record in present.items() if record.get("kind") == "removed"}
         wanted, _ = possible_of({name: {} for name in there} | self._wanted, there, removed | self._removed)
-        differing = {
-            name: record
-            for name, record in as_migrated(as_stored(wanted), present).items()
-            if record != present.get(name, {})
-            if not name.startswith(PREFIX) or hooks.fits(record, present.get(name, {}), is_same)
-        }
+        stored = as_migrated(as_stored(wanted), present)
+        differing = {name: record for name, record in stored.items() if record != present.get(name, {})}
         patch = {name: difference(present.get(name, {}), record) if record else None for name, record in differing.items()}
         return patch | dict.fromkeys((self._removed & present.keys()) - removed)
+
+    def _is_same_repository(self, name: str) -> bool:
+        """Whether the repository that has this name here is the one that had it in the backup."""
+        found = self._source.named(RepoId(name)) if name in self._ids and name not in self._unsure else None
+        return bool(found and self._identity.relation(self._backup, self._ids[name], found) != "other")
 
     def left_out(self, restored: AbstractSet[str], *, accounts: bool) -> Iterator[str]:
         """Yields the items that were not restored. Call this method last. Set ``accounts`` when restoring a whole backup."""
