@@ -29,8 +29,9 @@ def _check(left: dict[str, Any]) -> Check:
     detail = f"{name} was removed, and has left: " + "; ".join(each["text"] for each in left["effects"][:EFFECTS_SHOWN])
     detail += f"; and at least {count - EFFECTS_SHOWN:,} more" * (count > EFFECTS_SHOWN)
     command = f"gitquorum user remove {name}"
-    fix = f"review it with {command} --dry-run; this revokes credentials and locks"
-    fix += f", and hands the rest to {successor}" if successor else " and webhooks; add --hand-over ACCOUNT for the rest"
-    return Check(
-        "removed names", "note", detail, fix, (f"{command} --yes --revoke" + f" --hand-over {successor}" * bool(successor),)
-    )
+    review = f"review it with {command} --dry-run"
+    if not successor:
+        fix = f"{review}; no cluster admin is left, so choose who takes over with --hand-over ACCOUNT, and add --revoke"
+        return Check("removed names", "note", detail, fix)
+    fix = f"{review}; the next command revokes credentials and locks, and hands the rest to {successor}"
+    return Check("removed names", "note", detail, fix, (f"{command} --yes --revoke --hand-over {successor}",))

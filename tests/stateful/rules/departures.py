@@ -4,7 +4,7 @@ import time
 from datetime import UTC, datetime
 
 from tests.stateful.rules import faults, rule
-from tests.stateful.scenario import require, require_equal
+from tests.stateful.scenario import require
 
 
 @rule(1)
@@ -26,9 +26,10 @@ def join_and_leave(s):
 
     s.must("PATCH", "/access", {name: {"grants": {account: "write"}}})
     for _ in range(2):
-        require_equal(s.cluster.operate("user", "remove", account, "--yes", "--revoke").code, 0, "the exit code of user remove")
-    require_equal(s.read("/-/departures")["removed"], [], "what removed names have left")
-    require_equal(s.send("PATCH", "/access", {account: {"kind": "user"}}).status, 422, "the answer to reusing a removed name")
+        result = s.cluster.operate("user", "remove", account, "--yes", "--revoke")
+        require(not result.code, f"user remove failed: {result.err}")
+    require(not (left := s.read("/-/departures")["removed"]), f"removed names have left {left}")
+    require(s.send("PATCH", "/access", {account: {"kind": "user"}}).status == 422, "a removed name was used again")
 
 
 def _today():
