@@ -99,7 +99,8 @@ CONTROLS = """() => {
     document.addEventListener("focusin", ({target}) => {
         if (getComputedStyle(target).outlineStyle !== "none") unreached.delete(target);
     });
-    return unreached.size + document.querySelectorAll("[tabindex='0']").length;
+    const withinDates = 3 * document.querySelectorAll("[type=date]").length;  // month, day, year and the picker are four stops
+    return unreached.size + withinDates + document.querySelectorAll("[tabindex='0']").length;
 }"""
 
 
@@ -175,6 +176,11 @@ def test_form_responses_are_accessible(tabs: tuple[Page, Page], scene: Scene) ->
     with page.expect_navigation():
         page.press("button[value=laptop]", "Enter")
     assert "Confirm" in page.inner_text("main")
+    examine(page)
+    visit(page, scene, VISITS["a group"])
+    with page.expect_navigation():
+        page.get_by_role("button", name="Remove the group").press("Enter")
+    assert ("acme/shop" in page.inner_text("main"), page.locator("[autofocus]").count()) == (True, 0)
     examine(page)
 
 

@@ -106,7 +106,7 @@ def test_the_branch_menu_works_by_keyboard(page: Page) -> None:
 
 def test_copy_button_copies_the_clone_command(page: Page, scene: Scene) -> None:
     page.goto("/ada/web")
-    tab_to(page, page.get_by_role("button", name="Copy"))
+    tab_to(page, page.get_by_title("Copy the HTTP command"))
     page.evaluate("() => { window.setTimeout = () => 0; }")  # otherwise "Copied" may vanish before it is checked
     page.keyboard.press("Enter")
     page.get_by_role("button", name="Copied").wait_for()
