@@ -21,6 +21,7 @@ def node():
         server.answer("GET /health", 200, HEALTH)
         server.answer("GET /-/outposts", 200, {"outposts": [], "next": None})
         server.answer("GET /-/renames?limit=1000", 200, {"renames": [], "next": None})
+        server.answer("GET /-/departures", 200, {"removed": [], "next": None})
         yield server
 
 
