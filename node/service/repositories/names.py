@@ -10,6 +10,7 @@ from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 
+from node.access.protect import of_owner
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.access.rules import CLUSTER, SELF, Creation, Credential, Decision, Right, Ruling, Who, right_to_record
 from node.access.snapshot import Snapshot
@@ -39,6 +40,8 @@ from node.service.write.writes import Writes
 NAMESAKES_MAX = 8
 """When looking up an ``Idempotency-Key``, how many earlier repositories of the same name are searched."""
 TRASH_DAYS_MAX = 3650
+UNUSED_CHANGES = 2
+"""The history of a repository that was never used has only its creation and the label of its deletion."""
 
 
 class NameService:
@@ -125,13 +128,20 @@ class NameService:
         home = "" if home == self._cluster.nodes.home else home
         if parent and former and former.state not in ("live", "abandoned"):
             reuse = (await self._cluster.locator.find(catalog.id_of(name.key))).voters.nodes == parent.voters.nodes
+        unused = await self._unused(name) if writer else None
+
+        def is_free_for(access: Snapshot, account: str) -> bool:
+            """Creating a repository again would let a writer replace the refs that the owner's rules forbid it to rewind."""
+            before = access.lists.get(access.lists.id_of(name.key))
+            evades_rules = before not in (None, unused) and of_owner(access, name.owner_id).rules
+            return naming.is_free_for(access, name, account) and not evades_rules
 
         def reserve(access: Snapshot) -> Tags:
             if access.lists.holder(name.key):
                 return {}
             if not restores:
                 naming.check_present_owner(access, name)
-            if writer and not naming.is_free_for(access, name, writer.holder):
+            if writer and not is_free_for(access, writer.holder):
                 reason = f"the name {name} was used before: choose another one, or ask an admin of {name.owner_id} to create it"
                 raise AccessRefused(Decision(Ruling.FORBIDDEN, writer, reason))
             placed_by = catalog.placement_id(parent.repository if parent else catalog.id_of(name.key))
@@ -143,6 +153,14 @@ class NameService:
             return naming.created(access, name, listing, suffix, reuse=reuse, creator=creator)
 
         return reserve
+
+    async def _unused(self, name: RepositoryName) -> Listing | None:
+        """Returns the listing of the last repository of this name, if it was moved to the trash without any other change."""
+        listing = self._catalog.get(repository := self._catalog.id_of(name.key))
+        if listing is None or listing.state != "trash" or listing.pending:
+            return None
+        found = await self._cluster.locator.find(repository, fresh=True)
+        return listing if found.position.version - found.deleted_at_version == UNUSED_CHANGES else None
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None, permanent: bool = False) -> Outcome:
         """Deletes a repository. Moves it to the trash if the trash is enabled and ``permanent`` is false."""

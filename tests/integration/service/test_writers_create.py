@@ -76,3 +76,22 @@ async def test_a_writer_cannot_take_a_name_that_others_have_used(tmp_path):
         assert (settings.about, dict(settings.grants)) == ("", {"bob": "admin"})
         assert (await bob.get("/-/trash"))["repositories"] == []
         await create(ada, "acme/trashed")
+
+
+async def test_a_writer_cannot_move_a_protected_tag_by_creating_its_repository_again(tmp_path):
+    async with site(tmp_path, trash_days=7) as here:
+        await here.edit({**PEOPLE, "acme": {**ACME, "writers_create": True, "protect": {"refs/tags/*": {"force": []}}}})
+        ada, bob, *_ = (Api(here, token=f"{name}-all") for name in PEOPLE)
+        for name, query in (("trashed", ""), ("erased", "?permanent=true")):
+            await bob("POST", f"{ORGANIZATION}/repos", {"name": name, "auto_init": True}, 201)
+            await bob("POST", f"/api/v3/repos/acme/{name}/releases", {"tag_name": "v1"})
+            await bob("DELETE", f"/api/v3/repos/acme/{name}/git/refs/tags/v1", None, 422)
+            await bob("DELETE", f"/repos/acme/{name}{query}")
+            assert "was used before" in (await create(bob, f"acme/{name}", 403))["detail"]
+            await create(ada, f"acme/{name}")
+
+        # A creation whose first commit is refused leaves an empty repository in the trash, which must not block a retry.
+        await here.edit({"acme": {"protect": {"HEAD": {"statuses": ["ci"]}}}})
+        for _ in range(2):
+            await bob("POST", f"{ORGANIZATION}/repos", {"name": "new", "auto_init": True}, 422)
+        await create(bob, "acme/new")
