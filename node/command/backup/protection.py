@@ -40,7 +40,8 @@ class Protections:
 
     def inherits(self, name: str) -> bool:
         """Whether the repository's owner has rules. They spare a restore only while its repository is marked as incomplete."""
-        return bool(self._present.get(name.partition("/")[0], {}).get("protect"))
+        owner = self._present.get(name.partition("/")[0], {})
+        return bool(self._present.get(owner.get("renamed_to", ""), owner).get("protect"))
 
     def is_unfinished(self, name: str) -> bool:
         return is_interim(self._present.get(name, {}))

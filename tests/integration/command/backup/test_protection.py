@@ -102,3 +102,17 @@ def test_a_restore_brings_back_refs_that_are_older_than_the_rules_of_their_owner
         assert "acme: the rules for all of its repositories" in left_out
         restore(node.url, tmp_path / "backup", Recorder())
         assert {name: records(node)[name]["protect"] for name in rules} == {name: rules[name]["protect"] for name in rules}
+
+
+def test_a_restore_knows_the_rules_of_an_owner_that_was_renamed_after_the_backup(tmp_path):
+    with operated(tmp_path / "node") as node:
+        node.do("PATCH", "/access", {"acme": {"kind": "group"}})
+        node.do("POST", "/repos", {"repo_id": WEB})
+        node.git("push", node.remote(WEB), "main", cwd=node.server.work())
+        node.do("PATCH", "/access", {"acme": {"protect": {"HEAD": {"statuses": ["ci"]}}}})
+        backup(node.url, tmp_path / "backup", None, Recorder())
+        saved = node.do("GET", f"/repos/{WEB}/refs")["refs"]
+        node.do("DELETE", f"/repos/{WEB}?permanent=true")
+        node.do("POST", "/-/owners/acme/rename", {"to": "corp"})
+        assert not restore(node.url, tmp_path / "backup", Recorder())["failed"]
+        assert node.do("GET", f"/repos/{WEB}/refs")["refs"] == saved
