@@ -16,7 +16,7 @@ from api.rest.parameters import PAGE_MAX
 from node.access.numbers import number_of
 from node.access.reach import Reach
 from node.access.records import ACCESS_REPOSITORY
-from node.access.rules import Right, right_to_record
+from node.access.rules import CLUSTER, Right, right_to_record
 from node.access.terms import Term
 from node.access.visibility import VISIBILITIES
 from node.ports.errors import HistorySkipped
@@ -69,9 +69,15 @@ def filter_of(req: ApiRequest) -> Filter:
         return (affiliated["owner"] or not only_own) and (not wanted or any(affiliated[each] for each in wanted))
 
     if visibilities - {"private"}:
-        return Filter(matches, Reach.having(req.snapshot, Term.INTERNAL if "internal" in visibilities else Term.PUBLIC))
+        return Filter(matches, having(req, Term.INTERNAL if "internal" in visibilities else Term.PUBLIC))
     is_related = (wanted or only_own) and not req.service.access.open
     return Filter(matches, Reach.of(req.snapshot, req.who.holder) if is_related else None)
+
+
+def having(req: ApiRequest, visibility: Term) -> Reach | None:
+    """Returns the public or the internal repositories, unless they are hidden from the caller, who must not scan them."""
+    is_hidden = visibility is Term.INTERNAL and req.who.holder != CLUSTER and not req.snapshot.user(req.who.holder)
+    return None if is_hidden else Reach.having(req.snapshot, visibility)
 
 
 async def select(req: ApiRequest, owner: str, wanted: Filter, window: slice, cursor: str) -> Selected:
@@ -126,7 +132,7 @@ async def _readable(req: ApiRequest, owner: str, wanted: Filter, after: str) -> 
 
     async with aclosing(_names(req, owner, wanted.within, after)) as pages:
         async for page in pages:
-            yield [each for name, each in page if wanted.matches(name) and may_read(name)]
+            yield [each for name, each in page if may_read(name) and wanted.matches(name)]
 
 
 async def _names(

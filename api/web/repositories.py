@@ -32,7 +32,7 @@ SEARCHED_MAX = 20_000
 
 async def index(req: PageRequest) -> Page | Response:
     """Lists the repositories of one owner or all owners, filtered by ``q``. If ``q`` is a push's ID, redirects to that push."""
-    owner = req.service.access.snapshot.present_owner(req.parts.get("owner", "").lower())
+    owner = req.service.access.snapshot.present_owner(asked := req.parts.get("owner", "").lower())
     wanted, page = req.query("q").strip(), req.number("page", 1, PAGES_MAX)
     if looks_like_txn(wanted):
         return RedirectResponse(f"{req.root}/-/push/{wanted}", 303)
@@ -52,7 +52,7 @@ async def index(req: PageRequest) -> Page | Response:
     records = [req.service.access.snapshot.repository(each.repository) for each in shown]
     return req.page(
         "repositories.html",
-        owner or "Repositories",
+        (owner if shown else asked) or "Repositories",  # the viewer may have no right to learn an owner's new name
         tab="repositories",
         rows=[row for row in zip(shown, records, labels, strict=True) if req.may(Right.FETCH, row[0].repository)],
         wanted=wanted,

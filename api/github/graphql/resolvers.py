@@ -19,7 +19,6 @@ from api.github.repositories import owner_of, summary
 from api.github.request import ApiRequest
 from api.problems import KINDS, problem
 from node.access.numbers import number_of
-from node.access.reach import Reach
 from node.access.search import FIELDS, LENGTH_MAX, Search
 from node.access.terms import Term
 from node.protocol.model.ids import RepoId
@@ -150,7 +149,7 @@ class Query:
         only_public = "is:public" in qualifiers or "privacy:public" in qualifiers
         term = Term.INTERNAL if "is:internal" in qualifiers else Term.PUBLIC if only_public else None
         access = self._req.snapshot
-        within = Reach.having(access, term) if term else None
+        within = listing.having(self._req, term) if term else None
         if search.keys:
             within = search.narrowed(access, await self._req.service.directory.reach(access, self._req.who))
         wanted = listing.Filter(matches, within)

@@ -5,9 +5,11 @@ import json
 import pytest
 
 from node.access.records import RecordRefused, RepositoryRecord, check_level
+from node.access.snapshot import Snapshot
 from node.protocol.levels import Levels
 from tests.support.asgi import ask
 from tests.support.github import Api, validate
+from tests.support.in_process.forwarding import forwarding_site
 from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site
@@ -88,3 +90,16 @@ async def test_below_level_4_a_repository_cannot_become_internal(tmp_path):
         refused = await ada("PATCH", "/api/v3/repos/ada/wiki", {"name": "notes", "visibility": "internal"}, 422)
         assert "upgrade finalize" in refused.json["message"]
         assert await names(ada, "/api/v3/user/repos") == ["ada/wiki"]
+
+
+async def test_a_list_reads_no_internal_repository_for_a_client_that_is_not_an_account(tmp_path, monkeypatch):
+    async with forwarding_site(tmp_path, (A,), replicas=1) as here:  # its list is complete, so lists use the index
+        await here.create("acme/wiki", internal=True)
+        await here.create("acme/web", internal=True, tokens=tokens("acme/web", "write"))
+        job, named, read = Api(here, token="acme/web-write"), Snapshot.named, set()
+        monkeypatch.setattr(Snapshot, "named", lambda snapshot, name: read.add(name) or named(snapshot, name))
+        assert await names(Api(here), "/api/v3/orgs/acme/repos?type=internal") == []
+        assert await names(job, "/api/v3/orgs/acme/repos?type=internal") == ["acme/web"]
+        query = '{search(query:"user:acme is:internal",type:REPOSITORY,first:9){nodes{...on Repository{name}}}}'
+        assert (await job("POST", "/api/graphql", {"query": query})).json["data"]["search"]["nodes"] == [{"name": "web"}]
+        assert read & {"acme/web", "acme/wiki"} == {"acme/web"}

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from api.web import repositories
+from node.protocol.model.ids import OwnerId
 from node.protocol.model.names import RepositoryName
 from tests.support.asgi import ask
 from tests.support.in_process.runtime import OPERATOR
@@ -84,3 +85,13 @@ async def test_every_label_is_shown_and_a_fork_does_not_name_its_parent(tmp_path
             assert re.search(rf"{row} \d+ November", listed)
         page = await here.stranger().reads("/ada/copy")
         assert ("ada / copy public, archived, fork Files" in page, "hidden" in page + listed) == (True, False)
+
+
+async def test_a_search_does_not_reveal_the_new_name_of_a_hidden_owner(tmp_path: Path) -> None:
+    async with site(tmp_path) as here:
+        await here.edit({"zed": {"kind": "user"}})
+        await here.create("zed/plans", about="Plans")
+        await here.service.owners.rename(OwnerId("zed"), OwnerId("merger"), by=OPERATOR)
+        assert "merger" not in (await here.stranger().get("/zed?q=plans")).body.decode()
+        await here.edit({"merger/plans": {"public": True}})
+        assert "merger/plans" in await here.stranger().reads("/zed?q=plans")
