@@ -48,7 +48,7 @@ def page(access: Snapshot, who: Who, after: str, limit: int) -> tuple[list[Named
     if administers(access, who, CLUSTER):
         return _by_name(access, who, access.names(Term.KIND, "hook", after), limit)
     holders = (who.holder, *access.groups_of(who.holder))
-    owners = {each for each in holders if administers(access, who, f"{each}/*")}
+    owners = {name for each in holders if administers(access, who, f"{each}/*") for name in access.names_of(each)}
     found: list[Named] = []
     if not after or after.startswith(PREFIX):
         owned = (access.names(Term.HOOK_OWNER, owner, after) for owner in owners)

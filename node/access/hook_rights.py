@@ -36,7 +36,7 @@ def reader_of(access: Snapshot, hook: Hook, pattern: str) -> Credential:
     if not hook.owned:
         return Credential(maker=hook.by)
     owner = pattern.removesuffix("/*")
-    is_personal = owner != pattern and isinstance(access.record(owner), User | Removed)
+    is_personal = owner != pattern and isinstance(access.record(access.present_owner(owner)), User | Removed)
     return Credential(maker=owner if is_personal else OPERATOR)
 
 
@@ -85,7 +85,7 @@ def _texts(access: Snapshot, repository: RepoId, deleted_at: int) -> tuple[str, 
     if name.startswith(f"{SYSTEM}/"):
         return ()
     owner = access.present_owner(name.partition("/")[0])  # an owner's hooks get its new name before its repositories do
-    patterns = tuple(dict.fromkeys((*patterns_of(name), f"{owner}/*")))
+    patterns = tuple(dict.fromkeys((*patterns_of(name), *(f"{each}/*" for each in access.names_of(owner)))))
     if listing and listing.last and listing.state != "live":
         return *patterns, Deleted(listing.last.previous.lower(), listing.last.version).key
     if deleted_at and not (listing and listing.state == "live"):

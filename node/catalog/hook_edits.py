@@ -78,6 +78,18 @@ def owner_renamed(access: Snapshot, old: str, new: str) -> dict[RefName, bytes |
     )
 
 
+def with_present_owners(access: Snapshot, hook: Hook) -> Hook:
+    """Replaces the former owners in a hook's patterns. The name of an existing repository changes only when that moves."""
+    return replace(
+        hook, repos=_unique(each if access.lists.holder(each) else present_pattern(access, each) for each in hook.repos)
+    )
+
+
+def present_pattern(access: Snapshot, pattern: str) -> str:
+    owner, slash, rest = pattern.partition("/")
+    return f"{access.present_owner(owner)}/{rest}" if slash else pattern
+
+
 def migrated(access: Snapshot, hook: Hook) -> Hook | None:
     """Gives a hook of an earlier release to its repositories and owners, if its creator could add it again today. Otherwise it
     stays with its creator. In both cases it loses the names that its repositories have given up since it was added."""
@@ -111,7 +123,8 @@ def tags_of(hooks: Hooks) -> dict[RefName, bytes | None]:
 def _follows(after: Snapshot, hook: Hook, old: RepoId, new: RepoId, *, keep_access: bool) -> bool:
     if not hook.owned:  # without a right on the repository, the creator must not learn its new name
         return hook.by == OPERATOR or any(rights(after, hook.by, new))
-    return keep_access or old.partition("/")[0] == new.partition("/")[0] or creator_administers(after, hook, new, _ANY_TIME)
+    owners = {after.present_owner(name.partition("/")[0]) for name in (old, new)}
+    return keep_access or len(owners) == 1 or creator_administers(after, hook, new, _ANY_TIME)
 
 
 def _retired(hook: Hook, gone: Deleted) -> Hook | None:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from node.access import parts
 from node.access.edit import CHANGED_BYTES_MAX, CHANGED_MAX
 from node.access.former_names import ROLE_FIELDS, with_names
-from node.access.hooks import PREFIX
+from node.access.hooks import PREFIX, Hook
 from node.access.records import (
     RESERVED,
     Group,
@@ -65,7 +65,10 @@ def renamed(access: Snapshot, old: str, new: str) -> Tags:
 
 def mentions(access: Snapshot, former: str) -> Iterator[str]:
     """Yields the records that mention a former name. A record may occur more than once."""
-    return (found.name for found in chain.from_iterable(access.find(kind, former) for kind in _MENTIONS))
+    yield from (found.name for found in chain.from_iterable(access.find(kind, former) for kind in _MENTIONS))
+    for name, _, hook in access.find(Term.HOOK_OWNER, former):
+        if isinstance(hook, Hook) and hook_edits.with_present_owners(access, hook) != hook:
+            yield name
 
 
 def mentions_replaced(access: Snapshot, former: str) -> Tags:
@@ -106,6 +109,8 @@ def present_name(access: Snapshot, repository: str) -> str:
 
 def _with_present_name(access: Snapshot, name: str, record: Record, former: str) -> Record:
     """Reads only two entries of a long field."""
+    if isinstance(record, Hook):
+        return hook_edits.with_present_owners(access, record)
     present, collections = access.present_owner(former), collections_of(record)
     settings = msgspec.to_builtins(with_fields(record, {field: {} for field in collections}))
     after = decode(name, msgspec.json.encode(with_names(settings, access.present_owner)))

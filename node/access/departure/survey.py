@@ -18,7 +18,7 @@ from node.access import hook_rights, parts
 from node.access.departure.effects import Effect, Fate, Kind, Patch
 from node.access.departure.remaining import Remaining
 from node.access.entries import inline
-from node.access.hooks import PREFIX, Hook
+from node.access.hooks import OPERATOR, PREFIX, Hook
 from node.access.protect import ALWAYS
 from node.access.records import (
     NAME_LISTS,
@@ -34,7 +34,7 @@ from node.access.records import (
     tokens_of,
 )
 from node.access.ref_patterns import lookup
-from node.access.rules import Right
+from node.access.rules import Right, rights
 from node.access.snapshot import Snapshot
 from node.access.ssh_keys import Key
 from node.access.terms import Term, maker_of
@@ -131,26 +131,39 @@ class Survey:
     def hooks(self, after: str) -> Section:
         """The webhooks that the account has created, and those for all repositories of the account or group."""
         made = (self.access.names(Term.HOOK_MAKER, name, after) for name in self.names)
-        for name in _merged([*made, self.access.names(Term.HOOK_PATTERN, f"{self.name}/*", after)]):
+        owned = (self.access.names(Term.HOOK_PATTERN, f"{name}/*", after) for name in self.names)
+        for name in _merged([*made, *owned]):
             hook = self.access.hook(name)
             yield name, [self._hook(name, hook)] if hook and not hook.ended else []
 
     def _hook(self, name: str, hook: Hook) -> Effect:
-        short, own = name.removeprefix(PREFIX), f"{self.name}/*"
-        stopped = {own}.intersection(hook.repos).union(hook_rights.stopped(self._after, hook, self._now))
+        short, own = name.removeprefix(PREFIX), {f"{each}/*" for each in self.names}
+        stopped = own.intersection(hook.repos).union(hook_rights.stopped(self._after, hook, self._now))
         fate: Fate = "stops" if stopped else "survives"
         text = f"the webhook {short} to {hook.target}, for {' '.join(sorted(stopped) or hook.repos) or 'deleted repositories'}"
-        is_maker, serves_others = hook.by in self.names, hook.repos != (own,)
+        is_maker, serves_others = hook.by in self.names, not (hook.repos and own.issuperset(hook.repos))
         text += f", which {self.name} created" * is_maker
+        if stopped and (surviving := [each for each in hook.repos if each not in stopped]):
+            text += f"; it survives for {' '.join(surviving)}"
         revocation: Patch | None = None
         if (is_maker and (self.removing or not stopped.issuperset(hook.repos))) or (self.removing and not serves_others):
             revocation = {name: None}
         handover = None
-        if serves_others and (is_maker or stopped - {own}):
+        if self._has_lapsed(hook):
+            text += f"; only gitquorum hook adopt {short} resumes it"
+        elif serves_others and (is_maker or stopped - own):
             handover = {
                 name: {"by": self._successor} | ({"owned": True} if Feature.OWNED_HOOKS.allowed_at(self._level) else {})
             }
         return Effect(fate, "hook", name, "", text, f"gitquorum hook remove {short}" * bool(revocation), revocation, handover)
+
+    def _has_lapsed(self, hook: Hook) -> bool:
+        """Whether the hook reads as an account that has no role left on one of its patterns. A handover would resume its
+        events, to a receiver which that account has chosen."""
+        access, creator = self.access, self.access.present_owner(hook.by)
+        if hook.owned is not False or creator == OPERATOR:
+            return False
+        return not all(any(rights(access, creator, RepoId(each.removesuffix("/*")))) for each in hook.repos)
 
     # ------------------------------------------------------------ groups and repositories
 

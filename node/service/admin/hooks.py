@@ -80,6 +80,8 @@ class HookService:
             raise RecordRefused('webhooks need access control, which this cluster does not use: set access = "tokens"')
         record, made = hook_name(name), list[Hook]()
         repos = [await self._edits.present_name(by, each) if "/" in check_pattern(each) else each for each in repos]
+        known = self._access.snapshot
+        repos = [each if known.lists.holder(each) else hook_edits.present_pattern(known, each) for each in repos]
         level = self._levels.current.active
         owned = Feature.OWNED_HOOKS.allowed_at(level)
         absent = await self._absent(by, repos) if owned else {}
@@ -119,12 +121,16 @@ class HookService:
     async def update(self, by: Credential, name: str, **fields: object) -> Outcome | None:
         """Changes fields of a hook's record, and keeps its pending events. A ``secret`` is given as plain text.
 
+        Whoever changes the URL becomes the creator, whose rights decide whether a transfer keeps the hook.
+
         Raises the errors of ``AccessEdits.edit``, and ``HookAbsent``.
         """
         _, record, found = await self._find_whole(by, name)
 
         def wished(access: Snapshot, who: Who) -> Changed:
             changed = self._with_fields(hook := _same(access, record, found), fields)
+            if hook.owned and changed.url != hook.url:
+                changed = msgspec.structs.replace(changed, by=_maker(who))
             return {} if changed == hook else {record: changed}
 
         return await self._edits.change(by, _admin_of([record] if found.owned else [record, *found.scopes]), wished)
