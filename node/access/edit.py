@@ -127,10 +127,12 @@ def edited(access: Snapshot, patch: Mapping[str, object]) -> Changed:
     return changed
 
 
-def storable(changed: Changed, level: int, new_id: Callable[[], str]) -> dict[RefName, bytes | None]:
+def storable(
+    changed: Changed, level: int, new_id: Callable[[], str], before: Callable[[str], Record | None] = lambda _: None
+) -> dict[RefName, bytes | None]:
     """Returns the tags to write, after moving long fields to parts if the cluster level allows. Raises ``RecordRefused``."""
     if Feature.PARTS.allowed_at(level):
-        changed = {name: record and parts.split(record, new_id) for name, record in changed.items()}
+        changed = {name: record and parts.split(record, new_id, before(name)) for name, record in changed.items()}
     tags = parts.tags_of(changed)
     if len(tags) > CHANGED_ENTRIES_MAX:
         raise RecordRefused(f"the change writes over {CHANGED_ENTRIES_MAX} members, grants and tokens: use several requests")

@@ -106,8 +106,8 @@ def concerns(change: RecordChange, account: str) -> bool:
     """Whether the change was made by this account, or modifies this account's record or grants."""
     if change.name == account or holder_of(change.actor) == account:
         return True
-    if change.after and parts_of(change.before).keys() - {"tokens", *parts_of(change.after)}:
-        return True  # all members or grants were removed at once, and the account may have been among them
+    if parts_of(change.before).keys() - {"tokens", *parts_of(change.after)}:
+        return True  # all members or grants were removed or moved at once, and the account may have been among them
     return _given(change.before, account) != _given(change.after, account)
 
 

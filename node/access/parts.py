@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Any
 
-from node.access.entries import Entries, Field, Part, Source, Value, entry_tag
+from node.access.entries import Entries, Field, Part, Source, Value, entry_tag, inline
 from node.access.records import RECORD_BYTES_MAX, Record, Some, collections_of, encode, parts_of, size_of, tag_of, with_fields
 from node.protocol.model.ids import RefName
 
@@ -46,12 +46,14 @@ def bound(record: Some, source: Source) -> Some:
     return with_fields(record, {**views, "parts": {}}) if views else record
 
 
-def split(record: Some, new_id: Callable[[], str]) -> Some:
-    """Moves the fields that have outgrown the record to new parts."""
-    inline = {field: each for field, each in collections_of(record).items() if each and not isinstance(each, Entries)}
-    long = {field: each for field, each in inline.items() if len(each) > INLINE_MAX}
+def split(record: Some, new_id: Callable[[], str], before: Record | None = None) -> Some:
+    """Moves the fields that have outgrown the record to new parts. A long field of an earlier release stays until it grows,
+    because the move is a large write, which must not hold up a revocation."""
+    old = collections_of(before)
+    inside = {field: each for field, each in collections_of(record).items() if each and not isinstance(each, Entries)}
+    long = {field: each for field, each in inside.items() if len(each) > max(INLINE_MAX, len(inline(old.get(field, {}))))}
     if size_of(with_fields(record, {field: {} for field in long})) > RECORD_BYTES_MAX:
-        long = inline
+        long = inside
     return with_fields(record, {field: Entries[Any](field, Part(new_id()), None).changed(each) for field, each in long.items()})
 
 

@@ -11,6 +11,7 @@ memory.
 from bisect import bisect_left, bisect_right
 from collections.abc import Mapping
 from enum import StrEnum
+from math import isqrt
 from typing import Protocol
 
 from node.catalog.repositories import Entry
@@ -115,9 +116,11 @@ class FrozenIndex:
         self.terms = self._index.terms if changes or saved is None else saved.terms
 
     def changed(self, changes: Changes) -> "FrozenIndex":
-        """Returns a copy with these changes. Terms in memory are merged into one layer once there are many changes."""
-        saved, changes = self._saved, self._index.unsaved | changes
-        if len(changes) <= SMALL_MAX or not isinstance(saved, Index | None):
+        """Returns a copy with these changes. Terms in memory are merged into one layer once there are many changes. A copy
+        costs as much as all changes, and a merge as much as all terms, so the limit grows with the root of their number."""
+        saved, added, changes = self._saved, len(changes), self._index.unsaved | changes
+        most = max(SMALL_MAX, isqrt(added * len(saved.unsaved))) if isinstance(saved, Index) else SMALL_MAX
+        if len(changes) <= most or not isinstance(saved, Index | None):
             return FrozenIndex(saved, changes)
         merged = Index()
         merged.update({term: True for term, present in ((saved.unsaved if saved else {}) | changes).items() if present})

@@ -133,7 +133,9 @@ def _pieces(patch: Record | None) -> Iterator[Record | None]:
 def is_begun(present: Record, wanted: Record) -> bool:
     """Whether a record is exactly what some, but not all, of the requests that create ``wanted`` leave behind."""
     written: Record = {}
-    for piece in list(_pieces(wanted))[:-1]:
+    rules_follow = "kind" in wanted and "protect" in wanted  # ``transfer.steps_of`` writes an owner's rules last
+    pieces = list(_pieces({field: value for field, value in wanted.items() if not (rules_follow and field == "protect")}))
+    for piece in pieces if rules_follow else pieces[:-1]:
         for field, value in (piece or {}).items():
             written[field] = written[field] | value if field in written else value
         if written == present:

@@ -196,22 +196,33 @@ def revoke_command(
 def revoke(url: str, holder: Holder, name: str, output: Output) -> None:
     """Revokes a token. If it was rotated, also revokes the old token, which would otherwise keep working for a day."""
     failed, check_with = f"{holder.name}'s token {name} still works", f"gitquorum token list{holder.option}"
-    left, said = made_by(url, f"{holder.name}/{name}")  # query before revoking, as the query may need this token
+    token = f"{holder.name}/{name}"
+    found = made_by(url, token) if _caller(url).get("name") in (token, f"{token}~") else None
     if not change(url, {holder.name: {"tokens": {name: None, f"{name}~": None}}}, failed, check_with=check_with):
         raise CommandError(f"{holder.name} has no token {name}; see: {check_with}", Exit.NOT_FOUND)
-    result = {"revoked": f"{holder.name}/{name}", "left": left}
+    left, said = found or made_by(url, token)
+    result = {"revoked": token, "left": left}
     output.result(result, "\n".join([f"{holder.name}'s token {name} is revoked", *said]))
 
 
 def revoke_all(url: str, holder: Holder, output: Output) -> None:
     failed, check_with = f"{holder.name}'s tokens still work", f"gitquorum token list{holder.option}"
-    left, said = made_by(url, holder.name)  # query before revoking, as the query may need one of these tokens
-    with suppress(CommandError, NodeSilent):  # ``made_by`` has already reported the error
-        if records(url, holder.name, entries=False).get(holder.name, {}).get("keys"):
-            said.append(f"SSH keys still work, and a token may have added one; see: gitquorum key list{holder.option}")
+    found, has_keys = made_by(url, holder.name) if _caller(url).get("account") == holder.name else None, False
+    with suppress(CommandError, NodeSilent):  # ``made_by`` reports the error
+        has_keys = bool(records(url, holder.name, entries=False).get(holder.name, {}).get("keys"))
     change(url, {holder.name: {"tokens": None}}, failed, check_with=check_with)
+    left, said = found or made_by(url, holder.name)
+    if has_keys:
+        said.append(f"SSH keys still work, and a token may have added one; see: gitquorum key list{holder.option}")
     result = {"revoked": holder.name, "left": left}
     output.result(result, "\n".join([f"all tokens of {holder.name} are revoked", *said]))
+
+
+def _caller(url: str) -> Record:
+    """Identifies the caller. ``made_by`` may read all records, so it precedes a revocation only if it needs a revoked token."""
+    with suppress(CommandError, NodeSilent):
+        return dict(request(url, "GET", "/whoami").body)
+    return {}
 
 
 def revoke_everybodys(url: str, output: Output, confirm: Question) -> None:

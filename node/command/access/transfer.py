@@ -29,7 +29,7 @@ from node.common.text.files import InvalidFile, read_json
 from node.protocol.levels import HIGHEST
 from node.protocol.model.names import NameRefused
 
-FILE_BYTES_MAX = 64 * 1024**2
+FILE_BYTES_MAX = 1024**3
 VALUE_LENGTH_MAX = 60
 
 CLOSING = (

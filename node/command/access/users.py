@@ -88,14 +88,17 @@ def edit(
 def show_list(url: NodeUrl, output: Output) -> None:
     """List accounts, their tokens and groups."""
     everything = records(url)
-    groups = {name: record["members"] for name, record in everything.items() if "members" in record}
+    groups: dict[str, list[str]] = {}
+    for group, record in everything.items():
+        for member in record.get("members", ()):
+            groups.setdefault(member, []).append(group)
     found = [
         {
             "account": name,
             "admin": record.get("admin", False),
             "disabled": record.get("disabled", False),
             "tokens": len(record.get("tokens", {})),
-            "groups": [group for group, members in groups.items() if name in members],
+            "groups": groups.get(name, []),
         }
         for name, record in everything.items()
         if record.get("kind") == "user"

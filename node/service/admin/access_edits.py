@@ -330,7 +330,9 @@ class AccessEdits:
             for name, right in needed.items():
                 await self._access.require(by, right, self._target(name))
 
-        tags = storable(changed, self._levels.current.active, partial(secrets.token_hex, ID_BYTES))
+        tags = storable(
+            changed, self._levels.current.active, partial(secrets.token_hex, ID_BYTES), self._access.snapshot.record
+        )
         return await self._writer.write(self._judge_all(by, needed).name, admit, tags | guards, old)
 
     def _target(self, name: Name) -> Target:

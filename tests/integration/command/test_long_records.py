@@ -2,11 +2,12 @@
 
 import json
 import re
+from functools import partial
 
 import pytest
 
 from node.access.tokens import sha256_of
-from node.command.access import groups, records, settings, transfer
+from node.command.access import groups, records, settings, tokens, transfer
 from node.command.backup import rights
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
@@ -21,12 +22,13 @@ from tests.support.in_process.site import HOST, site
 
 WEB = "acme/web"
 PEOPLE = [f"p{number:03}" for number in range(450)]
+RULES = {"HEAD": {"push": ["admin"]}}
 RECORDS = {
     **{name: {"kind": "user"} for name in PEOPLE},
     "acme": {"kind": "group", "members": dict.fromkeys(PEOPLE[:20], "write")},
     "p100-team": {"kind": "group", "members": {PEOPLE[449]: "read"}},
-    "p100-unused": {"kind": "group"},
-    "staff": {"kind": "group", "members": dict.fromkeys(PEOPLE[:440], "read") | {"p007": "admin"}},
+    "p100-unused": {"kind": "group", "protect": RULES},
+    "staff": {"kind": "group", "members": dict.fromkeys(PEOPLE[:440], "read") | {"p007": "admin"}, "protect": RULES},
     WEB: {
         "about": "x" * 350,
         "grants": dict.fromkeys([*PEOPLE[10:130], "p100-team", "staff"], "read"),
@@ -63,7 +65,7 @@ def pages(node, path):
 
 def test_a_record_is_whole_unless_the_client_limits_its_entries(node):
     assert node.do("GET", "/access?limit=1000") == {"records": RECORDS, "next": None}
-    assert node.do("GET", "/access?name=staff&entries=0") == {"records": {"staff": {"kind": "group"}}, "next": None}
+    assert node.do("GET", "/access?name=staff&entries=0")["records"] == {"staff": {"kind": "group", "protect": RULES}}
     found = [page["records"][WEB] for page in pages(node, f"/access?name={WEB}&entries=61")]
     assert [(len(each.get("grants", ())), len(each.get("tokens", ()))) for each in found] == [
         (61, 0),
@@ -153,3 +155,17 @@ def test_a_restore_that_is_interrupted_within_a_long_record_finishes_it_when_run
         assert 0 < len(records.records(other.url)["staff"]["members"]) < 440
         restore(other.url, tmp_path / "backup", Recorder())
         assert records.records(other.url) == RECORDS
+
+
+@pytest.mark.parametrize(("caller", "order"), [("p001/laptop", ["revoke", "search"]), ("p001/lost~", ["search", "revoke"])])
+def test_a_revocation_waits_for_the_search_of_all_records_only_if_that_needs_the_token(node, monkeypatch, caller, order):
+    secrets = {"laptop": "p001/laptop", "lost~": "p001/lost~"}
+    held = {name: {"sha256": sha256_of(secret), "may": "all"} for name, secret in secrets.items()}
+    node.do("PATCH", "/access", {"p001": {"tokens": held}})
+    steps = []
+    monkeypatch.setattr(tokens, "request", partial(request, headers={"Authorization": f"Bearer {caller}"}))
+    monkeypatch.setattr(tokens, "made_by", lambda *_: steps.append("search") or ([], []))
+    monkeypatch.setattr(tokens, "change", lambda *args, **options: steps.append("revoke") or records.change(*args, **options))
+    tokens.revoke(node.url, tokens.whose(node.url, "p001", None), "lost", Recorder())
+    node.do("PATCH", "/access", {"p001": {"tokens": None}})
+    assert steps == order

@@ -17,6 +17,7 @@ from node.access.rules import Right, Ruling, decide
 from node.access.terms import Term
 from node.access.tokens import sha256_of
 from node.catalog.dropped_parts import dropped_by, next_removal
+from node.catalog.index import FrozenIndex, Index
 from tests.support.values.access import NOW, access, shows, user
 
 IDS = (f"{number:024x}" for number in count())
@@ -26,7 +27,7 @@ SECRETS = ("one", "two", "three")
 
 
 def written(world, changed, level=4):
-    tags = storable(changed, level, lambda: next(IDS))
+    tags = storable(changed, level, lambda: next(IDS), world.record)
     return world.updated(tags | dropped_by(world, tags))
 
 
@@ -121,6 +122,20 @@ def test_a_long_record_of_an_earlier_release_is_split_by_its_next_edit_at_level_
         found = after(world, {"acme": {"members": {"ada": "admin"}}}, level).members("acme")
         assert isinstance(found, kind)
         assert parts.page(found, "", 2000) == sorted((members | {"ada": "admin"}).items())
+
+
+def test_a_revocation_in_a_long_record_of_an_earlier_release_writes_only_that_record():
+    world = access(RECORDS | {"acme": {"kind": "group", "members": {f"p{number}": "read" for number in range(1500)}}})
+    changed = edited(world, {"acme": {"members": {"p7": None}}})
+    assert [*storable(changed, 4, lambda: next(IDS), world.record)] == [tag_of("acme")]
+
+
+def test_a_long_series_of_edits_in_memory_rarely_sorts_all_terms():
+    index, sorted_terms = FrozenIndex(), []
+    with patch.object(Index, "_sort", autospec=True, side_effect=lambda self: sorted_terms.append(len(self.unsaved))):
+        for step in range(100):
+            index = index.changed({f"{step}-{number}": True for number in range(1100)})
+    assert sum(sorted_terms) < 100 * 100 * 1100 / 2 / 3
 
 
 @pytest.mark.parametrize(

@@ -157,3 +157,13 @@ async def test_the_log_shows_the_changed_entries_and_the_audit_adds_them_up():
         given = {each["account"]: each["rights"] for each in rights.accounts()}
         assert [given[name] for name in ("p1", "p2", "p3")] == [[], [f"write on {WEB}"], [f"read on {WEB}"]]
         assert not [each for each in rights.tokens(0) if each["token"].startswith(WEB)]
+
+
+@simulated
+async def test_the_log_of_an_account_shows_that_it_lost_a_grant_together_with_a_whole_part():
+    async with HookCluster(trash_days=7) as world:
+        await crowded(world)
+        since = (await world.service.edits.edit(BOB, {WEB: {"about": "Web"}})).position.version
+        await world.service.names.rename(await resolved(world, WEB), RepositoryName.parse("ada/web"), by=ADA)
+        page = await world.service.access_log.page(since, 100, Consistency.LINEARIZABLE)
+        assert [each.name for each in page.changes if concerns(each, "p1")] == [WEB]
