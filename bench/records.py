@@ -31,7 +31,7 @@ import aiohttp
 from api.git.pkt import FLUSH_PKT, pkt
 from bench.growth.idle import process_of
 from bench.long_list import released_cluster
-from bench.names import BUILD_TIMEOUT_S, RATIO_MAX, STARTS, TIMEOUT_S, restart, settle
+from bench.names import BUILD_TIMEOUT_S, RATIO_MAX, TIMEOUT_S, restart, settle
 from node.access.tokens import sha256_of
 from node.command.client import Connection, acting_with, request
 from node.command.credential_store import CredentialStore
@@ -46,7 +46,7 @@ from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, peak_mib,
 from tests.support.waiting import wait
 
 COMPARED = ("start_s", "memory_mb", "edit_ms", "list_ms", "export_ms")
-LISTED, FLOODERS = 20, 20
+STARTS, LISTED, FLOODERS = 3, 20, 20
 TIP, PACK = commit(ZERO, "first\n")
 
 Work = Callable[[Lab, int], float]
