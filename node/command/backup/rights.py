@@ -176,15 +176,22 @@ class Rights:
 
     def _lost(self, present: Mapping[str, Record]) -> Record:
         """Returns the merge patch that gives the cluster the saved records. It skips repositories that only share a name."""
-        there = {
-            name for name in self._ids if self._wanted.get(name, {}) != present.get(name, {}) and self._is_same_repository(name)
-        }
+        moved = {new: self._wanted.get(old, {}) for old, new in self._renamed()}
+        changed = (name for name in self._ids if self._wanted.get(name, {}) != present.get(name, {}))
+        there = {*moved, *filter(self._is_same_repository, changed)}
         removed = {name for name, record in present.items() if record.get("kind") == "removed"}
-        wanted, _ = possible_of({name: {} for name in there} | self._wanted, there, removed | self._removed)
+        wanted, _ = possible_of({name: {} for name in there} | self._wanted | moved, there, removed | self._removed)
         stored = as_migrated(as_stored(wanted), present)
         differing = {name: record for name, record in stored.items() if record != present.get(name, {})}
         patch = {name: difference(present.get(name, {}), record) if record else None for name, record in differing.items()}
         return patch | dict.fromkeys((self._removed & present.keys()) - removed)
+
+    def _renamed(self) -> Iterator[tuple[str, str]]:
+        """Yields the saved and the present name of each repository that has another name here than in the backup."""
+        for name, key in self._ids.items():
+            for new, found in self._identity.renamed(key, RepoId(name)) if name not in self._unsure else ():
+                if self._identity.relation(self._backup, key, found) != "other":
+                    yield name, new
 
     def _is_same_repository(self, name: str) -> bool:
         """Whether the repository that has this name here is the one that had it in the backup."""

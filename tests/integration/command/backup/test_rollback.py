@@ -198,6 +198,25 @@ async def test_rights_that_a_rollback_has_lost_are_reported_and_written_back(tmp
         assert [file.name for file in op.backups.glob("backups/*")] == ["000003.json"]
 
 
+async def test_lost_settings_follow_a_repository_that_has_another_name_than_in_the_backup(tmp_path, capsys):
+    async with operator(tmp_path, capsys) as op:
+        await op.site.create("acme/web", {"name": "web"}, public=True)
+        await op.site.create("acme/api", {"name": "api"})
+        await op.copy_cold()
+        await op.site.edit({"acme/web": None, "acme/api": {"about": "The API"}})
+        for old, new in (("web", "site"), ("api", "web")):
+            assert (await op.shell.rest("POST", f"/repos/acme/{old}/rename", {"to": f"acme/{new}"})).ok
+        await op.run("backup")
+        await op.roll_back()
+
+        result = await op.run("restore", code=1)
+        assert list(result["failed"]) == ["gitquorum/access"]
+        await op.follow(result)
+        records = (await op.shell.rest("GET", "/access")).body["records"]
+        assert {name: each for name, each in records.items() if "/" in name} == {"acme/api": {"about": "The API"}}
+        assert (await op.run("restore"))["failed"] == {}
+
+
 async def test_a_suggested_name_is_not_one_that_the_same_restore_brings_back(tmp_path, capsys):
     async with operator(tmp_path, capsys) as op:
         await op.site.create("acme/web", {"name": "web"})
