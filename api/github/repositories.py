@@ -18,6 +18,7 @@ from api.problems import Problem, problem
 from node.access.numbers import number_of
 from node.access.records import Group, RecordRefused
 from node.access.rules import CLUSTER, Right
+from node.access.terms import Term
 from node.access.visibility import Visibility, patch_for
 from node.config import Config
 from node.hooks import github
@@ -57,8 +58,8 @@ class _NewFork(Struct):
 async def user(req: ApiRequest) -> Response:
     """Describes an owner. Answers for every valid name, as any name can own repositories. Hides accounts from guests."""
     named, access = "owner" in req.parts, req.service.access
-    login = owner_in_path(req) if named else req.login
     await req.identify()
+    login = owner_in_path(req) if named else req.login
     if req.signed_in and login != req.login and login not in access.snapshot.records:
         await access.try_refresh()  # another node may just have created the account
     shown = owner_of(req, login)
@@ -179,8 +180,13 @@ async def delete(req: ApiRequest) -> Response:
 
 
 def owner_in_path(req: ApiRequest) -> OwnerId:
-    """Returns the present name of the owner in the path."""
-    return OwnerId(req.snapshot.present_owner(check_owner(req.parts["owner"].lower())))
+    """Returns the present name of the owner in the path. A guest learns a new name only if the owner has a public repository.
+    The caller must be identified first."""
+    access, asked = req.snapshot, check_owner(req.parts["owner"].lower())
+    present = OwnerId(access.present_owner(asked))
+    if req.signed_in or present == asked:
+        return present
+    return present if any(access.names(Term.PUBLIC, start=f"{present}/")) else asked
 
 
 def _own_name(req: ApiRequest) -> str:

@@ -4,11 +4,14 @@ import asyncio
 import json
 from dataclasses import dataclass
 
+import pytest
+
 from node.command.client import acting_with
 from node.command.doctor import renames
 from node.service.repositories import owner_renames
 from tests.support.github import Api
 from tests.support.in_process.patience import _wait_for_records  # noqa: F401
+from tests.support.in_process.runtime import OPERATOR
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
 from tests.support.values.access import group, tokens, user
@@ -86,3 +89,19 @@ async def test_a_group_is_renamed_in_the_browser_and_through_githubs_admin_route
         assert (await api.get("/api/v3/repos/acme/web"))["full_name"] == "firm/web"
         for path in ("/api/v3/orgs/firm/teams/qa", "/api/v3/orgs/acme/teams/qa", team["url"][team["url"].index("/api/") :]):
             assert (await api.get(path))["organization"]["login"] == "firm"
+
+
+@pytest.mark.parametrize("kind", ["user", "group"])
+async def test_a_guest_learns_a_new_name_from_githubs_api_only_with_a_public_repository(tmp_path, kind):
+    async with site(tmp_path) as here:
+        await here.edit({"zed": {"kind": kind}, "merger-2": {"kind": "user"}})
+        await here.create("zed/plans", internal=True)
+        await here.create("merger-2/docs", public=True)
+        await here.service.owners.rename("zed", "merger", by=OPERATOR)
+        guest, paths = here.stranger(), [f"/api/v3/{each}/zed{rest}" for each in ("users", "orgs") for rest in ("", "/repos")]
+        for path in (*paths, "/api/v3/orgs/zed/teams", "/api/v3/repos/zed/plans"):
+            answer = await guest.get(path, Accept="application/json")
+            assert "merger" not in f"{answer.body} {answer.headers}", path
+        await here.edit({"merger/plans": {"public": True}})
+        for path in paths:
+            assert b'"merger"' in (await guest.get(path, Accept="application/json")).body, path
