@@ -25,10 +25,18 @@ async def disable(req: PageRequest, fields: Fields) -> None:
 
 
 async def remove(req: PageRequest, fields: Fields) -> Response:
-    """The removal is permanent, so the user must enter the token again."""
-    await _settle(req, await _confirmed(req, fields, "The name can never be used again."))
+    """The removal is permanent, so the user must enter the token again. The account may create something until it is removed,
+    so that is settled afterwards, unless the viewer has just lost the right to do so."""
+    departure, listing = await _confirmed(req, fields, "The name can never be used again."), req.here.rpartition("/")[0]
+    await _settle(req, departure)
     await forms.edit(req, None)
-    return forms.redirect(f"{req.here.rpartition('/')[0]}?done=remove")
+    try:
+        with forms.refusals(req):
+            if departure.name != req.who.holder:
+                await _settle(req, departure)
+    except NotDone:  # the page of the form no longer exists
+        return forms.redirect(f"{listing}?done=unsettled")
+    return forms.redirect(f"{listing}?done=remove")
 
 
 async def _confirmed(req: PageRequest, fields: Fields, message: str) -> Departure:

@@ -33,5 +33,6 @@ def _check(left: dict[str, Any]) -> Check:
     if not successor:
         fix = f"{review}; no cluster admin is left, so choose who takes over with --hand-over ACCOUNT, and add --revoke"
         return Check("removed names", "note", detail, fix)
-    fix = f"{review}; the next command revokes credentials and locks, and hands the rest to {successor}"
+    revoked = "credentials, locks and the webhooks that cannot be handed over"
+    fix = f"{review}; the next command revokes {revoked}, and hands the rest to {successor}"
     return Check("removed names", "note", detail, fix, (f"{command} --yes --revoke --hand-over {successor}",))

@@ -10,6 +10,7 @@ from node.access.records import Removed
 from node.access.rules import Credential
 from node.command.client import acting_with
 from node.command.doctor.leftovers import left_behind
+from node.ports.errors import Busy
 from node.protocol.model.names import RepositoryName
 from node.service.departures import departures
 from node.service.read.reads import Consistency
@@ -137,6 +138,7 @@ async def test_a_removed_name_is_hidden_and_cleaned_up_and_doctor_settles_the_re
 
         (note,) = await doctor(shell)
         assert note.commands == ("gitquorum user remove bob --yes --revoke --hand-over root",)
+        assert "revokes credentials, locks and the webhooks that cannot be handed over" in note.fix
         await shell.run(note.commands[0].removeprefix("gitquorum "))
         await until(lambda: access.snapshot.members("solo") == {"root": "admin"})
         await until(lambda: access.snapshot.named(WEB.key).protect["refs/heads/release"].push == ("root",))
@@ -185,3 +187,26 @@ async def test_removing_a_group_shows_what_its_members_lose(world, capsys):
             {"ada": "admin"},
             True,
         )
+
+
+@pytest.mark.parametrize("fails", [False, True])
+async def test_the_page_settles_what_an_account_creates_just_before_its_removal(world, monkeypatch, fails):
+    root, service = await world.account("boss", admin=True), world.service
+    settle, late = service.departures.settle, tokens("late", "read")["read"] | {"by": "bob/browser"}
+
+    async def overtaken(*arguments):
+        await service.access.refresh()
+        if service.access.snapshot.user("bob"):
+            page = await settle(*arguments)
+            await world.edit({WEB.key: {"tokens": {"late": late}}})
+            return page
+        if fails:
+            raise Busy("try again")
+        return await settle(*arguments)
+
+    monkeypatch.setattr(service.departures, "settle", overtaken)
+    answer = await root.post("/-/admin/accounts/bob", {"do": "remove", "sure": "yes", "revoke": "yes", "token": root.token})
+    await service.access.refresh()
+    assert ("late" in service.access.snapshot.named(WEB.key).tokens) == fails
+    said = "is removed, but not everything was revoked" if fails else "The account is removed."
+    assert said in await root.reads(answer.headers["location"])
