@@ -510,7 +510,7 @@ def _client_service(
         forks=Forks(env, storage, cluster.catalog, replicas, distributor, reads, writes, access, names, quotas),
         snapshots=NodeSnapshots(env, storage, cluster, transfers, replicas, reads, writes),
         edits=edits,
-        departures=Departures(env.config, journal, cluster, access, edits, git.directory, locks, admin.cleanup),
+        departures=Departures(env.config, journal, cluster, access, edits, writer, git.directory, locks, admin.cleanup),
         access_log=AccessLogReader(journal, replicas, reads),
         hooks=HookService(env.clock, journal.levels, access, edits, placement.hooks),
         overview=NodeOverview(env, journal, cluster, activity, replicas, records, disk, housekeeping.usage),

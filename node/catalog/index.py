@@ -8,18 +8,24 @@ If the list is on disk, the terms are in a file (N7), together with those of ``a
 memory.
 """
 
+import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Mapping
 from enum import StrEnum
 from math import isqrt
 from typing import Protocol
 
+from node.access.records import RepositoryRecord
+from node.access.terms import maker_of
 from node.catalog.repositories import Entry
 from node.protocol.model.ids import RepoId
 from node.protocol.model.table import SMALL_MAX
 
 INSERTS_MAX = 100
 """If more terms than this change at once, the terms in memory are sorted again instead of being inserted one by one."""
+
+_ACCOUNT = re.compile(r"[!-~]{1,64}")
+"""What a term needs of an account's name. An import may give a credential any text as its creator."""
 
 Changes = dict[str, bool]
 """Maps each changed term to true if it was added to the index, or to false if it was removed."""
@@ -38,6 +44,10 @@ class Kind(StrEnum):
     """Repositories in the trash, by their id."""
     TRASH_OWNER = "w"
     """Repositories in the trash, by their owner."""
+    TRASH_MAKER = "m"
+    """Repositories in the trash, by the accounts that have created the tokens, keys and CI jobs in their saved settings."""
+    TRASH_PART = "q"
+    """Repositories in the trash, by the ID of the part that holds their tokens (``access/parts.py``)."""
     EXPIRY = "x"
     """Repositories in the trash, by ``Listing.until_ms`` with leading zeros."""
     PENDING = "p"
@@ -173,8 +183,15 @@ def terms_of(key: str, entry: Entry) -> list[str]:
     elif listing.state == "trash":
         owner, until = name.partition("/")[0], f"{listing.until_ms:020}"
         terms += [Kind.TRASH + key, f"{Kind.TRASH_OWNER}{owner} {key}", f"{Kind.EXPIRY}{until} {key}"]
+        terms += _credential_terms(key, listing.settings) if listing.settings else []
     if listing.pending:
         terms.append(Kind.PENDING + key)
     if listing.outposts:
         terms.append(Kind.OUTPOSTS + key)
     return terms
+
+
+def _credential_terms(key: str, saved: RepositoryRecord) -> list[str]:
+    makers = {maker_of(each) for held in (saved.tokens, saved.keys, saved.jobs) for each in held.values()}
+    terms = [f"{Kind.TRASH_MAKER}{maker} {key}" for maker in sorted(makers) if _ACCOUNT.fullmatch(maker)]
+    return terms + [f"{Kind.TRASH_PART}{part.id} {key}" for field, part in saved.parts.items() if field == "tokens"]

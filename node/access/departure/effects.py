@@ -38,6 +38,8 @@ class Effect:
     handover: Patch | None = None
     lock: tuple[RepoId, Lock] | None = None
     """A lock with its repository's ID. Revoking releases it."""
+    trashed: RepoId | None = None
+    """The ID of a repository in the trash. If it is set, the patches apply to the settings that its listing has saved."""
 
     @property
     def revocable(self) -> bool:

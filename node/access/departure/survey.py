@@ -4,7 +4,7 @@ Each section yields (position, effects) for one record or entry after another, i
 after any of them. The caller can therefore stop or pause anywhere. The effects of a position may be empty.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import datetime
 from functools import cached_property
 from heapq import merge
@@ -25,7 +25,9 @@ from node.access.records import (
     ROLES,
     Group,
     Job,
+    Record,
     Removed,
+    RepositoryRecord,
     User,
     encode,
     keys_of,
@@ -102,19 +104,30 @@ class Survey:
     def created(self, after: str) -> Section:
         """The tokens, keys and CI jobs that the account has created for others."""
         for holder in _merged(self.access.names(Term.MAKER, name, after) for name in self.names):
-            record = self.access.record(holder)
-            held: dict[str, Token | Key | Job] = {**inline(tokens_of(record)), **keys_of(record), **getattr(record, "jobs", {})}
-            yield holder, [effect for label, each in sorted(held.items()) for effect in self._credential(holder, label, each)]
+            yield holder, self._credentials(holder, self.access.record(holder))
 
-    def created_in_parts(self, after: str) -> Section:
-        """Like ``created``, for the holders of many tokens."""
+    def created_in_trash(self, repository: RepoId) -> list[Effect]:
+        """Like ``created``, for one repository in the trash."""
+        name = self.access.lists.name_of(repository)
+        return self._credentials(name.lower(), saved_settings(self.access, repository), repository)
+
+    def created_in_parts(self, after: str, in_trash: Callable[[str], Iterable[RepoId]]) -> Section:
+        """Like ``created``, for the holders of many tokens. ``in_trash`` finds the deleted repository that has a part."""
         for position in _merged(self.access.names(Term.MAKER_ENTRY, name, after) for name in self.names):
             part, _, label = position.partition("/")
-            holder = self.access.holder_of(part)
-            token = holder and tokens_of(holder.value).get(label)
-            yield position, list(self._credential(holder.name, label, token)) if holder and token else []
+            effects: list[Effect] = []
+            if (holder := self.access.holder_of(part)) and (token := tokens_of(holder.value).get(label)):
+                effects += self._credential(holder.name, label, token)
+            for repository in () if holder else in_trash(part):
+                if token := tokens_of(saved_settings(self.access, repository)).get(label):
+                    effects += self._credential(self.access.lists.name_of(repository).lower(), label, token, repository)
+            yield position, effects
 
-    def _credential(self, holder: str, label: str, held: Token | Key | Job) -> Iterator[Effect]:
+    def _credentials(self, holder: str, record: Record | None, trashed: RepoId | None = None) -> list[Effect]:
+        held: dict[str, Token | Key | Job] = {**inline(tokens_of(record)), **keys_of(record), **getattr(record, "jobs", {})}
+        return [effect for label, each in sorted(held.items()) for effect in self._credential(holder, label, each, trashed)]
+
+    def _credential(self, holder: str, label: str, held: Token | Key | Job, trashed: RepoId | None = None) -> Iterator[Effect]:
         if holder == self.name or maker_of(held) not in self.names or (not isinstance(held, Job) and held.ended(self._now)):
             return
         (kind, field, noun), option = _CREDENTIALS[type(held)], f"--{'repo' if '/' in holder else 'user'} {holder}"
@@ -125,8 +138,12 @@ class Survey:
         }[kind]
         text = f"the {noun} {label} of {holder}, which {self.name} created"
         text += ", and which may have created other tokens" * (held.may == "all")
-        handover = {holder: {field: {label: {"by": f"{self._successor}/from-{self.name}"}}}}
-        yield Effect("survives", kind, holder, label, text, command, {holder: {field: {label: None}}}, handover)
+        if trashed:
+            command, which = "", "the repository" if trashed == holder else f"the repository with the ID {trashed}"
+            text += f"; it works again if {which} leaves the trash"
+        record, heir = trashed or holder, {"by": f"{self._successor}/from-{self.name}"}
+        revocation, handover = ({record: {field: {label: change}}} for change in (None, heir))
+        yield Effect("survives", kind, holder, label, text, command, revocation, handover, trashed=trashed)
 
     def hooks(self, after: str) -> Section:
         """The webhooks that the account has created, and those for all repositories of the account or group."""
@@ -151,6 +168,7 @@ class Survey:
         handover = None
         if self._has_lapsed(hook):
             text += f"; only gitquorum hook adopt {short} resumes it"
+            text += ", once the upgrade is finalized" * (not Feature.OWNED_HOOKS.allowed_at(self._level))
         elif serves_others and (is_maker or stopped - own):
             handover = {
                 name: {"by": self._successor} | ({"owned": True} if Feature.OWNED_HOOKS.allowed_at(self._level) else {})
@@ -161,7 +179,7 @@ class Survey:
         """Whether the hook reads as an account that has no role left on one of its patterns. A handover would resume its
         events, to a receiver which that account has chosen."""
         access, creator = self.access, self.access.present_owner(hook.by)
-        if hook.owned is not False or creator == OPERATOR:
+        if hook.owned or creator == OPERATOR:
             return False
         return not all(any(rights(access, creator, RepoId(each.removesuffix("/*")))) for each in hook.repos)
 
@@ -275,6 +293,12 @@ class Survey:
         command = f"gitquorum lfs unlock {name} {'-- ' * lock.path.startswith('-')}{quote(lock.path)}"
         text = f"the lock on {lock.path} in {name}"
         return Effect("survives", "lock", name, lock.path, text, command, lock=(repository, lock))
+
+
+def saved_settings(access: Snapshot, repository: RepoId) -> RepositoryRecord | None:
+    """Returns the settings that an undelete would restore, if the repository is in the trash."""
+    listing = access.lists.get(repository)
+    return access.bound(listing.settings) if listing and listing.state == "trash" and listing.settings else None
 
 
 def _merged(names: Iterable[Iterable[str]]) -> Iterator[str]:

@@ -9,10 +9,11 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
-from node.access.departure.effects import Effect, joined
+from node.access.departure.effects import Effect, Patch, joined
 from node.access.departure.removed import removed_names
 from node.access.departure.survey import Section, Survey
 from node.access.records import Group, RecordRefused, Removed, User, tag_of
@@ -22,14 +23,15 @@ from node.config import Config
 from node.ports.journal import Journal
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.lock_queries import HOLDERS_MAX, LockQuery
+from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.replica.parts import ClusterView
 from node.service.access.authorizer import Access
 from node.service.admin.access_edits import AccessEdits
-from node.service.admin.lists import NotWritten
+from node.service.admin.lists import ListWriter, NotWritten
 from node.service.departures.cleanup import Cleanup
 from node.service.departures.held_locks import held_locks
-from node.service.departures.patches import write_in_steps
+from node.service.departures.patches import trash_patched, write_in_steps
 from node.service.lfs.locks import LockService
 from node.service.read.directory import Directory
 
@@ -71,12 +73,14 @@ class Departures:
         cluster: ClusterView,
         access: Access,
         edits: AccessEdits,
+        writer: ListWriter,
         directory: Directory,
         locks: LockService,
         cleanup: Cleanup,
     ) -> None:
         self._config, self._journal, self._cluster, self._access = config, journal, cluster, access
         self._edits, self._directory, self._locks, self._cleanup = edits, directory, locks, cleanup
+        self._writer = writer
 
     async def page(self, by: Credential, departure: Departure, cursor: str, limit: int) -> EffectPage:
         """Returns about ``limit`` effects. Raises ``AccessRefused``, ``RecordRefused`` and ``NodeError``."""
@@ -87,10 +91,15 @@ class Departures:
         After an error, some remedies may have been applied, and the call can be repeated."""
         survey = await self._survey(by, departure)
         page, chosen = await self._page(survey, cursor, SETTLED_MAX), remedy_of(departure)
-        patches = (
-            effect.revocation if chosen(effect) == "revoked" else effect.handover for effect in filter(chosen, page.effects)
-        )
-        await write_in_steps(self._edits, by, joined(filter(None, patches)), survey.access)
+
+        def patch(*, in_trash: bool) -> Patch:
+            effects = (effect for effect in filter(chosen, page.effects) if bool(effect.trashed) == in_trash)
+            return joined(filter(None, (each.revocation if chosen(each) == "revoked" else each.handover for each in effects)))
+
+        await write_in_steps(self._edits, by, patch(in_trash=False), survey.access)
+        admit = partial(self._access.require, by, Right.ADMIN)
+        for key, fields in patch(in_trash=True).items():
+            await self._writer.change((await admit()).name, partial(trash_patched, RepoId(key), fields, survey.access), admit)
         for repository, lock in (effect.lock for effect in page.effects if effect.lock and departure.revoke):
             name = survey.access.lists.resolve(RepositoryName.parse(survey.access.lists.name_of(repository)))
             outcome = await self._locks.unlock(name, lock, by=by, force=True)
@@ -144,7 +153,8 @@ class Departures:
     async def _page(self, survey: Survey, cursor: str, limit: int, *, with_locks: bool = True) -> EffectPage:
         sections: list[Callable[[Survey, str], _Found]] = [
             self._configured,
-            *map(_paced, (Survey.own, Survey.created, Survey.created_in_parts, Survey.hooks, Survey.groups)),
+            *map(_paced, (Survey.own, Survey.created, self._created_in_trash, self._created_in_parts)),
+            *map(_paced, (Survey.hooks, Survey.groups)),
             self._records,
             self._trash,
             *([self._held_locks] if with_locks else []),
@@ -199,10 +209,19 @@ class Departures:
         return found
 
     async def _trash(self, survey: Survey, after: str) -> _Found:
-        index = self._cluster.catalog.index
-        for key in sorted(key for name in survey.names for key in index.having(Kind.TRASH_OWNER, name, after, EXAMINED_MAX)):
+        for key in self._trashed(Kind.TRASH_OWNER, survey.names, after):
             yield key, [survey.in_trash(key)]
             await asyncio.sleep(0)
+
+    def _created_in_trash(self, survey: Survey, after: str) -> Section:
+        return ((key, survey.created_in_trash(key)) for key in self._trashed(Kind.TRASH_MAKER, survey.names, after))
+
+    def _created_in_parts(self, survey: Survey, after: str) -> Section:
+        return survey.created_in_parts(after, lambda part: self._trashed(Kind.TRASH_PART, [part], ""))
+
+    def _trashed(self, kind: Kind, texts: Sequence[str], after: str) -> list[RepoId]:
+        """Returns at least as many matching repositories as one page can examine, unless there are no more."""
+        return sorted({key for text in texts for key in self._cluster.catalog.index.having(kind, text, after, EXAMINED_MAX)})
 
     async def _held_locks(self, survey: Survey, after: str) -> _Found:
         more, unasked = not isinstance(survey.record, Group) and after != "~", set[str]()

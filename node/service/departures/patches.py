@@ -1,20 +1,29 @@
-"""Writes a merge patch of any size, in steps that each stay within the limits of one edit."""
+"""Writes a merge patch of any size, in steps that each stay within the limits of one edit, and changes the credentials
+of repositories in the trash."""
 
 from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
+from msgspec.structs import replace
+
+from node.access import parts
 from node.access.departure.effects import Patch, still_applies
+from node.access.departure.survey import saved_settings
 from node.access.edit import CHANGED_BYTES_MAX
-from node.access.records import tag_of
+from node.access.records import stored, tag_of, with_fields
 from node.access.rules import Credential
 from node.access.snapshot import Snapshot
+from node.catalog.repository_edits import Tags, listed
 from node.ports.errors import Busy
 from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.ids import RepoId
 from node.service.admin.access_edits import AccessEdits
 from node.service.admin.lists import NotWritten
 
 STEP_RECORDS_MAX = 50
+
+_CHANGED = "another request has just changed the same settings: try again"
 
 
 async def write_in_steps(edits: AccessEdits, by: Credential, patch: Patch, basis: Snapshot) -> None:
@@ -29,16 +38,33 @@ async def write_in_steps(edits: AccessEdits, by: Credential, patch: Patch, basis
             raise NotWritten(outcome)
 
 
+def trash_patched(repository: RepoId, fields: Patch, basis: Snapshot, now: Snapshot) -> Tags:
+    """Removes or changes credentials in the saved settings of a repository in the trash. The listing is always written, so
+    the write conflicts with an undelete. Raises ``Busy`` unless those credentials are still as in ``basis``."""
+    listing, settings, before = now.lists.get(repository), saved_settings(now, repository), saved_settings(basis, repository)
+    if listing is None or settings is None:
+        raise Busy(_CHANGED)
+    for field, changes in fields.items():
+        held = getattr(settings, field)
+        if any(held.get(label) != getattr(before, field)[label] for label in changes):
+            raise Busy(_CHANGED)
+        new = {label: change and replace(held[label], **change) for label, change in changes.items()}
+        settings = with_fields(settings, {field: parts.changed(held, new)})
+    entries = parts.tags_of({listing.key: settings})
+    del entries[tag_of(listing.key)]  # that record belongs to whichever repository has the name now
+    return entries | listed(now.lists, repository, replace(listing, settings=stored(settings)))
+
+
 def _expect(step: Patch, basis: Snapshot, now: Snapshot) -> None:
     if not still_applies(step, basis, now):
-        raise Busy("another request has just changed the same settings: try again")
+        raise Busy(_CHANGED)
 
 
 def _steps(patch: Patch, basis: Snapshot) -> Iterator[Patch]:
     step: dict[str, Any] = {}
     total = 0
     for name, fields in patch.items():
-        size = len(stored.blob) if (stored := basis.stored(tag_of(name))) else 0
+        size = len(found.blob) if (found := basis.stored(tag_of(name))) else 0
         if step and (len(step) >= STEP_RECORDS_MAX or total + size > CHANGED_BYTES_MAX // 2):
             yield step
             step, total = {}, 0

@@ -107,3 +107,18 @@ async def test_a_departure_names_the_part_of_a_hook_that_survives():
         await world.hook("bob/*", "acme/web")
         text = "the webhook ci to https://ci.example.org, for bob/*, which bob created; it survives for acme/web"
         assert (await effects(world, "bob"))[text] == "stops"
+
+
+@simulated
+async def test_at_level_3_a_handover_resumes_only_the_hooks_whose_creator_had_the_right():
+    async with HookCluster(level=3) as world:
+        await world.make("eve/web", "eve/shared")
+        await world.edit({"eve/shared": {"grants": {"bob": "read"}}})
+        await world.edit({"hook:old": HOOK | {"repos": ["eve/web"]}, "hook:fine": HOOK | {"repos": ["eve/shared"]}})
+        await world.edit({"bob": {"disabled": True}})
+        assert any(text.endswith("adopt old resumes it, once the upgrade is finalized") for text in await effects(world, "bob"))
+        await world.service.departures.settle(OPERATOR, Departure("bob", False, False, "ada"), "")
+        await world.move("eve/web", ["private"])
+        await world.move("eve/shared", ["shared"])
+        await world.settle()
+        assert pushed(world) == ["shared"]

@@ -12,16 +12,17 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.service.departures.cleanup import FIRST_PASS_S
 from node.service.departures.departures import Departure
-from node.service.departures.patches import write_in_steps
+from node.service.departures.patches import trash_patched, write_in_steps
 from tests.support.in_process.runtime import OPERATOR, A, B, InProcessCluster, simulated
 from tests.support.values.access import group, tokens, user
+from tests.support.values.ssh import public_line
 
 WEB = RepositoryName.parse("acme/web")
 
 
 @asynccontextmanager
-async def company(**web):
-    async with InProcessCluster(access="tokens") as cluster:
+async def company(trash_days=0, **web):
+    async with InProcessCluster(access="tokens", trash_days=trash_days) as cluster:
         await edit(cluster, {name: user(name) for name in ("ada", "bob", "eve")} | {"qa": group(bob="read", eve="read")})
         await edit(cluster, {"acme": group(ada="admin", bob="write")})
         await cluster[A].service.names.create(WEB, by=OPERATOR, head=None, key=None)
@@ -140,3 +141,47 @@ async def test_what_an_account_did_under_a_former_name_is_found():
         await edit(cluster, {"rob": None})
         found, _ = await service.departures.leftovers(OPERATOR, "")
         assert {name: [each.text for each in effects] for name, effects in found.items()} == {"rob": left}
+
+
+async def trash_web(cluster):
+    service = cluster[A].service
+    await service.names.delete(WEB, by=OPERATOR, key=None)
+    ((repository, _),) = await service.names.trash(OPERATOR, "", 10)
+    return repository
+
+
+@pytest.mark.parametrize("count", [2, 260], ids=["in the record", "in a part"])
+@pytest.mark.parametrize("revoke", [True, False], ids=["revoked", "handed over"])
+@simulated
+async def test_credentials_in_the_trash_are_shown_and_stay_settled_after_an_undelete(count, revoke):
+    made = {f"t{n}": tokens(f"t{n}", "read")["read"] | {"by": ("ada/all", "bob/all")[n % 2]} for n in range(count)}
+    async with company(7, tokens=made, keys={"deploy": {"key": public_line(), "by": "bob/all"}}) as cluster:
+        service, repository = cluster[A].service, await trash_web(cluster)
+        await service.names.create(WEB, by=OPERATOR, head=None, key=None)
+        await edit(cluster, {WEB.key: {"tokens": {"t1": tokens("namesake", "read")["read"]}}, "bob": None})
+        shown = await listed(cluster, "survives")
+        assert len(set(shown)) == len(shown) == count // 2 + 1
+        assert "the token t1 of acme/web, which bob created; it works again if the repository leaves the trash" in shown
+        assert len((await service.departures.leftovers(OPERATOR, ""))[0]["bob"]) == len(shown)
+
+        cursor = ""
+        while cursor is not None:
+            cursor = (await service.departures.settle(OPERATOR, Departure("bob", True, revoke, "eve"), cursor)).next
+        assert await listed(cluster, "survives") == []
+        await service.names.undelete(repository, RepositoryName.parse("acme/old"), by=OPERATOR)
+        now, heirs = service.access.snapshot, set() if revoke else {"eve/from-bob"}
+        old = now.named("acme/old")
+        assert {each.by for each in old.tokens.values()} == {"ada/all"} | heirs
+        assert ({each.by for each in old.keys.values()}, len(old.tokens)) == (heirs, count // 2 if revoke else count)
+        assert bool(now.token(Credential.of("t1-read").sha256)) != revoke
+        assert now.token(Credential.of("namesake-read").sha256).holder == WEB.key
+
+
+@simulated
+async def test_a_revocation_in_the_trash_is_refused_if_the_repository_was_undeleted_meanwhile():
+    async with company(7, tokens=tokens("ci", "read")) as cluster:
+        service, repository = cluster[A].service, await trash_web(cluster)
+        basis = service.access.snapshot
+        await service.names.undelete(repository, None, by=OPERATOR)
+        with pytest.raises(Busy):
+            trash_patched(repository, {"tokens": {"read": None}}, basis, service.access.snapshot)
