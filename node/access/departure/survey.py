@@ -157,11 +157,12 @@ class Survey:
         short, own = name.removeprefix(PREFIX), {f"{each}/*" for each in self.names}
         stopped = own.intersection(hook.repos).union(hook_rights.stopped(self._after, hook, self._now))
         fate: Fate = "stops" if stopped else "survives"
-        text = f"the webhook {short} to {hook.target}, for {' '.join(sorted(stopped) or hook.repos) or 'deleted repositories'}"
+        patterns = ", ".join(sorted(stopped) or hook.repos) or "deleted repositories"
+        text = f"the webhook {short} to {hook.target}, for {patterns}"
         is_maker, serves_others = hook.by in self.names, not (hook.repos and own.issuperset(hook.repos))
         text += f", which {self.name} created" * is_maker
         if stopped and (surviving := [each for each in hook.repos if each not in stopped]):
-            text += f"; it survives for {' '.join(surviving)}"
+            text += f"; it survives for {', '.join(surviving)}"
         revocation: Patch | None = None
         if (is_maker and (self.removing or not stopped.issuperset(hook.repos))) or (self.removing and not serves_others):
             revocation = {name: None}

@@ -49,7 +49,7 @@ async def test_every_front_end_shows_the_last_use_to_admins_only(tmp_path, capsy
         assert [each["last_used"] for each in listed] == [today, None]
         rows = (await shell.run("key list --repo ada/web")).out.splitlines()[1:]
         assert [(today in row, "not since" in row) for row in rows] == [(True, False), (True, True)]
-        assert (await ada.reads("/ada/web/settings")).count("last used: not since") == 2
+        assert (await ada.reads("/ada/web/settings")).count("· not used since ") == 2
         assert f"last used: {web.service.access.now.day} " in await ada.reads("/-/account")
         found = await Api(web, token=ada.token).get("/api/v3/repos/ada/web/keys")
         assert [each.get("last_used", "absent") for each in found] == [f"{today}T00:00:00Z", "absent"]
