@@ -14,7 +14,7 @@ from tests.stateful.machine import explore, replay
 from tests.stateful.rules import RULES, SITUATIONS
 from tests.stateful.scenario import Step
 
-SCENARIOS = 4
+SCENARIOS = 3
 EXTRA_SCENARIOS_MAX = 10
 """A run continues for up to this many scenarios while a rule or a situation is missing."""
 

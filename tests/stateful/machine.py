@@ -24,8 +24,8 @@ for _module in pkgutil.iter_modules(rules.__path__):
 
 STEPS = 50
 """The length of a scenario."""
-BONUS = 5
-"""The additional weight of a rule that has not taken effect in the run's earlier scenarios."""
+BONUS = 15
+"""The additional weight of a rule that has not taken effect, or not reached its situation, in the earlier scenarios."""
 FIRST_NUMBER = 7_654_321_000_000
 """Hypothesis mixes constants from the imported source into its draws. None is in this range, so edits do not change a seed."""
 
@@ -70,7 +70,7 @@ class StoredData(RuleBasedStateMachine):
 
 def explore(seed, report, *, shrink=False):
     """Runs one scenario. Raises the first violation."""
-    overdue = report.missing if report.steps else ()
+    overdue = {rules.SITUATIONS.get(name, name) for name in report.missing} if report.steps else ()
     weights = {name: each.weight + BONUS * (name in overdue) for name, each in sorted(rules.RULES.items())}
     settings = hypothesis.settings(
         max_examples=2,

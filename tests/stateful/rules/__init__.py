@@ -16,7 +16,7 @@ class Rule(NamedTuple):
 
 
 RULES = {}
-SITUATIONS = ["an invalid request is refused", "a write is refused by a limit"]
+SITUATIONS = dict.fromkeys(("an invalid request is refused", "a write is refused by a limit"))
 CLUSTER_CHECKS = []
 REPOSITORY_CHECKS = []
 
@@ -33,9 +33,9 @@ def writing_rules():
     return [each for _, each in sorted(RULES.items()) if each.writes]
 
 
-def situation(name):
-    """Declares an entry of ``Scenario.counts`` that every run must reach."""
-    SITUATIONS.append(name)
+def situation(name, reached_by=None):
+    """Declares an entry of ``Scenario.counts`` that every run must reach. Until then, it prefers the rule ``reached_by``."""
+    SITUATIONS[name] = reached_by
     return name
 
 

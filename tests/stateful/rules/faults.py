@@ -12,7 +12,7 @@ ERRORS_S = (2 * 3600, 20 * DAY_S, *[500 * DAY_S] * 4)
 TRASH_INTERVAL_S = 62
 """Nodes look for expired repositories once a minute."""
 AHEAD, BEHIND = situation("a clock is ahead"), situation("a clock is behind")
-UNDECIDED = situation("a node starts with a wrong clock while another is stopped")
+UNDECIDED = situation("a node starts with a wrong clock while another is stopped", "skew_clock")
 
 
 @rule(4)

@@ -7,7 +7,7 @@ from tests.stateful.rules import backups, repositories, rule, situation
 from tests.stateful.scenario import NoEffect, require
 from tests.support.interruptions import killed_before
 
-KILLED = situation("a rename of an account is killed")
+KILLED = situation("a rename of an account is killed", "rename_account")
 
 
 @rule(1)

@@ -5,7 +5,8 @@ from tests.stateful.rules import refs, rule, settings, situation, statuses
 from tests.stateful.scenario import NoEffect
 
 STABLE = "refs/heads/stable"
-PASSED, FAILED = situation("a commit has its required status"), situation("a commit lacks its required status")
+PASSED = situation("a commit has its required status", "push_to_a_branch_that_requires_a_status")
+FAILED = situation("a commit lacks its required status", "push_to_a_branch_that_requires_a_status")
 
 
 @rule(2)

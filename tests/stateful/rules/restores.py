@@ -24,7 +24,7 @@ LEFT_OUT_AS = {
 """The word by which a restore lists each setting that it leaves out."""
 RESTORED = situation("a repository is restored")
 ADVISED = situation("a restore fails, and its commands are run")
-FORK = situation("a fork is restored")
+FORK = situation("a fork is restored", "restore_a_copy")
 
 
 @rule(3)

@@ -12,7 +12,7 @@ STATUS_OVERHEAD_BYTES = 200
 CONTEXTS = ("build", "test", "lint")
 STATES = ("success", "success", "success", "failure", "error", "pending")
 RANKS = {"error": 0, "failure": 0, "pending": 1, "success": 2}
-REMOVED = situation("statuses expire or are evicted")
+REMOVED = situation("statuses expire or are evicted", "post_many_statuses")
 
 
 @rule(8, writes=True)
