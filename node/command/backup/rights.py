@@ -176,11 +176,15 @@ class Rights:
 
     def _lost(self, present: Mapping[str, Record]) -> Record:
         """Returns the merge patch that gives the cluster the saved records. It skips repositories that only share a name."""
-        moved = {new: self._wanted.get(old, {}) for old, new in self._renamed()}
-        changed = (name for name in self._ids if self._wanted.get(name, {}) != present.get(name, {}))
+        renamed = list(self._renamed())
+        moved = {new: self._wanted_as(old, present.get(new, {})) for old, new in renamed}
+        # A copy may have been restored under the saved name. A credential has one holder, so it stays with the original.
+        copies = {old: _without_credentials(self._wanted[old]) for old, _ in renamed if old in self._wanted}
+        placed = self._wanted | copies | moved
+        changed = (name for name in self._ids if placed.get(name, {}) != present.get(name, {}))
         there = {*moved, *filter(self._is_same_repository, changed)}
         removed = {name for name, record in present.items() if record.get("kind") == "removed"}
-        wanted, _ = possible_of({name: {} for name in there} | self._wanted | moved, there, removed | self._removed)
+        wanted, _ = possible_of({name: {} for name in there} | placed, there, removed | self._removed)
         stored = as_migrated(as_stored(wanted), present)
         differing = {name: record for name, record in stored.items() if record != present.get(name, {})}
         patch = {name: difference(present.get(name, {}), record) if record else None for name, record in differing.items()}
@@ -192,6 +196,12 @@ class Rights:
             for new, found in self._identity.renamed(key, RepoId(name)) if name not in self._unsure else ():
                 if self._identity.relation(self._backup, key, found) != "other":
                     yield name, new
+
+    def _wanted_as(self, name: str, present: Record) -> Record:
+        """Returns the saved record for a repository that has another name here. The SSH keys that it has are not taken."""
+        record, saved = self._wanted.get(name, {}), {each["key"] for each in self._saved.get(name, {}).get("keys", {}).values()}
+        own = {label: each for label, each in present.get("keys", {}).items() if each["key"] in saved}
+        return record | {"keys": record.get("keys", {}) | own} if own else record
 
     def _is_same_repository(self, name: str) -> bool:
         """Whether the repository that has this name here is the one that had it in the backup."""
@@ -257,6 +267,10 @@ def saved_records(folder: Folder, backup: Backup) -> dict[str, Record]:
                 keys = entries.get(part["id"], {})
                 record[field] = dict(zip(keys, map(json.loads, objects.blobs([*map(str, keys.values())])), strict=True))
     return saved
+
+
+def _without_credentials(record: Record) -> Record:
+    return {field: value for field, value in record.items() if field not in ("tokens", "keys")}
 
 
 def _is_same(source: Source, backup: Backup) -> bool:

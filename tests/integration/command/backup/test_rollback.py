@@ -13,6 +13,7 @@ from node.protocol.model.names import RepositoryName
 from tests.integration.command.backup.rollbacks import operator, reasons
 from tests.support.in_process.runtime import push_to
 from tests.support.values.lfs import pointer
+from tests.support.values.ssh import public_line
 
 pytestmark = pytest.mark.slow
 
@@ -215,6 +216,28 @@ async def test_lost_settings_follow_a_repository_that_has_another_name_than_in_t
         records = (await op.shell.rest("GET", "/access")).body["records"]
         assert {name: each for name, each in records.items() if "/" in name} == {"acme/api": {"about": "The API"}}
         assert (await op.run("restore"))["failed"] == {}
+
+
+async def test_a_renamed_repository_keeps_its_credentials_if_a_copy_gets_the_saved_name(tmp_path, capsys):
+    async def records():
+        return (await op.shell.rest("GET", "/access")).body["records"]
+
+    async with operator(tmp_path, capsys) as op:
+        await op.site.create("acme/web", {"file": "1"})
+        await op.site.edit({"acme/web": {"tokens": {"ci": {"sha256": "a" * 64}}, "keys": {"cd": {"key": public_line()}}}})
+        credentials, about = (await records())["acme/web"], {"about": "The site"}
+        await op.copy_cold()
+        await op.site.commit("acme/web", {"file": "2"})
+        await op.site.edit({"acme/web": about})
+        assert (await op.shell.rest("POST", "/repos/acme/web/rename", {"to": "acme/site"})).ok
+        await op.run("backup")
+        await op.roll_back()
+
+        result = await op.run("restore", code=1)
+        assert result["restored"] == ["acme/site"]
+        await op.follow(result)
+        present = await records()
+        assert (present["acme/web"], present["acme/site"]) == (credentials | about, about)
 
 
 async def test_a_suggested_name_is_not_one_that_the_same_restore_brings_back(tmp_path, capsys):
