@@ -44,6 +44,8 @@ def deleted(access: Snapshot, before: Listing, step: Transition) -> Hooks:
     gone = Deleted(before.key, step.version, step.at_ms if step.action == "erased" else 0)
     if before.state == "live":
         return retired(access, gone)
+    if before.state != "trash":  # an outpost has no hooks
+        return {}
     key = _trash_key(before)
     return {name: _with(hook, hook.repos, [*_others(hook, key), gone]) for name, hook in of_pattern(access, key)}
 

@@ -16,9 +16,10 @@ from typing import Any
 from node.access.protect import of_owner
 from node.access.records import SYSTEM
 from node.access.rules import Credential, Right, Who, client_of
+from node.catalog.repositories import Resolved
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.peers.catalog import Catalog
-from node.ports.errors import ReadUnavailable, RepositoryAbsent, RepositoryIncomplete
+from node.ports.errors import AccessRefused, ReadUnavailable, RepositoryAbsent, RepositoryIncomplete
 from node.protocol.consensus.batch import CHANGE_BYTES_MAX, UPDATE_BYTES
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
@@ -96,11 +97,17 @@ class Forks:
         async def admit() -> Who:
             archived = self._access.snapshot.repository(source.key).archived  # no client has WRITE on an archived repository
             await self._access.require(by, Right.ADMIN if archived else Right.WRITE, source)
-            if created is None:
-                who, owners = await self._names.admit_creation(by, name), of_owner(self._access.snapshot, name.owner_id)
-                await require_lift(self._access, by, owners, "fork a repository into it")  # its refs are copied unchecked
-                return who
-            return await self._access.require(by, Right.ADMIN, name.key)
+            if created is not None:
+                return await self._access.require(by, Right.ADMIN, name.key)
+            try:
+                who = await self._names.admit_creation(by, name)
+            except AccessRefused:
+                if not self._catalog.enabled or isinstance(name, Resolved):
+                    await self._access.require(by, Right.ADMIN, name.key)  # a name that the caller cannot read appears absent
+                raise
+            rules = of_owner(self._access.snapshot, name.owner_id)
+            await require_lift(self._access, by, rules, "fork a repository into it")  # its refs are copied unchecked
+            return who
 
         created: Outcome | None = None
         source = await self._access.resolve(source, by)

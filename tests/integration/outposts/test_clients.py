@@ -72,7 +72,7 @@ async def test_conflicting_pushes_made_during_a_partition_can_be_merged(tmp_path
 
 async def test_rest_responses_name_the_outpost_that_served_the_request(tmp_path, capsys):
     async with world(tmp_path) as w:
-        shell, version = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys), w.lists.entries.sum
+        shell, version = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys), w.site.service.access.refs.sum
         for options, said in {
             "--outpost asia": "no region 'asia'; this cluster has: us, eu",
             "--outpost us": "home region of acme/web is us",
@@ -83,7 +83,7 @@ async def test_rest_responses_name_the_outpost_that_served_the_request(tmp_path,
             assert said in (await shell.run(f"repo edit {WEB} {options}", code=2)).err
         assert (await w.call(A, "PUT", f"/repos/{WEB}/outposts/eu", b'{"policy": "newest"}')).status == 422
         assert (await w.call(A, "PUT", f"/repos/{WEB}/outposts/eu", b"{}", who="bob")).status == 403
-        assert w.lists.entries.sum == version
+        assert w.site.service.access.refs.sum == version
 
         await w.add_outpost()
         near, commit = w.leader(), json.dumps({"message": "Work", "files": [{"path": "a", "content": "a"}]}).encode()

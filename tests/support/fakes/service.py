@@ -182,6 +182,9 @@ class FakeService:
     async def of(self, credentials):
         return dict.fromkeys(credentials, LastUse())
 
+    async def exists(self, name):
+        return name.key in self.registers
+
     async def once(self, arrival, push):
         return await push()
 

@@ -50,6 +50,7 @@ def test_every_field_of_a_register_and_a_listing_is_accounted_for():
             ("acme", {"kind": "group"}, Group),
         )
         for field in struct.__struct_fields__
+        if field != "parts"  # it only says where long lists are stored
     ],
 )
 def test_every_field_of_an_access_record_is_listed_unless_it_was_restored(name, kind, field):
