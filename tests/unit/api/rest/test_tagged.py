@@ -39,9 +39,10 @@ def stable_headers(answer: Answer) -> dict[str, str]:
 @pytest.mark.slow
 @pytest.mark.parametrize("template", sorted(READS.keys() - NOT_KEPT - NEEDS_A_DISK))
 async def test_a_cached_read_gets_304_with_the_same_headers(app: Any, template: str) -> None:
-    first = await ask(app, "GET", template.format_map(PARTS))
+    path = template.format_map(PARTS) + "?for=ada/web" * (template == "/-/last-use")
+    first = await ask(app, "GET", path)
     assert (first.status, first.headers["cache-control"]) == (200, "private, no-cache")
-    again = await ask(app, "GET", template.format_map(PARTS), headers={"If-None-Match": first.headers["etag"]})
+    again = await ask(app, "GET", path, headers={"If-None-Match": first.headers["etag"]})
     assert (again.status, again.body, stable_headers(again)) == (304, b"", stable_headers(first))
     assert "content-length" not in again.headers
     assert "ETag" in READS[template]["responses"]["304"]["headers"]
