@@ -33,8 +33,8 @@ def main(config: Path) -> None:
                 self.answer(503, {"type": "/problems/access-unknown"})
             elif self.path.startswith("/repos?"):
                 self.answer(200, {"repositories": [{"repo_id": "alice/project", "version": 4, "head": "refs/heads/main"}]})
-            elif self.path.startswith("/-/outposts"):
-                self.answer(200, {"outposts": [], "next": None})
+            elif self.path.startswith(("/-/outposts", "/-/renames", "/-/departures")):
+                self.answer(200, {"outposts": [], "renames": [], "removed": [], "next": None})
             elif "/missing-files" in self.path:
                 self.answer(200, {"complete": True, "count": 0, "accepted": 0})
             elif self.path.endswith("/replicas"):
