@@ -42,7 +42,7 @@ OWN = "viewer/own"
 
 OF_THE_SITE = ("/", "/?q=e", "/?page=2", "/town", "/-/cluster", "/-/sign-in", "/-/account", "/-/new", "/-/trash", "/-/none")
 OF_THE_SITE += ("/-/sign-in/corp", "/-/sign-in/corp/callback", "/-/admin/accounts", "/-/admin/accounts/viewer")
-OF_THE_SITE += ("/-/admin/groups", "/-/admin/groups/town", "/-/admin/webhooks")
+OF_THE_SITE += ("/-/admin/groups", "/-/admin/groups/town", "/-/admin/webhooks", "/-/admin/log")
 OF_A_REPOSITORY = (
     *("", "/files/main:", "/files/main:drill.txt", "/files/main:none", "/blob/main/drill.txt", "/raw/main:drill.txt", "/log"),
     *("/commit/main", "/commit/main.patch", "/compare/main...main", "/refs", "/pushes", "/settings", "/find/main:?q=e"),

@@ -201,7 +201,6 @@ def test_a_cluster_that_has_lost_all_disks_is_restored_from_a_backup(
             git("fsck", "--strict", "--full", cwd=copy)
             assert Work(copy).refs() == refs
         assert {site.do("GET", f"/repos/{name}")["head"] for name in ("acme/Web", "acme/empty")} == {"refs/heads/trunk"}
-        del rights["acme/web"]["grants"]["left"], rights["acme/empty"]["grants"]
         assert {name: each for name, each in site.do("GET", "/access")["records"].items() if name != "new"} == rights
         assert [site.status_for(tokens[name], "/repos/acme/Web") for name in ("bob", "eve")] == [200, 404]
 

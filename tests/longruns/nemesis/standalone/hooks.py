@@ -2,9 +2,10 @@
 
     python -m tests.longruns.nemesis.standalone.hooks --pushes 1000 --repositories 50 --kills 10 --away 60 --json
 
-Bob creates a hook for a group's repositories, and then leaves the group. He keeps access to all but a few secret repositories,
-which also get pushes. Nothing may connect to the *trap*, a server missing from ``hook_targets``. Some redirects and an
-imported hook point to the trap, which is also set as the nodes' HTTP proxy. The receiver is down at the end of the run.
+Bob has a hook for a group's repositories that still belongs to him, as after an upgrade, and he leaves the group. He keeps
+access to all but a few secret repositories, which also get pushes. Nothing may connect to the *trap*, a server missing from
+``hook_targets``. Some redirects and an imported hook point to the trap, which is also set as the nodes' HTTP proxy. The
+receiver is down at the end of the run.
 """
 
 import argparse
@@ -117,6 +118,7 @@ class Run:
         assert request(url, "POST", "/hooks", body={**hook, "url": trap}, headers=bob).status == 422
         self._judge.secret = request(url, "POST", "/hooks", body={**hook, "url": receiver}, headers=bob).body["secret"]
         patch = {"acme": {"members": {"bob": None}}, "hook:trap": {"url": trap, "repos": ["*"], "by": "operator", "since": 0}}
+        patch["hook:ci"] = {"owned": False}
         self._ask("PATCH", "/access", patch | {name: {"grants": {"bob": "read"}} for name in self.names})
 
     def push(self, numbers: range) -> None:
