@@ -85,7 +85,8 @@ def test_access_import_reads_every_encoding(tmp_path, resave):
         pytest.param("", "the limit is 64 MiB", id="huge"),
     ],
 )
-def test_access_import_refuses_unusable_json_before_asking_a_node(tmp_path, content, cause):
+def test_access_import_refuses_unusable_json_before_asking_a_node(tmp_path, monkeypatch, content, cause):
+    monkeypatch.setattr(transfer, "FILE_BYTES_MAX", 64 * 1024**2)
     with (tmp_path / "access.json").open("w") as file:
         file.write(content)
         file.truncate(len(content) or 1024**3)
