@@ -22,6 +22,7 @@ from collections.abc import Iterator
 from node.command.drill.doubts import CERTAIN, Doubts
 from node.command.drill.load import Lane
 from node.command.drill.push import ZERO, Client, Fate, Pushed, commit
+from node.command.local import processes
 from tests.support.cluster.harness import DEADLINE_S
 from tests.support.cluster.lab import Lab, lab, machine, spread, tell
 from tests.support.waiting import wait
@@ -41,6 +42,8 @@ def main() -> int:
     with lab(options.broker) as cluster:
         # Each kill has its own repository, so no other node owns a round to which the coordinator could hand the push.
         repositories = [cluster.create(f"bench/in-doubt-{number}") for number in range(options.kills)]
+        # After a kill, the coordinator could commit a creation again, and that would trigger the fault instead of the push.
+        processes.stop([cluster.node(COORDINATOR)], SETTLED_TIMEOUT_S)
         for number, repository in enumerate(repositories):
             if time.monotonic() > stop_at:
                 break
