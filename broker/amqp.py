@@ -7,6 +7,7 @@ machines that await a reply (``peers/outbox.py``), so no state exists only in a 
 
 import asyncio
 import logging
+import ssl
 from collections import Counter
 from collections.abc import Container, Sequence
 
@@ -28,7 +29,14 @@ class AmqpTransport:
     name = "rabbitmq"
 
     def __init__(
-        self, codec: Codec, *, url: str, members: Container[NodeId], inspect_length: int, queue_type: QueueType = "classic"
+        self,
+        codec: Codec,
+        *,
+        url: str,
+        members: Container[NodeId],
+        inspect_length: int,
+        queue_type: QueueType = "classic",
+        tls: ssl.SSLContext | None = None,
     ) -> None:
         """``url`` names this node's broker user and vhost. It may list several brokers of one cluster, separated by commas.
 
@@ -40,8 +48,10 @@ class AmqpTransport:
         self._members = members
         self._sink: MessageSink | None = None
         self._turned = asyncio.Event()
-        self._publisher = Publisher(url, codec.me, self._on_return, self._turned)
-        self._consumer = Consumer(url, for_node(codec.me, inspect_length, queue_type), codec.me, self._deliver, self._turned)
+        self._publisher = Publisher(url, codec.me, self._on_return, self._turned, tls)
+        self._consumer = Consumer(
+            url, for_node(codec.me, inspect_length, queue_type), codec.me, self._deliver, self._turned, tls
+        )
 
     def __repr__(self) -> str:
         return f"<AmqpTransport {self._codec.me}: {self.detail}>"

@@ -14,6 +14,7 @@ whole connection attempt (so this file adds one).
 import asyncio
 import logging
 import random
+import ssl
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
@@ -146,7 +147,7 @@ class Session:
             lambda callback: self._connection.channel(on_open_callback=callback), what="opening a channel"
         )
         if not spare:
-            channel.add_on_close_callback(self.guard(lambda _, reason: self.lose(_describe(reason))))
+            channel.add_on_close_callback(self.guard(lambda _, reason: self.lose(describe(reason))))
         return channel
 
     async def call(
@@ -159,10 +160,10 @@ class Session:
         try:
             method(self.guard(lambda frame: _resolve(answer, frame)))
         except AMQPError as error:
-            raise LinkLost(f"{what}: {_describe(error)}") from error
+            raise LinkLost(f"{what}: {describe(error)}") from error
         result = await self._first(answer, timeout_s, what)
         if isinstance(result, BaseException):
-            raise LinkLost(f"{what}: {_describe(result)}", getattr(result, "reply_code", 0))
+            raise LinkLost(f"{what}: {describe(result)}", getattr(result, "reply_code", 0))
         return result
 
     async def _first(self, wanted: "asyncio.Future[Any]", timeout_s: float, what: str) -> Any:
@@ -189,7 +190,7 @@ class Session:
         self.lose("closed")
 
     def _on_gone(self, connection: object, reason: BaseException) -> None:
-        self.lose(_describe(reason))
+        self.lose(describe(reason))
         _resolve(self._gone, None)
 
 
@@ -203,15 +204,17 @@ class Link:
         set_up: Callable[[Session], Awaitable[None]],
         turned: asyncio.Event,
         probe: Callable[[Session], Awaitable[None]] | None = None,
+        tls: ssl.SSLContext | None = None,
     ) -> None:
         """``name`` is shown for the connection in RabbitMQ's management UI. ``url`` is a comma-separated list of brokers.
-        The ``turned`` event is set whenever ``up`` may have changed. ``probe`` checks that the broker responds."""
+        The ``turned`` event is set whenever ``up`` may have changed. ``probe`` checks that the broker responds.
+        ``tls`` replaces the system's CAs for ``amqps://``."""
         self.name = name
         self.reconnects = 0
         self.callback_errors = 0
         self.session: Session
         """The latest session. It always exists while the link is up."""
-        self._brokers = tuple((address_of(each), _parameters(each, name)) for each in split(url))
+        self._brokers = tuple((address_of(each), parameters_of(each, name, tls)) for each in split(url))
         self._turn = 0
         self._address = self._brokers[0][0]
         self._set_up = set_up
@@ -294,7 +297,7 @@ class Link:
             why = str(error)
         except AMQPError as error:
             # pika raises this if the connection broke during a call. This task must survive: no other task reconnects.
-            why = _describe(error)
+            why = describe(error)
         finally:
             self._set_state(problem=why)
             await session.close()
@@ -337,8 +340,10 @@ def address_of(url: str) -> str:
     return f"{parts.hostname}:{parts.port or (5671 if parts.scheme == 'amqps' else 5672)}{parts.path or '/'}"
 
 
-def _parameters(url: str, name: str) -> pika.URLParameters:
+def parameters_of(url: str, name: str, tls: ssl.SSLContext | None = None) -> pika.URLParameters:
     parameters = pika.URLParameters(url)
+    if tls is not None and parameters.ssl_options is not None:
+        parameters.ssl_options = pika.SSLOptions(tls, parameters.host)
     parameters.heartbeat = HEARTBEAT_S
     # Do not reconnect when blocked: an alarm blocks every broker, and a new connection would look healthy until it publishes.
     parameters.blocked_connection_timeout = None
@@ -351,7 +356,7 @@ def _parameters(url: str, name: str) -> pika.URLParameters:
     return parameters
 
 
-def _describe(error: BaseException) -> str:
+def describe(error: BaseException) -> str:
     """pika wraps the reason in up to three exceptions. The innermost message is the useful one."""
     while (inner := _inner(error)) is not None:
         error = inner

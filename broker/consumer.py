@@ -7,6 +7,7 @@ broker. A delivery that is not a valid envelope is dead-lettered. A delivery may
 
 import asyncio
 import logging
+import ssl
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -33,8 +34,16 @@ Deliver = Callable[[str | None, bytes], bool]
 class Consumer:
     """Declares ``topology``, then calls ``deliver`` for each delivery. ``deliver`` runs on the event loop, and must be fast."""
 
-    def __init__(self, url: str, topology: Topology, me: NodeId, deliver: Deliver, turned: asyncio.Event) -> None:
-        self.link = Link(url, f"gitquorum {me} consume", self._set_up, turned, self._probe)
+    def __init__(
+        self,
+        url: str,
+        topology: Topology,
+        me: NodeId,
+        deliver: Deliver,
+        turned: asyncio.Event,
+        tls: ssl.SSLContext | None = None,
+    ) -> None:
+        self.link = Link(url, f"gitquorum {me} consume", self._set_up, turned, self._probe, tls)
         self._me = me
         self._topology = topology
         self._deliver = deliver

@@ -9,6 +9,7 @@ messages, the headers give the number of messages of each kind (M6).
 """
 
 import asyncio
+import ssl
 from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Any
@@ -39,8 +40,10 @@ UNSENT_BYTES_MAX = 64 * 1024 * 1024
 class Publisher:
     """Publishes messages while the link is up. If the broker cannot route a message, ``on_return(receiver)`` is called."""
 
-    def __init__(self, url: str, me: NodeId, on_return: Callable[[str], None], turned: asyncio.Event) -> None:
-        self.link = Link(url, f"gitquorum {me} publish", self._set_up, turned, self._probe)
+    def __init__(
+        self, url: str, me: NodeId, on_return: Callable[[str], None], turned: asyncio.Event, tls: ssl.SSLContext | None = None
+    ) -> None:
+        self.link = Link(url, f"gitquorum {me} publish", self._set_up, turned, self._probe, tls)
         self._me = me
         self._on_return = on_return
         self._channel: Any = None
