@@ -95,8 +95,8 @@ test-chart: setup .venv/kubernetes/chart ## the Helm chart, on real nodes and on
 	PATH="$(CURDIR)/.venv/kubernetes/bin:$$PATH" $(PY) -m tests.longruns.kubernetes.chart
 	PATH="$(CURDIR)/.venv/kubernetes/bin:$$PATH" $(PY) -m tests.longruns.kubernetes.chart_updates .venv/kubernetes/chart
 
-bench: setup backend clients ## stock git on a real history, against git http-backend and Gitea; REPOSITORY=PATH
-	$(PY) -m bench.real $(if $(REPOSITORY),--repository '$(REPOSITORY)')
+bench: setup backend clients gitea ## stock git on a real history, against git http-backend and Gitea; REPOSITORY=PATH ARGS=--help
+	$(PY) -m bench.real $(if $(REPOSITORY),--repository '$(REPOSITORY)') $(ARGS)
 
 bench-github_api: gitea
 bench-%: setup ## a benchmark in bench/, such as bench-names; ARGS=--help
