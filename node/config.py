@@ -26,7 +26,7 @@ from node.protocol.timing import Timing
 
 Positive = Annotated[float, Field(gt=0, le=86_400)]
 
-PATHS = ("data_dir", "private_key", "pre_receive", "tls_certificate", "tls_key", "hook_key", "ssh_host_keys")
+PATHS = ("data_dir", "private_key", "pre_receive", "tls_certificate", "tls_key", "hook_key", "ssh_host_keys", "amqp_ca")
 """Settings whose paths are relative to the folder of the configuration file."""
 
 _SSH_URL = re.compile(r"ssh://(?:[\w.-]+@)?(?:[\w.-]+|\[[0-9A-Fa-f:]+\])(?::([0-9]{1,5}))?/?", re.ASCII)
@@ -289,6 +289,10 @@ class Config(BaseSettings):
         repr=False,  # the URL contains the password
         description="Broker URL of this node: amqp://user:password@host:port/vhost. For a RabbitMQ cluster, the URLs of its "
         "brokers, separated by commas; the node tries them in turn. Write a comma in a password as %2C.",
+    )
+    amqp_ca: Path | None = Field(
+        default=None,
+        description="File with the CA, or the self-signed certificate, of an amqps:// broker. Unset: the system's CAs.",
     )
     queue_type: Literal["classic", "quorum"] = Field(
         default="classic", description="Type of the broker's queues: classic, or quorum for a RabbitMQ cluster."

@@ -42,6 +42,7 @@ from node.common.logs import configure
 from node.common.platform.system import VERSION, SystemClock, SystemEntropy
 from node.common.text.files import InvalidFile
 from node.config import Config, plain
+from node.crypto.broker_tls import broker_context
 from node.crypto.hook_keys import HookKeys
 from node.crypto.host_keys import HostKeys
 from node.crypto.keys import KeyRefused, Keyring, public_text, read_private
@@ -243,7 +244,12 @@ class _Network:
             assert config.amqp_url is not None, "checked by Config"
             self.fallback = self._over_http
             self.transport = AmqpTransport(
-                codec, url=config.amqp_url, members=nodes, inspect_length=config.inspect_length, queue_type=config.queue_type
+                codec,
+                url=config.amqp_url,
+                members=nodes,
+                inspect_length=config.inspect_length,
+                queue_type=config.queue_type,
+                tls=broker_context(config.amqp_ca),
             )
         self.isolation = isolation = Isolation() if config.drills or config.drill_token else None
         if isolation is not None:
