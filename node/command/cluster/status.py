@@ -5,6 +5,7 @@ node that answers lists the repositories, and collects their versions (``GET …
 of a cluster must be visible even without a majority. If the cluster is down, that is reported as its state, not as an error.
 """
 
+from dataclasses import asdict
 from typing import Any
 
 from rich.console import Group
@@ -12,6 +13,7 @@ from rich.table import Table
 from rich.text import Text
 
 from node.command.client import NodeSilent, at_once, get
+from node.command.cluster.copies import Copies, copies_at
 from node.command.cluster.upgrade import summarize
 from node.command.local import brokers, link, processes
 from node.command.local.home import Cluster, ClusterNode, Home
@@ -36,12 +38,14 @@ def status(home: PartialCluster, output: Output) -> dict[str, Any]:
     serving = sorted((node for node in nodes if node["serving"]), key=lambda node: not node["ready"])
     repositories, more = _repositories([node["url"] for node in serving])
     versions = summarize(node["health"] for node in nodes)
+    copies = copies_at(serving[0]["url"], local=not remote and home.exists) if serving else None
     state = {
         "cluster": cluster.name,
         "directory": None if remote else str(home.folder),
         "ready": all(node["ready"] for node in nodes),
         "level": versions.level if versions else None,
         "nodes": nodes,
+        "few_copies": asdict(copies) if copies else None,
         "broker": broker,
         "repositories": repositories,
         "more_repositories": more,
@@ -144,6 +148,8 @@ def _human(state: dict[str, Any]) -> Group:
         for node in state["nodes"]
     ]
     parts: list[Any] = [table(("node", "url", "pid", "state", "reason"), nodes), ""]
+    if copies := state["few_copies"]:
+        parts += [Text(str(Copies(**copies))), ""]
     if lacking := [node["id"] for node in state["nodes"] if node["ready"] and _lacks_history(node)]:
         parts += [f"not all past changes are downloaded yet on {', '.join(lacking)}: do not remove another disk until then", ""]
     if regions := _regions(state["nodes"]):

@@ -4,6 +4,8 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
+from node.command.cluster.copies import copies_of
+from node.command.cluster.nodes import Survey
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.doctor.network import if_moved
 from node.command.doctor.symptoms import Symptom
@@ -42,6 +44,12 @@ def history(statuses: Statuses) -> list[Check]:
         return []
     wait = "do not remove another disk meanwhile; if this persists, see docs/run/troubleshooting.md, History is missing"
     return [Check("history", "problem", f"not all past changes are downloaded yet on {nodes}", wait)]
+
+
+def enough_copies(listed: Survey | None, *, local: bool) -> list[Check]:
+    """Too few copies are only a note, because a cluster of one or two nodes may be what the operator wants."""
+    copies = copies_of(listed, local=local) if listed else None
+    return [Check("replicas", "note", copies.detail, copies.fix)] if copies else []
 
 
 def is_full(state: Mapping[str, Any]) -> bool:

@@ -1,0 +1,115 @@
+"""Says how many copies a push has, for as long as the failure of one machine would stop the cluster or lose data.
+
+Only voters count, because a push is acknowledged before any read replica has it. A node that has just joined counts for a
+repository only when it has received its copy.
+"""
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
+from urllib.parse import urlsplit
+
+from node.command.client import NodeSilent, get
+from node.command.cluster.nodes import PATH, Survey
+from node.command.output import CommandError
+from node.common.platform.helm import helm_release
+
+ENOUGH = 3
+"""The fewest copies with which a majority survives the failure of one machine."""
+TIMEOUT_S = 5.0
+
+_WATCH = "gitquorum node list --watch"
+_ONE = "if a machine fails, its repositories are unavailable, and if its disk is lost, only a backup has them"
+_TWO = "if a machine fails, no push is lost, but its repositories are unavailable until it is back"
+
+Members = Sequence[Mapping[str, Any]]
+
+
+@dataclass(frozen=True, slots=True)
+class Copies:
+    """A warning that pushes have too few copies. ``str`` gives it as one line."""
+
+    count: int
+    """How many voters each repository has once all copies are made."""
+    complete: bool
+    """False while some repositories may have fewer."""
+    detail: str
+    fix: str
+
+    def __str__(self) -> str:
+        return f"{self.detail}; {self.fix}"
+
+
+def copies_at(url: str, *, local: bool = False) -> Copies | None:
+    """Asks a node. Returns ``None`` if there are enough copies, or if the node does not show its list to the caller."""
+    with suppress(NodeSilent, CommandError):
+        if (answer := get(url, PATH, TIMEOUT_S)).ok:
+            return copies_of(answer.body, local=local)
+    return None
+
+
+def copies_of(listed: Survey, *, local: bool = False) -> Copies | None:
+    """Describes the region whose repositories have the fewest voters. ``local`` is true for a cluster of ``gitquorum up``."""
+    home, regions = listed.get("home", ""), dict[str, list[Mapping[str, Any]]]()
+    for each in listed.get("nodes", ()):
+        regions.setdefault(each.get("region", home), []).append(each)
+    voting = [name for name, members in regions.items() if name == home or any(each["repositories"] for each in members)]
+    if not (voting := [name for name in voting if _having(regions[name], "active")]):
+        return None
+    region = min(voting, key=lambda name: (_count(listed, regions[name]), name != home))
+    members = regions[region]
+    count = _count(listed, members)
+    complete = count == 1 or not _may_lack_copies(listed, members)
+    if count >= ENOUGH and complete:
+        return None
+    detail = _detail(count, complete)
+    if len(regions) > 1:
+        detail = f"in the region {region}, {detail}"
+        detail += "; read replicas get a push later, and do not vote" * bool(listed["read_replicas"])
+    return Copies(count, complete, detail, _fix(listed, members, region if len(regions) > 1 else "", local))
+
+
+def _having(members: Members, *states: str) -> int:
+    return sum(each["state"] in states for each in members)
+
+
+def _count(listed: Survey, members: Members) -> int:
+    active = _having(members, "active")
+    return active if listed["replicas"] == "all" else min(active, int(listed["replicas"]))
+
+
+def _may_lack_copies(listed: Survey, members: Members) -> bool:
+    """Whether missing copies are being made. Just after a node has joined, the others have not counted them yet."""
+    if listed["settled"]:
+        return False
+    if any(each["incoming"] or each["outgoing"] or each["state"] == "draining" for each in listed["nodes"]):
+        return bool(listed["under_replicated"]) and any(each["incoming"] for each in members)
+    return _having(members, "active") <= ENOUGH
+
+
+def _detail(count: int, complete: bool) -> str:
+    if complete:
+        return f"a push has only 1 copy: {_ONE}" if count == 1 else f"a push has 2 copies, and needs both: {_TWO}"
+    risk = "may survive fewer failures" if count > ENOUGH else "may be unavailable or lost if a machine fails"
+    return f"a push may have fewer than {count} copies until all repositories are copied: those that are not {risk}"
+
+
+def _fix(listed: Survey, members: Members, region: str, local: bool) -> str:
+    missing = ENOUGH - _having(members, "active", "joining")
+    steps = [_add(listed, missing, region, local)] if missing > 0 else []
+    if listed["replicas"] != "all" and int(listed["replicas"]) < ENOUGH:
+        steps.append(f"gitquorum node replicas {ENOUGH}")
+    if not steps:
+        return f"to follow the progress: {_WATCH}"
+    nodes = "" if missing <= 0 else ", add a node" if missing == 1 else f", add {missing} nodes"
+    return f"to survive a failure{nodes}: {' && '.join(steps)}"
+
+
+def _add(listed: Survey, missing: int, region: str, local: bool) -> str:
+    total = len(listed["nodes"]) + missing
+    if local and not region:
+        return f"gitquorum up --nodes {total}"
+    if release := helm_release(urlsplit(listed["nodes"][0]["url"]).hostname or ""):
+        return f"gitquorum init --helm {release} --nodes {total}"
+    return "gitquorum node add NAME --url URL" + (f" --region {region}" if region else "")
