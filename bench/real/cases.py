@@ -20,11 +20,16 @@ BLOCK = 10
 """How many commits one server receives before it is the next server's turn."""
 PUSHERS, PUSHES_EACH = 16, 3
 FLEET_COMMITS = 5
+CLONERS = 16
+DEPTH_1, NO_BLOBS = "--depth=1", "--filter=blob:none"
 
 FIRST_PUSH, FIRST_CLONE = "first push", "first clone"
 PUSH, FETCH, SSH, PROTECTED = "push of the next commit", "fetch after a push", "push over SSH", "push to a protected branch"
 CROWD, SHALLOW = f"{PUSHERS} pushers, a branch each", "clone --depth 1"
+FARM, BLOBLESS = f"{CLONERS} clones of depth 1", f"{CLONERS} clones without blobs"
 CREATE = "create a repository"
+IN_BLOCKS = (PUSH, FETCH, SSH, PROTECTED, CREATE)
+"""The rows in which a server's turn has ``BLOCK`` rounds. In the others, it has one."""
 
 
 class Cases:
@@ -71,13 +76,16 @@ class Cases:
         self._pushes(PROTECTED, count, lambda server: next(server.http))
 
     def shallow(self, rounds: int) -> None:
-        """Times shallow clones, each after a push, so that no server has the response cached."""
-        for commit in self._history.take(rounds):
-            for server in self._servers.values():
-                self._push(next(server.http), commit)
-            self.meter.wait_idle()
-            for column, server in self._in_turn():
-                self.meter.time(SHALLOW, column, partial(self._clone, next(server.http), self._history.new_folder()))
+        self._clones_of_new_commits(SHALLOW, rounds, 1, DEPTH_1)
+
+    def farm(self, rounds: int) -> None:
+        self._clones_of_new_commits(FARM, rounds, CLONERS, DEPTH_1)
+
+    def blobless(self, rounds: int) -> None:
+        """Times clones that get all commits and trees, and then only the blobs that they check out."""
+        for column, server in self._servers.items():
+            self._check_filter(column, next(server.http))
+        self._clones_of_new_commits(BLOBLESS, rounds, CLONERS, NO_BLOBS)
 
     def pushers(self, rounds: int) -> None:
         """Times concurrent pushers. Each pushes the same real changes, one at a time, as its own commits. A refused
@@ -112,7 +120,7 @@ class Cases:
         def work(url: str, stream: bytes, seconds: list[float]) -> None:
             client = history.new_folder()
             with suppress(CalledProcessError):  # its remaining pushes count as refused
-                self._clone(url, client, "--bare")
+                self._clone(url, client, DEPTH_1, "--bare")
                 history.output(client, "fast-import", "--quiet", given=stream)
                 for back in reversed(range(FLEET_COMMITS)):
                     began = time.perf_counter()
@@ -134,6 +142,30 @@ class Cases:
                 }
         return found
 
+    def _clones_of_new_commits(self, row: str, rounds: int, clients: int, option: str) -> None:
+        """Times simultaneous clones with their checkouts. Each round follows a push, so no server has the response cached."""
+        for commit in self._history.take(rounds):
+            for server in self._servers.values():
+                self._push(next(server.http), commit)
+            self.meter.wait_idle()
+            for column, server in self._in_turn():
+                folders = [self._history.new_folder() for _ in range(clients)]
+                works = [partial(self._clone, next(server.http), folder, option) for folder in folders]
+                self.meter.time(row, column, partial(_at_once, works))
+                self.meter.settle(row, column)
+                for folder in folders:
+                    if (found := self._history.output(folder, "rev-parse", "HEAD").decode().strip()) != commit:
+                        raise SystemExit(f"a clone from {column} has {found} instead of the new commit {commit}")
+                    shutil.rmtree(folder)
+
+    def _check_filter(self, column: str, url: str) -> None:
+        """A server that does not allow filters sends everything, and git only warns."""
+        folder = self._history.new_folder()
+        self._clone(url, folder, NO_BLOBS, "--bare")
+        if b"\n?" not in self._history.output(folder, "rev-list", "--objects", "--missing=print", "--max-count=1", "main"):
+            raise SystemExit(f"{column} ignores {NO_BLOBS}")
+        shutil.rmtree(folder)
+
     def _pushes(self, row: str, count: int, url: Callable[[Server], str]) -> None:
         for commits in self._blocks(count):
             for column, server in self._in_turn():
@@ -146,7 +178,7 @@ class Cases:
         self._git(self._history.source, "push", "--quiet", *options, url, f"{commit}:refs/heads/main")
 
     def _clone(self, url: str, into: Path, *options: str) -> None:
-        self._git(into, "clone", "--quiet", "--depth=1", *options, url, ".")
+        self._git(into, "clone", "--quiet", *options, url, ".")
 
     def _blocks(self, count: int) -> Iterator[list[str]]:
         return (self._history.take(min(BLOCK, count - done)) for done in range(0, count, BLOCK))

@@ -6,7 +6,9 @@ No timing is checked here; the published figures come from full runs.
 import json
 import subprocess
 import sys
+from operator import truediv
 from pathlib import Path
+from statistics import median
 from typing import Any
 
 import pytest
@@ -64,13 +66,28 @@ def test_broker_faults_benchmark_has_no_refused_or_lost_pushes() -> None:
 
 def test_real_repository_benchmark_measures_every_operation_on_every_server(tmp_path: Path) -> None:
     work = Work.init(tmp_path / "work")
-    for _ in range(10):
+    for _ in range(12):
         work.commit()
     small = ("--pushes", "2", "--rounds", "1", "--fleet", "2", "--broker", "direct", "--servers", "password", "in-turn")
     seen = bench("real", "--repository", str(work.path), *small)
     fleet = seen["rows"].pop("fleet of 2")
-    assert (len(seen["rows"]), set(fleet)) == (9, {"http-backend", "in-turn"})
+    assert (len(seen["rows"]), set(fleet)) == (11, {"http-backend", "in-turn"})
     for row in seen["rows"].values():
         assert set(row) == {"http-backend", "password", "in-turn"}
         assert all(cell["seconds"] and cell["client_cpu_s"] > 0 for cell in row.values())
     assert seen["fleets"]["2"]["in-turn"]["refused"] == 0
+
+
+def test_real_repository_benchmark_compares_each_column_with_the_same_column_of_another_checkout(tmp_path: Path) -> None:
+    work = Work.init(tmp_path / "work")
+    for _ in range(7):
+        work.commit()
+    small = ("--only", "shallow", "--rounds", "6", "--broker", "direct", "--servers", "one-node", "in-turn")
+    seen = bench("real", "--repository", str(work.path), "--before", str(ROOT), *small)
+    row, changes = seen["rows"]["clone --depth 1"], seen["changes"]["clone --depth 1"]
+    for column in ("one-node", "in-turn"):
+        ratios = list(map(truediv, row[column]["seconds"], row[f"before:{column}"]["seconds"]))
+        change = changes[f"before:{column}"]
+        assert change["ratio"] == median(ratios)
+        assert min(ratios) <= change["interval"][0] < change["ratio"] < change["interval"][1] <= max(ratios)
+    assert seen["changes"]["first push"]["before:in-turn"]["interval"] is None
