@@ -9,7 +9,7 @@ UP_OPTIONS = $(if $(NODES),--nodes $(NODES)) $(if $(PORT),--base-port $(PORT)) $
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help up down status test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-nemesis test-crash test-upgrade test-tx-show test-uploads test-seaweedfs test-octokit test-chart lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release clean
+.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-nemesis test-crash test-upgrade test-tx-show test-uploads test-seaweedfs test-octokit test-chart lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -22,6 +22,14 @@ down: ## stop the cluster (repositories stay; gitquorum down --purge removes the
 
 status: ## what runs, and which versions where
 	@$(GITQUORUM) status
+
+INSTALL_OPTIONS = $(if $(filter 1 yes true,$(FORCE)),--force) $(if $(WAIT),--wait '$(WAIT)')
+
+install: ## as root: install this checkout in /opt/gitquorum, and restart the machine's node with it; FORCE=1 WAIT=600
+	@tools/install $(INSTALL_OPTIONS)
+
+rollback: ## as root: go back to the release before the last make install; FORCE=1 WAIT=600
+	@tools/install --rollback $(INSTALL_OPTIONS)
 
 # More processes than a small machine has cores: half of what a test does is waiting.
 WORKERS = 4

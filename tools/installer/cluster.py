@@ -1,0 +1,132 @@
+"""Reads the cluster's state from ``gitquorum status --json``, which every release keeps compatible, and waits on it.
+
+Two operators could each find all nodes up, and then restart two nodes together. The nodes therefore take turns: time is divided
+into slots, and a machine checks the others and stops its node within a slot of its own. A stopping node fails its readiness
+check at once, so the next machine sees it. This needs nothing from the nodes, which may run an old release, and leaves no lock
+behind. Wrong clocks can defeat it, which interrupts pushes but loses none.
+"""
+
+import json
+import os
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from tools.installer.output import UNAVAILABLE, InstallError, say
+from tools.installer.releases import Release
+from tools.installer.service import Service
+
+SLOT_S = 8.0
+STOP_S = 2.0
+"""The end of a slot is reserved for the switch, and for the signal to reach the node."""
+TURNS_MAX = 5
+POLL_S = 1.0
+PROGRESS_S = 15.0
+NO_QUORUM_S = 30.0
+"""How long to wait for a node that cannot write while other nodes are down."""
+TRUST = ("SSL_CERT_FILE", "SSL_CERT_DIR")
+
+
+@dataclass(frozen=True, slots=True)
+class Status:
+    """One result of ``gitquorum status``."""
+
+    state: Mapping[str, Any]
+
+    @classmethod
+    def read(cls, release: Release, service: Service) -> "Status":
+        trust = {name: value for name, value in {**service.environment, **os.environ}.items() if name in TRUST}
+        command = release.program, "-C", service.config.parent, "status", "--json"
+        return cls(json.loads(service.run("cannot read the cluster's status", command, trust)))
+
+    @property
+    def nodes(self) -> dict[str, Mapping[str, Any]]:
+        return {node["id"]: node for node in self.state["nodes"]}
+
+    def health(self, node: str) -> Mapping[str, Any]:
+        return self.nodes.get(node, {}).get("health") or {}
+
+    def is_ready(self, node: str) -> bool:
+        return bool(self.nodes.get(node, {}).get("ready"))
+
+    @property
+    def prepared_level(self) -> int:
+        """The highest level that any node is prepared for. One such node raises the others."""
+        return max((int(self.health(node).get("prepared_level") or 1) for node in self.nodes), default=1)
+
+    def others_down(self, me: str) -> str:
+        """Names the other nodes that are not ready, with their reasons."""
+        return "; ".join(f"{name} ({node['reason']})" for name, node in self.nodes.items() if name != me and not node["ready"])
+
+
+def await_turn(read: Callable[[], Status], me: str) -> None:
+    """Returns when this node may be stopped at once. Raises ``InstallError`` if another node is down."""
+    status = _all_up(read(), me)
+    names = sorted({me, *status.nodes})
+    if len(names) == 1:
+        return
+    offset_s = (status.health(me).get("clock_offsets_s") or {}).get(names[0]) or 0.0  # all go by the first node's clock
+    cycle_s = SLOT_S * len(names)
+    for _ in range(TURNS_MAX):
+        into_slot_s = (time.time() + offset_s - names.index(me) * SLOT_S) % cycle_s
+        if into_slot_s >= SLOT_S / 2:
+            say(f"waiting {cycle_s - into_slot_s:.0f} s for the turn of {me}, so that no two nodes restart together …")
+            time.sleep(cycle_s - into_slot_s)
+            into_slot_s = 0.0
+        stop_by = time.monotonic() + SLOT_S - STOP_S - into_slot_s
+        _all_up(read(), me)
+        if time.monotonic() <= stop_by:
+            return
+    raise InstallError(f"gitquorum status takes more than {SLOT_S - STOP_S:.0f} s, so the nodes cannot take turns", UNAVAILABLE)
+
+
+def _all_up(status: Status, me: str) -> Status:
+    if down := status.others_down(me):
+        raise InstallError(f"restarting {me} could stop all pushes, because another node is down: {down}", UNAVAILABLE)
+    return status
+
+
+def await_current(read: Callable[[], Status], me: str, has_exited: Callable[[], bool], wait_s: float) -> None:
+    """Returns when the node accepts pushes and its replicas have caught up. Raises ``InstallError``."""
+    began_at = reported_at = time.monotonic()
+    targets: dict[str, int] = {}
+    while True:
+        try:
+            status = read()
+            reason = _why_not_current(status, me, targets)
+            down = status.others_down(me) if status.health(me).get("ready") and not status.is_ready(me) else ""
+        except InstallError as error:
+            reason, down = str(error), ""
+        if has_exited():
+            raise InstallError(f"{me} exited")
+        if not reason:
+            return
+        waited_s = (now := time.monotonic()) - began_at
+        if down and waited_s >= NO_QUORUM_S:
+            raise InstallError(f"{me} is running, but cannot accept pushes while other nodes are down: {down}", UNAVAILABLE)
+        if waited_s >= wait_s:
+            raise InstallError(f"{me} is not current after {waited_s:.0f} s: {reason}", UNAVAILABLE)
+        if now >= reported_at + PROGRESS_S:
+            say(f"{me} is not current yet: {reason}")
+            reported_at = now
+        time.sleep(POLL_S)
+
+
+def _why_not_current(status: Status, me: str, targets: dict[str, int]) -> str:
+    """Busy repositories are never all current at one moment, so ``targets`` keeps the first version seen of each."""
+    if not status.is_ready(me):
+        return str(status.nodes.get(me, {}).get("reason") or "it is not among the cluster's nodes")
+    if status.state["more_repositories"] and not status.state["repositories"]:
+        return "the repositories cannot be listed"
+    behind = [each["repo_id"] for each in status.state["repositories"] if not _has_caught_up(each, me, targets)]
+    return f"it is behind in {', '.join(behind[:3])}{' and others' if behind[3:] else ''}" if behind else ""
+
+
+def _has_caught_up(repository: Mapping[str, Any], me: str, targets: dict[str, int]) -> bool:
+    replicas = {each["node_id"]: each for each in repository["replicas"]}
+    if me not in replicas:
+        return bool(replicas)  # the list is empty if no node has answered
+    target = targets.setdefault(repository["repo_id"], max(each.get("version") or 0 for each in replicas.values()))
+    state, version = replicas[me]["state"], replicas[me].get("version") or 0
+    return state in ("current", "in doubt") or (state == "lagging" and version >= target)
