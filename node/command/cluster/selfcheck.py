@@ -89,7 +89,7 @@ def _push_and_clone(folder: Path, repository: str, through: ClusterNode, other: 
 def git_environment(home: Path) -> dict[str, str]:
     """An environment for git without any user configuration."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}
-    for name in ("http_proxy", "https_proxy", "all_proxy", "HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"):
+    for name in ("XDG_CONFIG_HOME", "http_proxy", "https_proxy", "all_proxy", "HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"):
         kept.pop(name, None)
     who = {f"GIT_{role}_{what}": value for role in ("AUTHOR", "COMMITTER") for what, value in _IDENTITY.items()}
     return kept | who | {"HOME": str(home), "GIT_CONFIG_NOSYSTEM": "1", "GIT_TERMINAL_PROMPT": "0", "LC_ALL": "C"}
@@ -99,16 +99,18 @@ _IDENTITY = {"NAME": "gitquorum", "EMAIL": "selfcheck@gitquorum.invalid"}
 
 
 def run_git(
-    folder: Path, *arguments: str, node: str = "", headers: Mapping[str, str] | None = None
+    folder: Path, *arguments: str, node: str = "", headers: Mapping[str, str] | None = None, bare: bool = False
 ) -> subprocess.CompletedProcess[str]:
-    """Runs git. If git connects to a node, pass that node's URL as ``node``, and any extra HTTP headers as ``headers``."""
+    """Runs git. If git connects to a node, pass that node's URL as ``node``, and any extra HTTP headers as ``headers``.
+
+    Set ``bare`` if the folder is a bare repository: with ``safe.bareRepository=explicit``, git does not discover those."""
     sent = {**authorization(node), **(headers or {})} if node else {}
     given = [("http.extraHeader", f"{name}: {value}") for name, value in sent.items()] + trust.git_settings(node)
     try:
         done = subprocess.run(
             ["git", "-c", "init.defaultBranch=main", "-c", "gc.auto=0", *arguments],
             cwd=folder,
-            env={**git_environment(folder), **environment(given, {})},
+            env={**git_environment(folder), **environment(given, {}), **({"GIT_DIR": "."} if bare else {})},
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,

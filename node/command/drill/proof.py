@@ -7,6 +7,7 @@ Each node's own data is read (``local`` consistency): first its history, then a 
 import hashlib
 import tempfile
 from collections.abc import Iterable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -48,8 +49,9 @@ def _fingerprint(folder: Path, target: Target, repository: str, history: NodeHis
     copy = folder / target.id
     cloned = clone_url(target.url, repository)
     run_git(folder, "clone", "--quiet", "--mirror", cloned, str(copy), node=target.url, headers=LOCAL)
-    run_git(copy, "fsck", "--strict", "--full", "--no-progress")
-    objects = sorted(line.split()[0] for line in run_git(copy, "rev-list", "--objects", "--all").stdout.splitlines())
+    git = partial(run_git, copy, bare=True)
+    git("fsck", "--strict", "--full", "--no-progress")
+    objects = sorted(line.split()[0] for line in git("rev-list", "--objects", "--all").stdout.splitlines())
     shown = get(target.url, f"/repos/{repository}", local=True).body
-    said = [run_git(copy, "show-ref").stdout, str(shown.get("head")), str(history.version), history.digest, *objects]
+    said = [git("show-ref").stdout, str(shown.get("head")), str(history.version), history.digest, *objects]
     return hashlib.sha256("\0".join(said).encode()).hexdigest(), set(objects)

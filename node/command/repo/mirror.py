@@ -22,7 +22,6 @@ from node.command.repo.importing.source import Remote
 from node.command.repo.mirror_files import download_all, report
 from node.command.repo.repositories import clone_url, format_in, path_of, repository_name
 from node.protocol.model.names import BadRepositoryName, RepositoryName
-from node.protocol.model.object_format import ObjectFormat
 
 
 def mirror(
@@ -57,7 +56,7 @@ def mirror(
         if not _is_mirror(url, copy, repository, local=local):
             raise CommandError(f"{target} exists and is not a mirror of {repository}: choose another folder")
         if (found := get(url, path_of(repository), local=local)).ok:
-            _follow_format(copy, format_in(found.body))
+            _follow_format(copy, found.body)
         source.fetch(copy.path, ["+refs/*:refs/*"])
     _follow(copy, url, get(url, path_of(repository), local=local).require(f"{target} may lack large files"))
     storage = copy.path / "lfs"
@@ -78,16 +77,29 @@ def _follow(copy: LocalRepository, url: str, repository: dict[str, Any]) -> None
         copy.run("config", "--", "gitquorum.about", about)
 
 
-def _follow_format(copy: LocalRepository, object_format: ObjectFormat) -> None:
+def _follow_format(copy: LocalRepository, repository: dict[str, Any]) -> None:
     """Switches an empty mirror to the repository's object format (set by the first push). Raises ``CommandError`` if the
     mirror has objects of another format."""
-    if (present := copy.object_format()) is object_format:
-        return
+    present, object_format = copy.object_format(), format_in(repository)
     if copy.packed_bytes() or any(copy.path.glob("objects/??/*")):
+        if present is object_format:
+            return
         formats = f"{copy.path} has the object format {present.value}, and the repository now has {object_format.value}"
         raise CommandError(f"{formats}: choose another folder")
-    copy.run("config", "core.repositoryformatversion", "1")
-    copy.run("config", "extensions.objectformat", object_format.value)
+    if present is not object_format:
+        copy.run("config", "core.repositoryformatversion", "1")
+        copy.run("config", "extensions.objectformat", object_format.value)
+    _empty_reftable(copy, repository["head"])
+
+
+def _empty_reftable(copy: LocalRepository, head: str) -> None:
+    """Removes the tables of a mirror without objects, whose only ref is HEAD. Each table records a hash function, and git
+    cannot read one of another format. This is done on every run, because 0.4.0 changed the format and kept the tables."""
+    if (listing := copy.path / "reftable" / "tables.list").exists():
+        listing.write_bytes(b"")
+        for table in listing.parent.glob("*.ref"):
+            table.unlink()
+        copy.run("symbolic-ref", "HEAD", head)
 
 
 def _is_mirror(url: str, copy: LocalRepository, repository: RepositoryName, *, local: bool) -> bool:

@@ -3,13 +3,18 @@
 import asyncio
 import hashlib
 import json
+import os
 import random
 import re
+import shlex
 from base64 import b64encode
+from pathlib import Path
 
 import pytest
 from structlog.testing import capture_logs
 
+from node.command.cluster import selfcheck
+from node.command.repo.importing.local import LocalRepository
 from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
 from node.protocol.model.object_format import ObjectFormat
 from node.replica import applier
@@ -41,6 +46,7 @@ POINTER = f"version https://git-lfs.github.com/spec/v1\noid sha256:{LARGE_SHA256
 HOOK = """#!/bin/sh
 while read old new ref; do echo "hook: $old $(git cat-file -t $new)"; done
 """
+CURRENT_GIT = Path(__file__).parents[3] / ".venv/git/bin/git"
 
 
 async def run_git(folder, *arguments, ok=True):
@@ -189,6 +195,30 @@ async def test_a_sha256_repository_supports_import_mirror_fork_and_restore(tmp_p
 
         other = new_work(tmp_path / "other", "sha1")
         assert "import into a new name" in (await shell.run(f"repo import --update {other.path} {WEB}", code=1)).err
+
+
+@pytest.mark.skipif(not CURRENT_GIT.exists(), reason="needs a git with reftable: make clients")
+async def test_mirrors_work_with_the_defaults_of_git_3(tmp_path, capsys, monkeypatch):
+    (wrapper := tmp_path / "git").write_text(  # unlike variables, built-in defaults survive a cleared environment
+        "#!/bin/sh\nexport GIT_DEFAULT_REF_FORMAT=reftable GIT_DEFAULT_HASH=sha256\n"
+        f'exec {shlex.quote(str(CURRENT_GIT))} -c safe.bareRepository=explicit "$@"\n'
+    )
+    wrapper.chmod(0o755)
+    work = new_work(tmp_path / "work")
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    empty, broken, by_id = (LocalRepository(tmp_path / name) for name in ("empty.git", "broken.git", "id.git"))
+    async with site(tmp_path, replicas=1) as here, terminal(here, capsys) as shell:
+        await shell.run(f"repo create {WEB}")
+        for copy in (empty, broken):
+            await shell.run(f"repo mirror {WEB} {copy.path}")
+        broken.run("config", "extensions.objectformat", "sha256")  # as 0.4.0 did
+        assert not broken.succeeds("symbolic-ref", "HEAD")
+        await shell.run(f"repo import --update {work.path} {WEB}")
+        for copy, option in ((empty, ""), (broken, ""), (by_id, "--id")):
+            await shell.run(f"repo mirror {option} {WEB} {copy.path}")
+            assert copy.run("rev-parse", "--show-ref-format", "HEAD").split() == ["reftable", work.tip()]
+            assert selfcheck.run_git(copy.path, "fsck", bare=True).returncode == 0
 
 
 @pytest.mark.long
