@@ -12,7 +12,7 @@
       observability/           with --observability: see ``node.command.observability.containers``
 
 Existing files are not changed. Missing ones are made, and missing lines are added at the end of ``.env``. If an option differs
-from an existing setting, the command reports that.
+from an existing setting, the command reports that. As in Compose, a variable in the environment overrides ``.env``.
 
 The node containers run as the user who runs this command, who can read the private files. If that is root, they run as the
 image's user instead, who then owns the nodes' files, because a node should not run as root. Symbolic links are refused, since
@@ -32,6 +32,7 @@ from typing import Any, Literal
 from urllib.parse import quote
 
 from broker.topology import VHOST, definitions
+from node.command.deploy.env_file import append_env, assignment, read_env
 from node.command.local import shared_keys
 from node.command.local.brokers import passwords
 from node.command.local.home import SSH_ABOVE, BrokerChoice, Cluster, Home, write_private_text
@@ -40,7 +41,7 @@ from node.command.local.migration import missing_in_compose
 from node.command.observability import containers as watchers
 from node.command.observability.receiver import Receiver
 from node.command.output import CommandError, Exit, Output
-from node.common.text.files import read_text, read_toml
+from node.common.text.files import read_toml
 from node.config import Config
 from node.crypto.keys import KeyRefused, public_text, read_private, write_private
 from node.protocol.model.ids import NodeId
@@ -156,7 +157,12 @@ class _Project:
             asked["GITQUORUM_MANAGEMENT_PORT"] = str(self._options.management_port)
         for name, value in asked.items():
             if there[name] != value:
-                yield f"kept {name}={there[name]} (not {value}): {self._env} says so; change it there"
+                yield f"kept {name}={there[name]} (not {value}): {self._source(name)} says so; change it there"
+        for name, value in read_env(self._env, os.environ).items():
+            if name in self._wanted(self._kind()) and there[name] != value:
+                yield f"in this shell, Compose uses {name}={there[name]} from the environment, not {value} from {self._env}"
+        if there.get("COMPOSE_ENV_FILES") or there.get("COMPOSE_DISABLE_ENV_FILE", "").lower() in ("1", "t", "true"):
+            yield f"Compose may not read {self._env}: unset COMPOSE_ENV_FILES and COMPOSE_DISABLE_ENV_FILE"
         for place in self._cluster.nodes:
             name = read_toml(place.config).get("cluster", usual.name)
             if self._options.name not in (usual.name, name):
@@ -164,7 +170,8 @@ class _Project:
                 return
 
     def grafana_url(self) -> str:
-        return f"http://127.0.0.1:{self._settings()['GITQUORUM_GRAFANA_PORT']}"
+        name = "GITQUORUM_GRAFANA_PORT"
+        return f"http://127.0.0.1:{self._settings()[name] or watchers.PORTS[name]}"
 
     # ------------------------------------------------------------ existing files
 
@@ -182,17 +189,17 @@ class _Project:
 
     def _check_env(self) -> None:
         """Rejects empty or invalid values in ``.env``. Otherwise Compose would wrongly advise the user to rerun ``init``."""
-        there = self._settings()
+        there, folder = self._settings(), self._home.folder
         uid, secrets_in = there.get("GITQUORUM_UID"), there.get("GITQUORUM_SECRETS")
         if uid is not None and not re.fullmatch(r"[0-9]{1,10}", uid):
-            raise CommandError(
-                f"{self._env} sets GITQUORUM_UID={uid}, which is not a user id; remove the line, then run the command again"
-            )
-        if secrets_in is not None and (self._env.parent / secrets_in).resolve() != self._home.folder.resolve():
-            raise CommandError(
-                f"{self._env} sets GITQUORUM_SECRETS={secrets_in}, which is not {self._home.folder};"
-                " remove the line, then run the command again"
-            )
+            raise self._invalid("GITQUORUM_UID", "a user id")
+        if secrets_in is not None and (self._env.parent / os.path.expanduser(secrets_in)).resolve() != folder.resolve():
+            raise self._invalid("GITQUORUM_SECRETS", str(folder))
+
+    def _invalid(self, name: str, expected: str) -> CommandError:
+        fix = f"unset {name}" if name in os.environ else "remove the line"
+        setting = f"{self._source(name)} sets {name}={self._settings()[name]}"
+        return CommandError(f"{setting}, which is not {expected}; {fix}, then run the command again")
 
     def _check_sources(self) -> None:
         """Refuses to continue if a key or password is missing: a new one would not match the existing configurations."""
@@ -219,18 +226,20 @@ class _Project:
     def _check_profile(self, kind: Kind) -> None:
         there = self._settings().get("COMPOSE_PROFILES")
         for profile in self._profiles(kind):
-            if there is not None and profile not in there.split(","):
-                raise CommandError(f"{self._env} sets COMPOSE_PROFILES; add {profile} to it, then run this command again")
+            if there is not None and {profile, "*"}.isdisjoint(map(str.strip, there.split(","))):
+                source = self._source("COMPOSE_PROFILES")
+                raise CommandError(f"{source} sets COMPOSE_PROFILES; add {profile} to it, then run this command again")
 
     def _profiles(self, kind: Kind) -> list[str]:
         wanted = {PROFILE: kind == "quorum", watchers.PROFILE: self._options.observability}
         return [profile for profile, is_wanted in wanted.items() if is_wanted]
 
     def _settings(self) -> dict[str, str]:
-        """The lines of ``.env``."""
-        text = read_text(self._env) if self._env.exists() else ""
-        found = re.findall(r"^[ \t]*(?:export[ \t]+)?([A-Za-z_]\w*)[ \t]*=[ \t]*(.*?)[ \t]*$", text, re.MULTILINE)
-        return {name: value.strip("'\"") for name, value in found}
+        """The variables that Compose sees."""
+        return {**read_env(self._env, os.environ), **os.environ}
+
+    def _source(self, name: str) -> str:
+        return "the environment" if name in os.environ else str(self._env)
 
     # ------------------------------------------------------------ new files
 
@@ -305,9 +314,8 @@ class _Project:
             for number in range(1, NODES + 1)
         }
 
-    def _complete_env(self, kind: Kind) -> None:
-        there = self._settings()
-        wanted = {
+    def _wanted(self, kind: Kind) -> dict[str, str]:
+        return {
             "GITQUORUM_SECRETS": f"./{FOLDER}",
             "GITQUORUM_UID": str(self._uid()),
             **self._ports(),
@@ -316,18 +324,18 @@ class _Project:
             **(watchers.PORTS if self._options.observability else {}),
             **({"COMPOSE_PROFILES": ",".join(profiles)} if (profiles := self._profiles(kind)) else {}),
         }
-        lines = [f"{name}={value}" for name, value in wanted.items() if name not in there]
-        if not lines:
+
+    def _complete_env(self, kind: Kind) -> None:
+        """Adds what the file lacks even if the environment has it, because the next shell may not."""
+        there = read_env(self._env, os.environ)
+        if not (missing := {name: value for name, value in self._wanted(kind).items() if name not in there}):
             return
         if not self._env.exists():
             head = "# Made by gitquorum init --compose, which only adds what is missing; see docs/run/deploy.md."
-            write_private_text(
-                self._env, "\n".join([head, *lines]) + "\n", 0o644
-            )  # this file holds no secret, and every Docker user needs to read it
+            lines = [head, *(assignment(name, value) for name, value in missing.items())]
+            write_private_text(self._env, "\n".join(lines) + "\n", 0o644)  # it holds no secret, and every Docker user reads it
         else:
-            text = read_text(self._env)
-            text += "" if text.endswith("\n") or not text else "\n"
-            self._env.write_text(text + "\n".join(lines) + "\n", encoding="utf-8")
+            append_env(self._env, missing)
         self._made.append(self._env)
 
     def _write(self, path: Path, text: str, mode: int = 0o600) -> None:

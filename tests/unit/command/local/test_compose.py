@@ -9,6 +9,7 @@ import pytest
 
 import node.__main__ as command
 from node.command.deploy.compose import FOLDER, IMAGE_UID, ComposeOptions, init_compose
+from node.command.deploy.env_file import read_env
 from node.command.output import CommandError, Exit
 from node.config import Config
 from node.crypto.keys import Keyring, read_private
@@ -185,6 +186,50 @@ def test_a_lost_secret_is_not_regenerated_while_derived_files_exist(project: Pat
     with pytest.raises(CommandError, match=r"is missing, but node\.toml depends on it"):
         made(project)
     assert everything(project) == before
+
+
+def test_env_keeps_its_bytes_and_line_endings(project: Path) -> None:
+    own = b'\xef\xbb\xbf# caf\xe9\r\nNOTE="a\r\nGITQUORUM_PORT_1=1"\r\nexport GITQUORUM_UID=1234 # mine'
+    (project / ".env").write_bytes(own)
+    made(project, images={"BASE_IMAGE": 'a $b #"c"'})
+    assert (project / ".env").read_bytes().startswith(own + b"\r\nGITQUORUM_SECRETS=./.gitquorum-compose\r\n")
+    found = read_env(project / ".env", {})
+    assert [found[name] for name in ("GITQUORUM_UID", "GITQUORUM_PORT_1", "BASE_IMAGE")] == ["1234", "3001", 'a $b #"c"']
+    assert made(project) == []
+
+
+def test_the_environment_overrides_env(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (project / ".env").write_text("COMPOSE_PROFILES=mine, broker-cluster\n")
+    made(project, broker_cluster=True)
+    monkeypatch.setenv("COMPOSE_PROFILES", "mine")
+    with pytest.raises(CommandError, match="the environment sets COMPOSE_PROFILES"):
+        made(project)
+
+
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [
+        ("A=1 # comment", "1"),
+        ("A=1# text", "1# text"),
+        ("A= # text", "# text"),
+        ("A=0\r\nexport  A : '1' # comment\r\nA\r\n", "1"),
+        (r'A="\"\\\$SHELL\t\q"', '"\\$SHELL\t\\q'),
+        (r"A='\'$SHELL\n'", "'$SHELL\\n"),
+        ("SHELL=file\nB=2\nA=$SHELL-$$B-$1-${C:-d${B}e}-${B:+y}-${C+y}", "sh-$B-$1-d2e-y-"),
+        ("B=\nA=${B:-x}${B-y}${B?z}", "x"),
+    ],
+)
+def test_a_value_in_env_is_read_as_compose_reads_it(project: Path, text: str, value: str) -> None:
+    (project / ".env").write_text(text)
+    assert read_env(project / ".env", {"SHELL": "sh"})["A"] == value
+
+
+@pytest.mark.parametrize("content", [b'A="1', b"A B=1", b"A=${B", b"A=${B:?}", "A=1".encode("utf-16")])
+def test_an_env_file_that_compose_refuses_is_reported_before_anything_is_made(project: Path, content: bytes) -> None:
+    (project / ".env").write_bytes(content)
+    with pytest.raises(CommandError, match="Docker Compose cannot read"):
+        made(project)
+    assert not (project / FOLDER).exists()
 
 
 def test_missing_lines_are_added_to_an_existing_env_file(project: Path) -> None:
