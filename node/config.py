@@ -26,7 +26,10 @@ from node.protocol.timing import Timing
 
 Positive = Annotated[float, Field(gt=0, le=86_400)]
 
-PATHS = ("data_dir", "private_key", "pre_receive", "tls_certificate", "tls_key", "hook_key", "ssh_host_keys", "amqp_ca")
+PATHS = (
+    *("data_dir", "private_key", "pre_receive", "tls_certificate", "tls_key", "hook_key", "ssh_host_keys"),
+    *("amqp_ca", "lfs_credentials_file"),
+)
 """Settings whose paths are relative to the folder of the configuration file."""
 
 _SSH_URL = re.compile(r"ssh://(?:[\w.-]+@)?(?:[\w.-]+|\[[0-9A-Fa-f:]+\])(?::([0-9]{1,5}))?/?", re.ASCII)
@@ -489,6 +492,13 @@ class Config(BaseSettings):
     lfs_region: str = Field(default="us-east-1", pattern=r"^[a-z0-9-]{1,64}$", description="Region of the bucket.")
     lfs_access_key: str = Field(default="", description="Access key for the bucket.")
     lfs_secret_key: str = Field(default="", repr=False, description="Secret key for the bucket.")
+    lfs_session_token: str = Field(
+        default="", pattern=r"^[!-~]*$", repr=False, description="Session token, if these keys are temporary."
+    )
+    lfs_credentials_file: Path | None = Field(
+        default=None, description="A file with the bucket's credentials, instead of these three. Changes need no restart."
+    )
+    lfs_credentials_profile: str = Field(default="default", description="The profile to use in that file.")
 
     drills: bool = Field(
         default=False,
@@ -628,8 +638,10 @@ class Config(BaseSettings):
                 f"{unprotected[0]} sends traffic over the network without TLS: use tls_certificate, https:// and amqps://, "
                 "or set plaintext = true if the network is private"
             )
-        if self.lfs_store and not (self.lfs_access_key and self.lfs_secret_key):
-            raise ValueError("lfs_store needs lfs_access_key and lfs_secret_key")
+        if self.lfs_store and not (self.lfs_credentials_file or (self.lfs_access_key and self.lfs_secret_key)):
+            raise ValueError("lfs_store needs lfs_access_key and lfs_secret_key, or lfs_credentials_file")
+        if self.lfs_credentials_file and (self.lfs_access_key or self.lfs_secret_key or self.lfs_session_token):
+            raise ValueError("lfs_credentials_file replaces lfs_access_key, lfs_secret_key and lfs_session_token: remove them")
         if self.lfs_store and self.lfs_file_bytes_max > 5 * 1024**3:
             raise ValueError("a bucket accepts at most 5 GiB per upload: lower lfs_file_bytes_max")
         if self.metrics_port == self.port:

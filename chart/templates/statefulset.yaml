@@ -96,6 +96,9 @@ spec:
             {{- with .Values.rabbitmq.existingSecret }}
             - {name: GITQUORUM_AMQP_URL, valueFrom: {secretKeyRef: {name: {{ quote . }}, key: url}}}
             {{- end }}
+            {{- if .Values.bucketSecret }}
+            - {name: GITQUORUM_LFS_CREDENTIALS_FILE, value: /mnt/bucket/credentials}
+            {{- end }}
             {{- range .Values.extraEnv }}
             - {{ toJson . }}
             {{- end }}
@@ -114,11 +117,18 @@ spec:
             - {name: data, mountPath: /data}
             - {name: home, mountPath: /etc/gitquorum, readOnly: true}
             - {name: tmp, mountPath: /tmp}
+            {{- if .Values.bucketSecret }}
+            # The whole Secret is mounted, because the kubelet does not update a subPath.
+            - {name: bucket, mountPath: /mnt/bucket, readOnly: true}
+            {{- end }}
       volumes:
         - {name: config, configMap: {name: {{ .Release.Name }}}}
         - {name: keys, secret: {secretName: {{ .Values.existingSecret | default (printf "%s-keys" .Release.Name) }}}}
         - {name: home, emptyDir: {medium: Memory}}
         - {name: tmp, emptyDir: {}}
+        {{- with .Values.bucketSecret }}
+        - {name: bucket, secret: {secretName: {{ quote . }}}}
+        {{- end }}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

@@ -78,7 +78,7 @@ def _never_uploaded(found: dict[str, Any]) -> Check:
 
 
 def bucket_works(statuses: Statuses) -> list[Check]:
-    fix = "check lfs_endpoint, lfs_access_key, lfs_secret_key and the bucket's policy: docs/use/large-files.md"
+    fix = "check lfs_endpoint, the node's credentials for the bucket, and the bucket's policy: docs/use/large-files.md"
     problems = by_answer(statuses, "lfs_store_problem")
     return [Check("bucket", "problem", f"{nodes}: {problem}", fix) for problem, nodes in problems.items() if problem]
 

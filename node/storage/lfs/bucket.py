@@ -19,7 +19,6 @@ from xml.etree import ElementTree
 import aiohttp
 from botocore.auth import SigV4Auth  # type: ignore[import-untyped]
 from botocore.awsrequest import AWSRequest  # type: ignore[import-untyped]
-from botocore.credentials import Credentials  # type: ignore[import-untyped]
 from yarl import URL
 
 from node.common.proxies import BadProxy, proxy_options
@@ -27,6 +26,7 @@ from node.config import Config
 from node.ports.errors import BucketFailed, BucketUnavailable
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
+from node.storage.lfs.credentials import REFUSALS, BucketCredentials
 from node.storage.lfs.incoming import PIECE_BYTES
 
 CONNECT_S = 5.0
@@ -53,7 +53,7 @@ class S3Bucket:
         name, _, prefix = config.lfs_store.removeprefix("s3://").partition("/")
         self._url = f"{config.lfs_endpoint or f'https://s3.{config.lfs_region}.amazonaws.com'}/{name}"
         self._prefix = f"{prefix}/" if prefix else ""
-        self._signer = SigV4Auth(Credentials(config.lfs_access_key, config.lfs_secret_key), "s3", config.lfs_region)
+        self._credentials, self._region = BucketCredentials(config), config.lfs_region
         self._session: aiohttp.ClientSession | None = None
 
     async def check(self) -> None:
@@ -65,6 +65,8 @@ class S3Bucket:
             async with self._request("PUT", self._key(_PROBE), _PROBE, b"0"):
                 pass
             async with self._request("PUT", self._key(_MISMATCH), _MISMATCH, b"1", expected=(200, 400)) as answer:
+                if answer.status == 400 and (code := await _code(answer)) in REFUSALS:  # says nothing about checksums
+                    raise self._refusal(answer, code)
                 self.verifies = answer.status == 400
             await self._read_probe()
         except BucketFailed as error:
@@ -101,20 +103,25 @@ class S3Bucket:
             raise
 
     async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
-        left = file.size_bytes - offset
-        if not left:
+        """A server may ignore the range and send the whole file (RFC 9110, 14.2). The bytes before ``offset`` are dropped."""
+        if offset == file.size_bytes:
             return
-        async with self._request("GET", self._key(file), more={"Range": f"bytes={offset}-"}, expected=(206,)) as answer:
-            if answer.content_length != left:
+        async with self._request("GET", self._key(file), more={"Range": f"bytes={offset}-"}, expected=(200, 206)) as answer:
+            at = _first_byte(answer, offset)
+            if answer.content_length != file.size_bytes - at:
                 raise BucketFailed("the file in the bucket has the wrong size")
             async for piece in answer.content.iter_chunked(PIECE_BYTES):
-                yield piece
+                if wanted := piece[max(0, offset - at) :]:
+                    yield wanted
+                at += len(piece)
 
     async def has(self, file: LargeFile) -> bool:
         """A 403 counts as a missing file, as S3 sends it if ``s3:ListBucket`` is denied. ``check`` detects bad credentials."""
-        async with self._request("HEAD", self._key(file), expected=(200, 403, 404)) as answer:
-            if answer.status == 403:
+        async with self._request("HEAD", self._key(file), expected=(200, 400, 403, 404)) as answer:
+            if answer.status in (400, 403):  # an expired token gets 400, and the answer to HEAD has no error code
                 await self.check()
+            if answer.status == 400:
+                raise self._refusal(answer, await _code(answer))
             return answer.status == 200 and answer.content_length == file.size_bytes
 
     async def older(self, prefix: str, before_ms: int) -> AsyncGenerator[LargeFile, None]:
@@ -164,7 +171,7 @@ class S3Bucket:
         try:
             async with await (send() if isinstance(body, AsyncIterator) else _retried(send)) as answer:
                 if answer.status not in expected:
-                    raise await _refusal(answer)
+                    raise self._refusal(answer, await _code(answer))
                 yield answer
         except BadProxy as error:
             raise BucketFailed(str(error)) from error
@@ -184,7 +191,7 @@ class S3Bucket:
         headers = {"X-Amz-Content-SHA256": file.sha256 if file else _NOTHING, **(more or {})}
         if file:
             headers["X-Amz-Checksum-SHA256"] = b64encode(bytes.fromhex(file.sha256)).decode()
-        self._signer.add_auth(request := AWSRequest(method, url, headers))
+        SigV4Auth(await self._credentials.current(), "s3", self._region).add_auth(request := AWSRequest(method, url, headers))
         sent = {**request.headers, "Accept-Encoding": "identity", **({"Content-Length": str(file.size_bytes)} if file else {})}
         if self._session is None:  # the session must be created inside the event loop that uses it
             timeout = aiohttp.ClientTimeout(connect=SILENCE_S, sock_connect=CONNECT_S, sock_read=SILENCE_S)
@@ -192,6 +199,15 @@ class S3Bucket:
             self._session = aiohttp.ClientSession(connector=connector, timeout=timeout, cookie_jar=aiohttp.DummyCookieJar())
         target, proxy = URL(url, encoded=True), proxy_options(url)
         return await self._session.request(method, target, data=body, headers=sent, allow_redirects=False, **proxy)
+
+    def _refusal(self, answer: aiohttp.ClientResponse, code: str) -> BucketFailed:
+        said = f"the bucket answers {answer.status} {code}"
+        if answer.status in _TRANSIENT:
+            return BucketUnavailable(said)
+        if code == "AccessDenied":
+            action = "ListBucket" if answer.url.query else f"{answer.method.title()}Object"
+            said += f" to s3:{action}"
+        return BucketFailed(f"{said}: {advice}" if (advice := self._credentials.advice(code)) else said)
 
 
 async def _retried(send: Callable[[], Awaitable[aiohttp.ClientResponse]]) -> aiohttp.ClientResponse:
@@ -209,14 +225,18 @@ async def _retried(send: Callable[[], Awaitable[aiohttp.ClientResponse]]) -> aio
     return await send()
 
 
-async def _refusal(answer: aiohttp.ClientResponse) -> BucketFailed:
+def _first_byte(answer: aiohttp.ClientResponse, offset: int) -> int:
+    """Returns the position in the file at which the body begins. Raises ``BucketFailed`` if that is after ``offset``."""
+    if (stated := answer.headers.get("Content-Range")) is None:
+        return offset if answer.status == 206 else 0
+    if not (found := re.match(r"bytes[ =]([0-9]{1,19})-", stated)) or int(found[1]) > offset:
+        raise BucketFailed("the bucket sent another range than the requested one")
+    return int(found[1])
+
+
+async def _code(answer: aiohttp.ClientResponse) -> str:
     found = re.search(rb"<Code>(\w{1,64})</Code>", await _text(answer))
-    code = found[1].decode() if found else answer.reason
-    said = f"the bucket answers {answer.status} {code}"
-    if code == "AccessDenied":
-        action = "ListBucket" if answer.url.query else f"{answer.method.title()}Object"
-        said += f" to s3:{action}"
-    return BucketUnavailable(said) if answer.status in _TRANSIENT else BucketFailed(said)
+    return found[1].decode() if found else answer.reason or ""
 
 
 async def _text(answer: aiohttp.ClientResponse) -> bytes:

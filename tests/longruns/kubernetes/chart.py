@@ -147,6 +147,12 @@ def shrink_and_grow(release):
 
 def check_values(release):
     release.render(3)
+    pod = release.template["spec"]
+    (mount,) = (each for each in pod["containers"][0]["volumeMounts"] if each["name"] == "bucket")
+    assert {"name": "GITQUORUM_LFS_CREDENTIALS_FILE", "value": f"{mount['mountPath']}/credentials"} in pod["containers"][0][
+        "env"
+    ]
+    assert {"name": "bucket", "secret": {"secretName": "s3"}} in pod["volumes"]
     own = ["git", "git.dev", "git.dev.svc", "git.dev.svc.cluster.local"]
     assert release.settings()["host_names"] == own
     assert release.settings("--set=clusterDomain=example.net")["host_names"][-1] == "git.dev.svc.example.net"
@@ -163,7 +169,8 @@ def check_values(release):
 
 if __name__ == "__main__":
     with ExitStack() as stack:
-        check_values(Release(stack, "mesh=linkerd", "rabbitmq.existingSecret=broker", "persistence.storageClass=fast"))
+        secrets = "rabbitmq.existingSecret=broker", "bucketSecret=s3"
+        check_values(Release(stack, "mesh=linkerd", *secrets, "persistence.storageClass=fast"))
     with ExitStack() as stack:
         install(release := Release(stack, "mesh=none"), 3)
         grow(release)

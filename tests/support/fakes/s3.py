@@ -4,7 +4,7 @@ import ssl
 import threading
 from base64 import b64encode
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from hashlib import sha256
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -18,7 +18,9 @@ class Bucket(ThreadingHTTPServer):
     """A fake bucket. Set ``fault`` to "killed", "slow", "full", "revoked", "read-only", "damages" (corrupts uploads), "rots"
     (corrupts downloads) or "unlisted" (returns 403 for a missing key).
 
-    The next ``overloaded`` requests fail with 503. If ``verifies`` is set, the server verifies checksums."""
+    The next ``overloaded`` requests fail with 503. If ``verifies`` is set, the server verifies checksums.
+    If ``token`` is set, any other session token has expired. ``range_start`` maps a requested offset to the one that is sent;
+    ``None`` sends the whole object with status 200."""
 
     request_queue_size = 64
 
@@ -29,6 +31,8 @@ class Bucket(ThreadingHTTPServer):
         self.fault = ""
         self.verifies = True
         self.overloaded = 0
+        self.token: str | None = None
+        self.range_start: Callable[[int], int | None] = lambda asked: asked
         self.fired: Counter[str] = Counter()
         self.ended = threading.Event()
         self.slow_s = 2.0
@@ -71,6 +75,8 @@ class _Handler(BaseHTTPRequestHandler):
         if server.overloaded > 0:
             server.overloaded -= 1
             status, code = 503, b"SlowDown"
+        elif self.headers["X-Amz-Security-Token"] != server.token:
+            status, code = 400, b"ExpiredToken"
         elif server.strikes("revoked"):
             status, code = 403, b"InvalidAccessKeyId"
         elif (
@@ -116,8 +122,13 @@ class _Handler(BaseHTTPRequestHandler):
         elif path not in server.objects:
             self._answer(404, b"<Error><Code>NoSuchKey</Code></Error>")
         else:
-            content = server.objects[path][int(self.headers["Range"][6:-1]) :]
-            self._answer(206, _flipped(content) if server.strikes("rots") else content)
+            start, size = server.range_start(int(self.headers["Range"][6:-1])), len(server.objects[path])
+            content = server.objects[path][start:]
+            content = _flipped(content) if server.strikes("rots") else content
+            if start is None:
+                self._answer(200, content)
+            else:
+                self._answer(206, content, f"bytes {start}-{size - 1}/{size}")
 
     def do_HEAD(self) -> None:
         self.send_response(200 if self.path in self.server.objects else 404)
@@ -128,8 +139,10 @@ class _Handler(BaseHTTPRequestHandler):
         self.server.objects.pop(self.path, None)
         self._answer(204)
 
-    def _answer(self, status: int, body: bytes = b"") -> None:
+    def _answer(self, status: int, body: bytes = b"", content_range: str = "") -> None:
         self.send_response(status)
+        if content_range:
+            self.send_header("Content-Range", content_range)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)

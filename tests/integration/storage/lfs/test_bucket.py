@@ -147,6 +147,56 @@ async def test_the_health_check_reports_revoked_permissions_until_they_are_resto
         assert "AccessDenied to s3:PutObject" in cluster[A].service.status.state().lfs_store_problem
 
 
+async def test_the_right_bytes_are_served_even_if_the_store_ignores_a_range(cluster, server):
+    await upload(cluster, A, LOGO)
+    for server.range_start in (lambda asked: None, lambda asked: asked // 2):
+        for offset in (0, 9, len(LOGO) - 1):
+            assert await download(cluster, B, LOGO, offset=offset) == LOGO[offset:]
+    server.range_start = lambda asked: asked + 1
+    with pytest.raises(BucketFailed, match="another range"):
+        await download(cluster, B, LOGO, offset=9)
+
+
+async def test_an_expired_session_token_is_reported(server, tmp_path):
+    server.token = "first-token"
+    async with InProcessCluster((A,), disks=tmp_path, **server.settings, lfs_session_token="first-token") as cluster:
+        await cluster.create()
+        await upload(cluster, A, b"logo")
+        server.token = "second-token"
+        with pytest.raises(BucketFailed, match="ExpiredToken: the temporary credentials have expired; set new ones"):
+            await cluster[A].service.files.offer(await cluster.read(A), [file_of(b"logo")])
+        assert "have expired" in cluster[A].service.status.state().lfs_store_problem
+
+
+async def test_renewed_credentials_are_used_without_a_restart(server, tmp_path):
+    file, keys = tmp_path / "credentials", {"AccessKeyId": "key", "SecretAccessKey": "secret"}
+    settings = {**server.settings, "lfs_access_key": "", "lfs_secret_key": "", "lfs_credentials_file": file}
+    profile = "[other]\r\n; a comment\r\n[default]\r\nAWS_ACCESS_KEY_ID=key\r\naws_secret_access_key: 100%\r\n"
+    async with InProcessCluster((A,), disks=tmp_path, **settings) as cluster:
+        await cluster.create()
+        with pytest.raises(BucketFailed, match="lfs_credentials_file cannot be read"):
+            await upload(cluster, A, b"logo")
+        for server.token, text in (
+            ("a/b=", profile + "aws_session_token = a/b="),
+            ("b", json.dumps({"Version": 1, **keys, "SessionToken": "b"})),
+            ("c", json.dumps({"Credentials": {**keys, "SessionToken": "c"}})),
+            ("c", ""),  # the other program is rewriting the file
+        ):
+            file.write_text(text)
+            await upload(cluster, A, b"logo")
+            assert await download(cluster, A, b"logo") == b"logo"
+        server.token = "d"
+        for text, reason in (
+            (profile + "aws_session_token = c", "have expired; write new ones to lfs_credentials_file"),
+            ("aws_secret_access_key = secret", "is neither an AWS credentials file nor JSON"),
+            (profile + "aws_session_token = d\n  e", "has a key or token with invalid characters"),
+            ("[profile default]", r"has no profile \[default]"),
+        ):
+            file.write_text(text)
+            with pytest.raises(BucketFailed, match=f"{reason}$"):
+                await download(cluster, A, b"logo")
+
+
 async def test_only_old_unreferenced_files_are_pruned(cluster: InProcessCluster, server: Bucket) -> None:
     prefix, bucket = file_of(b"logo").sha256[:2], cluster[B].service.bucket
     for _ in range(3):  # each upload gets its own key

@@ -1,0 +1,92 @@
+"""Provides the bucket's credentials: from the settings, or from a file that another program renews.
+
+The file is read for every request, so new credentials need no restart. It is either AWS's shared credentials file, or the JSON
+that ``aws configure export-credentials`` or ``aws sts assume-role`` prints. No other source is consulted, in particular no
+metadata service. The bucket decides whether credentials have expired, so this node's clock plays no part.
+
+Messages reach clients and ``/health``. They contain neither the file's path nor any of its content.
+"""
+
+import asyncio
+import configparser
+import json
+import re
+from pathlib import Path
+from typing import Any
+
+from botocore.credentials import Credentials  # type: ignore[import-untyped]
+
+from node.common.text.files import InvalidFile, read_text
+from node.config import Config
+from node.ports.errors import BucketFailed
+
+_EXPIRED = ("ExpiredToken", "TokenRefreshRequired")
+_UNKNOWN = ("InvalidToken", "InvalidTokenId", "InvalidAccessKeyId")
+"""Some stores forget expired credentials, and then answer with one of these codes."""
+REFUSALS = (*_EXPIRED, *_UNKNOWN)
+"""The error codes with which a bucket refuses the credentials rather than the request."""
+
+
+class BucketCredentials:
+    def __init__(self, config: Config) -> None:
+        self._file, self._profile = config.lfs_credentials_file, config.lfs_credentials_profile
+        self._latest = Credentials(config.lfs_access_key, config.lfs_secret_key, config.lfs_session_token or None)
+        self._file_problem = ""
+
+    async def current(self) -> Credentials:
+        """Keeps the previous credentials while the file is unusable, as it may be during a rewrite. Raises ``BucketFailed``
+        if there are none."""
+        if self._file is not None:
+            try:
+                self._latest, self._file_problem = await asyncio.to_thread(_read, self._file, self._profile), ""
+            except _Unusable as error:
+                self._file_problem = f"lfs_credentials_file {error}"
+                if not self._latest.access_key:
+                    raise BucketFailed(self._file_problem) from None
+        return self._latest
+
+    def advice(self, code: str) -> str:
+        """Explains one of the bucket's error codes. Returns an empty string if there is nothing to add."""
+        if code not in REFUSALS or self._file_problem or not self._latest.token:
+            return self._file_problem
+        expired = f"the temporary credentials {'have' if code in _EXPIRED else 'may have'} expired"
+        if self._file is not None:
+            return f"{expired}; write new ones to lfs_credentials_file"
+        return f"{expired}; set new ones and restart the node, or use lfs_credentials_file"
+
+
+class _Unusable(Exception):
+    """The message completes a sentence about the file."""
+
+
+def _read(file: Path, profile: str) -> Credentials:
+    try:
+        text = read_text(file)
+        key, secret, token = _in_json(text) if text.lstrip().startswith("{") else _in_profile(text, profile)
+    except OSError as error:
+        raise _Unusable(f"cannot be read: {error.strerror}") from None
+    except (InvalidFile, json.JSONDecodeError, RecursionError, configparser.Error):  # their messages may quote a secret
+        raise _Unusable("is neither an AWS credentials file nor JSON") from None
+    if not (key and secret):
+        raise _Unusable("lacks the access key or the secret key")
+    if not all(isinstance(each, str) for each in (key, secret, token or "")) or re.search("[^!-~]", key + (token or "")):
+        raise _Unusable("has a key or token with invalid characters")
+    return Credentials(key, secret, token or None)
+
+
+def _in_json(text: str) -> tuple[Any, Any, Any]:
+    found = json.loads(text)
+    if isinstance(found.get("Credentials"), dict):
+        found = found["Credentials"]
+    return found.get("AccessKeyId"), found.get("SecretAccessKey"), found.get("SessionToken")
+
+
+def _in_profile(text: str, profile: str) -> tuple[Any, Any, Any]:
+    """Uses the same parser as the AWS CLI, which also prefers the token's former name."""
+    parser = configparser.RawConfigParser()
+    parser.read_string(text)
+    if not parser.has_section(profile):
+        raise _Unusable(f"has no profile [{profile}]")
+    found = parser[profile]
+    token = found.get("aws_security_token") or found.get("aws_session_token")
+    return found.get("aws_access_key_id"), found.get("aws_secret_access_key"), token
