@@ -4,6 +4,7 @@ import re
 import shlex
 import stat
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 from node.command.deploy import machines
@@ -15,6 +16,9 @@ from node.storage.environment import Requirement, requirements
 from node.storage.git.process import version_of
 
 MANUAL = "docs/run/upgrading.md, Replace the systemd unit"
+
+_KILL_MODES = ("", "control-group", "mixed", "process", "none")
+"""systemd ignores an assignment of any other value."""
 
 
 def environment() -> list[Check]:
@@ -59,20 +63,32 @@ def installed_unit(folder: Path) -> list[Check]:
     unit = Path(machines.UNITS, machines.UNIT_FILE)
     try:
         parts = [unit, *sorted(unit.with_name(f"{unit.name}.d").glob("*.conf"))]
-        text = "\n".join(part.read_text(errors="replace") for part in parts)
+        settings = [setting for part in parts for setting in _service_settings(part.read_text("utf-8-sig", "replace"))]
         files = [part.resolve() for part in parts]
         exposed = next((path for file in files for path in (file, *file.parents) if _others_can_change(path)), None)
     except OSError:
         return []
-    if f" {folder.absolute()}/node.toml" not in text:
+    command = [value for name, value in settings if name == "ExecStart"][-1:]
+    if not any(re.search(rf"""[ ="']{re.escape(str(folder.absolute()))}/node\.toml""", each) for each in command):
         return []
     checks = []
     if exposed:
         detail = f"a user other than root can change {shlex.quote(str(exposed))}, and become root through {unit}"
         checks.append(Check("systemd", "problem", detail, MANUAL))
-    if re.findall(r"^\s*KillMode\s*=\s*(\S+)", text, re.MULTILINE)[-1:] != ["mixed"]:
+    if [value for name, value in settings if name == "KillMode" and value in _KILL_MODES][-1:] != ["mixed"]:
         checks.append(Check("systemd", "note", f"{unit} lacks KillMode=mixed, so a restart fails running requests", MANUAL))
     return checks or [Check("systemd", "ok", f"only root can change {unit}")]
+
+
+def _service_settings(unit: str) -> Iterator[tuple[str, str]]:
+    """Yields the assignments in ``[Service]``. In systemd's syntax a comment is a whole line, and a backslash joins lines."""
+    section = ""
+    for line in map(str.strip, re.sub(r"(?m)^[ \t]*[#;].*\n?", "", unit).replace("\\\n", " ").split("\n")):
+        if line.startswith("["):
+            section = line
+        elif section == "[Service]":
+            name, _, value = line.partition("=")
+            yield name.strip(), value.strip()
 
 
 def _others_can_change(path: Path) -> bool:

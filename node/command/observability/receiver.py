@@ -14,6 +14,8 @@ PASSWORD_VARIABLE = "GITQUORUM_SMTP_PASSWORD"
 
 _ADDRESS = re.compile(r"[\w.+-]+@[\w.-]+", re.ASCII)
 _SERVER = re.compile(r"(?:(?P<user>\S+)@)?(?P<host>[\w.-]+):(?P<port>\d{1,5})", re.ASCII)
+_DELIVERS = re.compile(r"""\w_configs["']?\s*:(?!\s*(\[\s*]|null\b|~))""")
+_WATCHDOG = re.compile(r"""\bname["']?\s*:\s*["']?watchdog(?![\w.-])""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,9 +48,25 @@ def receiver_of(to: str | None, smtp: str | None, password: str | None) -> Recei
 
 
 def names_a_receiver(alertmanager_yml: str) -> bool:
-    """Whether any receiver other than the watchdog has a delivery method configured."""
-    entries = re.split(r"^\s*- name:", re.sub(r"(?m)(^|\s)#.*", "", alertmanager_yml), flags=re.MULTILINE)[1:]
-    return any(re.search(r"\w+_configs:", entry) for entry in entries if not re.match(r"\W*watchdog\s", entry))
+    """Whether any receiver other than the watchdog has a delivery method configured.
+
+    A node has no YAML parser. This accepts keys in any order, quoted keys and flow style, but does not follow aliases."""
+    text = re.sub(r"(?m)(^|\s)#.*", "", alertmanager_yml)
+    entries = _list_items([*re.split(r"""(?<![\w-])receivers["']?\s*:""", text, maxsplit=1), ""][1])
+    return any(_DELIVERS.search(entry) and not _WATCHDOG.search(entry) for entry in entries)
+
+
+def _list_items(text: str) -> list[str]:
+    """Splits the YAML list of mappings with which ``text`` begins."""
+    if first := re.match(r"\s*\n( *)-\s", text):
+        return re.split(rf"(?m)^{first[1]}-\s", text)
+    items, depth = [""], 0
+    for part in re.split(r"([{}])", text):
+        depth += (part == "{") - (part == "}")
+        items[-1] += part
+        if part == "}" and not depth:
+            items.append("")
+    return items
 
 
 def _webhook(url: str) -> Receiver:

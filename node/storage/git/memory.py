@@ -9,7 +9,7 @@ import os
 import threading
 import time
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
@@ -21,7 +21,7 @@ log = structlog.get_logger()
 
 POLL_S = 0.2
 
-CONTAINER_LIMITS = (Path("/sys/fs/cgroup/memory.max"), Path("/sys/fs/cgroup/memory/memory.limit_in_bytes"))
+CGROUPS, OWN_CGROUPS = Path("/sys/fs/cgroup"), Path("/proc/self/cgroup")
 
 
 class Watched(Protocol):
@@ -82,9 +82,23 @@ def _bytes_of(groups: Collection[int]) -> Counter[int]:
 
 
 def machine_bytes() -> int:
-    """The memory of this machine, or the limit of this container."""
+    """The memory of this machine, or the limit of this container or systemd service."""
     sizes = [psutil.virtual_memory().total]
-    for limit in CONTAINER_LIMITS:
+    for limit in _limit_files():
         with suppress(OSError, ValueError):  # the cgroup file is missing, or contains "max"
             sizes.append(int(limit.read_text()))
     return min(sizes)
+
+
+def _limit_files() -> Iterator[Path]:
+    """Yields the limits of this process's cgroup and of its ancestors, because the kernel enforces them all.
+
+    A container may see its own cgroup at the root, whatever path the kernel reports."""
+    own: dict[str, str] = {}
+    with suppress(OSError):
+        for line in os.fsdecode(OWN_CGROUPS.read_bytes()).split("\n"):
+            controllers, _, path = line.partition(":")[2].partition(":")
+            own |= dict.fromkeys(controllers.split(",") if path else (), path)
+    for controller, name in (("", "memory.max"), ("memory", "memory.limit_in_bytes")):  # cgroup v2 and v1
+        group = Path(own.get(controller, "").lstrip("/"))
+        yield from (CGROUPS / controller / each / name for each in (group, *group.parents))

@@ -88,9 +88,13 @@ async def test_a_push_or_fetch_killed_at_the_memory_limit_reports_why(tmp_path: 
 
 
 @pytest.mark.parametrize(("said", "limited"), [("max\n", False), (f"{64 * MIB}\n", True)])
-def test_the_memory_limit_of_a_container_is_respected(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, said: str, limited: bool
+@pytest.mark.parametrize("file", ["memory.max", "a.slice/memory.max", "a.slice/b/memory.max", "memory/c/memory.limit_in_bytes"])
+def test_the_memory_limit_of_a_container_or_service_is_respected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file: str, said: str, limited: bool
 ) -> None:
-    (tmp_path / "memory.max").write_text(said)
-    monkeypatch.setattr(memory, "CONTAINER_LIMITS", (tmp_path / "memory.max", tmp_path / "absent"))
+    (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
+    (tmp_path / file).write_text(said)
+    (tmp_path / "own").write_text("4:cpu,memory:/c\n0::/a.slice/b\n")
+    monkeypatch.setattr(memory, "CGROUPS", tmp_path)
+    monkeypatch.setattr(memory, "OWN_CGROUPS", tmp_path / "own")
     assert (machine_bytes() == 64 * MIB) is limited

@@ -127,6 +127,14 @@ def test_commented_out_receivers_and_the_watchdog_receiver_are_ignored() -> None
     assert not names_a_receiver(plain.replace("- name: watchdog\n", "- name: watchdog\n" + hook))
 
 
+@pytest.mark.parametrize("write", [yaml.safe_dump, json.dumps, lambda tree: yaml.safe_dump(tree, default_flow_style=True)])
+@pytest.mark.parametrize(("emails", "expected"), [([{"to": "ops@example.org"}], True), ([], False), (None, False)])
+def test_receivers_are_found_in_a_file_that_a_program_has_written(write, emails, expected) -> None:
+    tree = yaml.safe_load(shipped("alertmanager.yml"))
+    tree["receivers"] = [{"name": "watchdog", "discord_configs": [{"title": "a"}]}, {"name": "people", "email_configs": emails}]
+    assert names_a_receiver(write(tree)) is expected
+
+
 def test_the_prometheus_config_of_one_machine_also_lists_the_other_machines(shell: Shell, tmp_path: Path) -> None:
     init_machines(tmp_path, [f"https://git{number}.example.org" for number in (1, 2, 3)], "berlin", Recorder())
     here, config = ("-C", "git1.example.org"), Path("git1.example.org/node.toml")
