@@ -1,4 +1,4 @@
-"""Decodes text of unknown encoding, using its byte order mark, UTF-8, or the guess of chardetng (Firefox's detector).
+"""Decodes text of unknown encoding, using its byte order mark, UTF-8, or the guess of chardet.
 
 Undecodable bytes are kept, and ``visible`` shows them as escapes. Paths are never transcoded: links need their exact bytes.
 """
@@ -6,8 +6,6 @@ Undecodable bytes are kept, and ``visible`` shows them as escapes. Paths are nev
 import codecs
 import re
 from contextlib import suppress
-
-from chardetng_py import detect  # type: ignore[import-untyped]
 
 SNIFF_BYTES = 8000
 """Git calls a file binary if it has a NUL within this many bytes."""
@@ -21,8 +19,22 @@ _WIDE = {
     codecs.BOM_UTF16_LE: "UTF-16LE",
     codecs.BOM_UTF16_BE: "UTF-16BE",
 }
-_CODECS = {"Shift_JIS": "cp932", "EUC-KR": "cp949", "GBK": "gb18030", "Big5": "big5hkscs", "windows-874": "cp874"}
-"""Maps web encoding names to Python codecs. Python either lacks these names or uses them for smaller character sets."""
+_CODECS = {
+    **{f"windows-{number}": f"cp{number}" for number in (874, *range(1250, 1259))},
+    **{f"ISO-8859-{number}": f"iso8859-{number}" for number in (2, 4, 5, 6, 7, 8, 13)},
+    "IBM866": "cp866",
+    "KOI8-R": "koi8-r",
+    "KOI8-U": "koi8-u",
+    "Shift_JIS": "cp932",
+    "EUC-JP": "euc_jis_2004",
+    "EUC-KR": "cp949",
+    "GBK": "gb18030",
+    "Big5": "big5hkscs",
+}
+"""The legacy encodings that can be detected: the name that browsers use for each, and its Python codec."""
+_NAMES = {codec: name for name, codec in _CODECS.items()}
+_CONTROLS = bytes([*range(0x09), *range(0x0E, 0x20)])
+"""chardet takes a text with a few of these bytes, such as a colored log, for binary data."""
 
 
 def decode(raw: bytes, charset: str = "") -> str:
@@ -45,8 +57,14 @@ def charset_of(raw: bytes) -> str:
             return "ISO-2022-JP"
     if raw.startswith(codecs.BOM_UTF8) or _is_mostly_utf_8(raw):
         return UTF_8
-    guess = str(detect(sample(b"".join(line + b"\n" for line in raw.split(b"\n") if not line.isascii()))))
-    return "windows-874" if guess == "cp874" else guess
+    return _guess(sample(b"".join(line + b"\n" for line in raw.split(b"\n") if not line.isascii())))
+
+
+def _guess(raw: bytes) -> str:
+    from chardet import detect  # its models take 30 MB, which most workers never need
+
+    found = detect(raw.translate(None, _CONTROLS), include_encodings=_NAMES, compat_names=False)
+    return _NAMES.get(found["encoding"] or "", "windows-1252")
 
 
 def sample(raw: bytes) -> bytes:

@@ -1,14 +1,31 @@
 """Pages use only browser-compatible charset labels and image URLs."""
 
+import pytest
+
 from node.workers.charsets import charset_of, decode
 from node.workers.html.markup.targets import Targets
 from node.workers.links import Links
 
 
-def test_thai_text_gets_a_charset_label_that_browsers_know():
-    text = "ภาษาไทยเป็นภาษาราชการของประเทศไทย"
-    raw = text.encode("cp874")
-    assert (charset_of(raw), decode(raw)) == ("windows-874", text)
+@pytest.mark.parametrize(
+    ("label", "codec", "text"),
+    [
+        ("windows-874", "cp874", "ภาษาไทยเป็นภาษาราชการของประเทศไทย"),
+        ("windows-1250", "cp1250", "Nie można otworzyć pliku, ponieważ ścieżka jest błędna"),
+        ("windows-1251", "cp1251", "\x1b[31mОшибка\x1b[0m: не удалось открыть файл"),
+        ("windows-1252", "cp1252", "Le fichier a été déplacé à côté de la fenêtre"),
+        ("KOI8-R", "koi8-r", "Не удалось открыть файл настроек"),
+        ("IBM866", "cp866", "Не удалось открыть файл настроек"),
+        ("Shift_JIS", "cp932", "設定ファイルを開くことができません"),
+        ("EUC-JP", "euc_jp", "設定ファイルを開くことができません"),
+        ("EUC-KR", "cp949", "설정 파일을 열 수 없습니다"),
+        ("GBK", "gbk", "无法打开配置文件，请检查路径"),
+        ("Big5", "big5", "無法開啟設定檔，請檢查路徑"),
+    ],
+)
+def test_legacy_text_is_decoded_and_gets_a_charset_label_that_browsers_know(label, codec, text):
+    raw = text.encode(codec)
+    assert (charset_of(raw), decode(raw)) == (label, text)
 
 
 def test_a_relative_image_url_can_point_to_another_branch():
