@@ -28,8 +28,8 @@ class Switch:
             self._move(service)
         else:
             self.releases.activate(self.target, keep_previous=self.back)
-            self.releases.unconfirmed.unlink(missing_ok=True)
             say(f"{self.target} is installed. This machine has no node yet; next: gitquorum setup --help")
+        self.releases.unconfirmed.unlink(missing_ok=True)
         for release in self.releases.prune():
             say(f"removed {release}")
 
@@ -56,10 +56,9 @@ class Switch:
         self.releases.activate(self.target, keep_previous=keep_previous)
         if service.is_stopped:
             say(f"{self.target} is installed. {me} was stopped, and stays so; start it with: systemctl start {UNIT}")
-            return
-        self._bring_up(service, me, restarts)
-        self.releases.unconfirmed.unlink(missing_ok=True)
-        say(f"{me} {'runs' if restarts else 'already runs'} {self.target}, and is current")
+        else:
+            self._bring_up(service, me, restarts)
+            say(f"{me} {'runs' if restarts else 'already runs'} {self.target}, and is current")
 
     def _is_running(self, service: Service) -> bool:
         return service.state == "active" and self.target.runs(service.pid)

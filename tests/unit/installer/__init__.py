@@ -1,0 +1,1 @@
+"""Tests ``make install`` and ``make rollback``."""
