@@ -31,6 +31,7 @@ from api.replicate import Replicate, require_mutual_tls
 from api.request_log import RequestLog
 from api.rest import openapi
 from api.rest.access import AccessRoutes
+from api.rest.authority import AuthorityRoutes
 from api.rest.departures import DepartureRoutes
 from api.rest.hooks import HookRoutes
 from api.rest.last_use import LastUseRoutes
@@ -122,6 +123,7 @@ def create_app(
         HealthRoutes(service, sampler).router,
         NodeRoutes(service, config).router,
         SshRoutes(service, config).router,
+        AuthorityRoutes(config).router,
         NameRoutes(service, config).router,
         OwnerRoutes(service, config).router,
         repositories.router,

@@ -57,6 +57,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", "/health"): EVERYBODY,  # admins get a more detailed report
     ("GET", "/problems/{slug}"): EVERYBODY,
     ("GET", "/-/ssh"): EVERYBODY,
+    ("GET", "/-/ca"): EVERYBODY,
     ("GET", "/whoami"): EVERYBODY,
     ("GET", "/repos"): EVERYBODY,  # filtered to the repositories that the caller may read
     ("POST", "/repos"): ANYBODY,  # rights depend on the owner and any fork parent, which are in the request body

@@ -53,9 +53,10 @@ def settings(
     if not named:
         home.check_found()
     if context.invoked_subcommand != "serve":  # a node needs neither the user's credentials nor the command's HTTP client
+        from node.command.machine_node import choose_home
         from node.command.options import use_folder
 
-        use_folder(context, home, named=named)
+        use_folder(context, choose_home(home, context.invoked_subcommand, named=named), named=named)
 
 
 @app.command()

@@ -45,6 +45,7 @@ def pytest_configure() -> None:
         memory = os.statvfs("/dev/shm")
         if memory.f_bavail * memory.f_frsize > 8 * 1024**3 and not memory.f_flag & os.ST_NOEXEC:
             os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", "/dev/shm")
+    os.environ["GITQUORUM_SYSTEM_ROOT"] = "/nonexistent"  # no test may find a real node in this machine's /srv/gitquorum
     processors = structlog.get_config()["processors"]
     console = structlog.dev.ConsoleRenderer(exception_formatter=structlog.dev.plain_traceback)
     structlog.configure(processors=[*processors[:-1], console])

@@ -151,6 +151,7 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
         "audit": "audit.audit:audit",
     },
     "Deploy and upgrade": {
+        "setup": "setup.setup:setup",
         "init": "deploy.init:init",
         "serve": None,  # declared in ``node.__main__``, because this package may not import ``node.serve``
         "node": _NODE,

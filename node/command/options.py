@@ -12,6 +12,7 @@ import typer
 from node.command.client import acting_with, first_alive
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home, NoCluster
+from node.command.machine_node import MachineNode, as_owner_of
 from node.command.output import CommandError, Exit
 from node.command.remote import store, trust
 from node.command.remote.cluster import RemoteHome
@@ -53,7 +54,7 @@ class Settings:
     @property
     def uses_login(self) -> bool:
         """Whether to use a saved login. An explicit folder disables logins, so that a typo cannot select another cluster."""
-        return not (self.home_is_named or self.home.exists)
+        return not (self.home_is_named or self.home.exists or isinstance(self.home, MachineNode))
 
 
 def use_folder(context: typer.Context, home: Home, *, named: bool) -> None:
@@ -70,6 +71,16 @@ def use_folder(context: typer.Context, home: Home, *, named: bool) -> None:
 def home_of(context: typer.Context) -> Home:
     chosen: Settings = context.obj
     return chosen.home
+
+
+def _home_as_its_owner(context: typer.Context) -> Home:
+    if isinstance(home := home_of(context), MachineNode):
+        context.with_resource(as_owner_of(home.folder))
+    return home
+
+
+OwnedHome = Annotated[Home, From(_home_as_its_owner)]
+"""The folder, for a command that changes its files or opens its data. Root then continues as the service's user."""
 
 
 def url_of(context: typer.Context, node: At) -> str:
@@ -95,6 +106,9 @@ def cluster_of(context: typer.Context, node: str | None = None, *, partial: bool
         url = first_alive(login.urls, local=False) if len(login.urls) > 1 else login.urls[0]
     if url is None or chosen.home.has_node(url):
         if not chosen.home.exists and not chosen.home.config.is_file():
+            if (machine := MachineNode()).is_locked and not chosen.home_is_named:
+                advice = "run this command with sudo, or sign in with: gitquorum login URL"
+                raise CommandError(f"you may not read this machine's node in {machine.folder}; {advice}", Exit.NOT_FOUND)
             raise NoCluster(chosen.home.folder, "to use a remote one, run: gitquorum login URL")
         return chosen.home
     context.with_resource(trust.trusting(trust.ca_file(url)))

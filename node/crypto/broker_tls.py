@@ -18,8 +18,10 @@ def broker_ca(file: Path) -> bytes:
 
 def broker_context(file: Path | None) -> ssl.SSLContext | None:
     """Returns a context that trusts only the file's certificates, or ``None`` without a file. Raises ``KeyRefused``."""
-    if file is None:
-        return None
+    return None if file is None else trusting_only(broker_ca(file))
+
+
+def trusting_only(certificates: bytes) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.load_verify_locations(cadata=broker_ca(file).decode())
+    context.load_verify_locations(cadata=certificates.decode())
     return context

@@ -18,6 +18,8 @@ from node.crypto.keys import KeyRefused, read_public, verify_by
 from node.crypto.sealed import decrypt, encrypt
 
 PREFIX = "gqi_"
+SKEW_S_MAX = 60
+"""The largest difference between the clocks of a new machine and of its inviter."""
 _REQUEST, _WELCOME = b"gitquorum-join-v1\n", b"gitquorum-welcome-v1\n"
 
 
@@ -57,6 +59,10 @@ class InvitationText(msgspec.Struct, frozen=True, array_like=True):
     inviter_url: str
     inviter_keys: tuple[str, ...]
     seed: bytes = msgspec.field(default_factory=lambda: bytes(SigningKey.generate()))
+    url: str = ""
+    """The new node's URL. This and the later fields let ``setup`` check a machine first. Releases before 0.5.0 ignore them."""
+    ssh_port: int | None = None
+    expires_at_s: int = 0
 
     def __post_init__(self) -> None:
         SigningKey(self.seed)

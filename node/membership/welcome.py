@@ -5,19 +5,20 @@ from typing import Any
 from urllib.parse import unquote, urlsplit
 
 from node.config import Config, Member
+from node.crypto.broker_tls import BROKER_CA, broker_ca
 from node.crypto.certificates import issued_by_cluster
 from node.crypto.hook_keys import successor_of
 from node.crypto.invitations import Welcome
 
 OWN = {
     *("node_id", "members", "host", "port", "ssh_host", "public_url", "public_ssh", "fault_points", "replicas"),
-    *("data_dir", "private_key", "hook_key", "ssh_host_keys", "tls_certificate", "tls_key"),
+    *("data_dir", "private_key", "hook_key", "ssh_host_keys", "tls_certificate", "tls_key", "amqp_ca"),
 }
 """Settings that a new node does not inherit. All others are copied, so that every node enforces the same limits and hooks."""
 
 
 def welcome(config: Config, members: Iterable[Member]) -> Welcome:
-    """Collects the settings and key files for a new node from disk. Raises ``OSError``."""
+    """Collects the settings and key files for a new node from disk. Raises ``OSError`` and ``KeyRefused``."""
     settings: dict[str, Any] = config.model_dump(mode="json", exclude=OWN, exclude_defaults=True, exclude_none=True)
     settings |= {"cluster": config.cluster, "access": config.access}
     settings["members"] = [each.model_dump(mode="json", exclude_defaults=True) for each in members]
@@ -28,7 +29,15 @@ def welcome(config: Config, members: Iterable[Member]) -> Welcome:
             paths |= {name: config.tls_certificate.with_name(name) for name in ("ca.pem", "ca.key")}
     if config.amqp_url:
         settings["amqp_url"] = ",".join(_shareable(url.strip(), config.me) for url in config.amqp_url.split(","))
-    return Welcome(settings, {name: path.read_bytes() for name, path in paths.items() if path.exists()})
+    files = {name: path.read_bytes() for name, path in paths.items() if path.exists()}
+    if config.amqp_ca is not None:
+        settings["amqp_ca"], files[BROKER_CA] = BROKER_CA, broker_ca(config.amqp_ca)
+    return Welcome(settings, files)
+
+
+def shares_host(url: str, others: Iterable[str]) -> bool:
+    """Whether another node runs on the same host. A new node then cannot inherit the ports for SSH and metrics."""
+    return any(urlsplit(each).hostname == urlsplit(url).hostname for each in others)
 
 
 def _shareable(url: str, me: str) -> str:

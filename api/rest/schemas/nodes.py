@@ -159,6 +159,13 @@ class Ssh(BaseModel):
     known_hosts: list[str]
 
 
+class Authorities(BaseModel):
+    """The certificates of the cluster's own CA, in PEM format: two during a rotation, and none if another CA is in use."""
+
+    model_config = example({"certificates": ["-----BEGIN CERTIFICATE-----\nMIIBdTCCARug…\n-----END CERTIFICATE-----\n"]})
+    certificates: list[str]
+
+
 class Alive(BaseModel):
     """The process is responding."""
 

@@ -30,6 +30,7 @@ from node.command.audit.writers import Csv, Json, Line, Text, Writer
 from node.command.disk_lists import ReadBlobs
 from node.command.disk_map import disk_set
 from node.command.local.home import ClusterNode, Home
+from node.command.options import OwnedHome
 from node.command.output import CommandError, Exit, Output
 from node.command.recovery.journals import copied
 from node.common.platform.encryption import encrypted
@@ -78,7 +79,7 @@ class AuditFilter:
 
 
 def audit(
-    home: Home,
+    home: OwnedHome,
     output: Output,
     since: Annotated[datetime | None, typer.Option(help="Only changes from this time on (UTC).")] = None,
     until: Annotated[datetime | None, typer.Option(help="Only changes before this time (UTC).")] = None,

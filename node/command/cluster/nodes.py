@@ -70,8 +70,10 @@ def add_node(
     body = {"node_id": name, "url": url, "region": region, "new_region": new_region, "zone": zone, "weight": weight}
     if key is None:
         made = call(at, "POST", "/-/invitations", f"cannot add {name}", body)
-        output.progress(f"Run this on the new machine before {made['expires_at']}. It grants full access, so keep it secret:")
-        output.result(made, f"gitquorum node join {made['invitation']}")
+        output.progress(
+            f"Run this as root on the new machine before {made['expires_at']}. Keep it secret: it grants full access."
+        )
+        output.result(made, f"gitquorum setup --join {made['invitation']}")
     else:
         add(at, {**body, "public_key": key})
         show(wait_active(at, [name], output), output)

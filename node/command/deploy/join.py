@@ -23,12 +23,14 @@ from node.command.deploy.machines import PROGRAM, UNIT, UNIT_FILE, listen_host, 
 from node.command.local import authority, processes
 from node.command.local.home import ClusterNode, write_private_text
 from node.command.local.init import settings_toml
+from node.command.machine_node import NODE_FOLDER
 from node.command.output import CommandError, Exit, Output
 from node.common.text.files import read_toml
 from node.crypto.invitations import InvitationText, JoinRequest
 from node.crypto.keys import KeyRefused, public_text, read_private, write_private
-from node.membership.welcome import OWN_USER
+from node.membership.welcome import OWN_USER, shares_host
 from node.protocol.levels import HIGHEST
+from node.storage.files import fsync
 
 TIMEOUT_S = 30.0
 
@@ -36,33 +38,16 @@ TIMEOUT_S = 30.0
 def join(
     invitation: Annotated[str, typer.Argument(help="What node add printed, or - to read it from stdin.")],
     output: Output,
-    folder: Annotated[Path, typer.Option(help="Where to keep the node's key, settings and data.")] = Path("/srv/gitquorum"),
+    folder: Annotated[Path, typer.Option(help="Where to keep the node's key, settings and data.")] = Path(NODE_FOLDER),
     serve: Annotated[bool, typer.Option("--serve", help="Then run the node in the foreground.")] = False,
 ) -> None:
-    """On a new machine: make a private key, and fetch the cluster's settings and shared keys."""
-    text, folder = sys.stdin.readline(4096) if invitation == "-" else invitation, folder.absolute()
-    try:
-        parsed = InvitationText.parse(text)
-    except KeyRefused as error:
-        raise CommandError(str(error), Exit.USAGE) from error
+    """On a new machine: make a private key, and fetch the cluster's settings. gitquorum setup --join also starts the node."""
+    parsed, folder = read_invitation(invitation), folder.absolute()
     make_node_folder(folder, output)
     place = ClusterNode(parsed.node_id, 0, folder)
-    if (place.data / ".journal").exists() or (place.config.exists() and not _made_by_join(place, parsed)):
+    if (place.data / ".journal").exists() or (place.config.exists() and not is_invited(place, parsed)):
         raise CommandError(f"{folder} already contains a node; choose another folder with --folder")
-    if not place.key.exists():
-        write_private(place.key)
-    try:
-        key = read_private(place.key)
-        request = parsed.request(public_text(key), HIGHEST, time.time_ns() // 1_000_000)
-        with output.waiting(f"joining through {parsed.inviter_url} …"):
-            welcome = parsed.open(request, _post(parsed.inviter_url, request), key)
-    except KeyRefused as error:
-        raise CommandError(str(error)) from error
-    url: str = next(each["url"] for each in welcome.settings["members"] if each["id"] == place.id)
-    if not place.config.exists():
-        for name, content in welcome.files.items():
-            write_private_text(folder / Path(name).name, content)
-        _configure(place, url, welcome.settings, output)
+    url = redeem(place, parsed, output, "gitquorum node join")
     start = "\n  ".join(["start it as root with:", *start_commands(folder)])
     output.result(
         {"node_id": place.id, "url": url, "config": str(place.config)}, None if serve else f"{place.id} is set up; {start}"
@@ -72,7 +57,35 @@ def join(
         os.execv(command[0], command)
 
 
-def _made_by_join(place: ClusterNode, invitation: InvitationText) -> bool:
+def read_invitation(text: str) -> InvitationText:
+    """Parses an invitation, or with ``-`` a line from stdin. That may be the whole command that ``node add`` has printed."""
+    try:
+        return InvitationText.parse(sys.stdin.readline(4096).strip().rpartition(" ")[2] if text == "-" else text)
+    except KeyRefused as error:
+        raise CommandError(str(error), Exit.USAGE) from error
+
+
+def redeem(place: ClusterNode, invitation: InvitationText, output: Output, made_by: str) -> str:
+    """Presents the node's key to the inviter, and writes the files that are missing. Returns the node's URL."""
+    if not place.key.exists():
+        write_private(place.key)
+    fsync(place.folder)  # the cluster will accept only this key
+    try:
+        key = read_private(place.key)
+        request = invitation.request(public_text(key), HIGHEST, time.time_ns() // 1_000_000)
+        with output.waiting(f"joining through {invitation.inviter_url} …"):
+            welcome = invitation.open(request, _post(invitation.inviter_url, request), key)
+    except KeyRefused as error:
+        raise CommandError(str(error)) from error
+    url: str = next(each["url"] for each in welcome.settings["members"] if each["id"] == place.id)
+    if not place.config.exists():
+        for name, content in welcome.files.items():
+            write_private_text(place.folder / Path(name).name, content)
+        _configure(place, url, welcome.settings, output, made_by)
+    return url
+
+
+def is_invited(place: ClusterNode, invitation: InvitationText) -> bool:
     """Whether the existing configuration belongs to this node, in the inviter's cluster."""
     try:
         settings = read_toml(place.config)
@@ -82,12 +95,12 @@ def _made_by_join(place: ClusterNode, invitation: InvitationText) -> bool:
         return False
 
 
-def _configure(place: ClusterNode, url: str, shared: dict[str, Any], output: Output) -> None:
+def _configure(place: ClusterNode, url: str, shared: dict[str, Any], output: Output, made_by: str) -> None:
     folder = place.folder
     parts = urlsplit(url)
     own = {"node_id": place.id, "host": listen_host(url), "port": parts.port or (443 if parts.scheme == "https" else 80)}
     settings = own | {"data_dir": place.data.name, "private_key": place.key.name} | shared | {"existing_cluster": True}
-    if sum(urlsplit(each["url"]).hostname == parts.hostname for each in shared["members"]) > 1:
+    if shares_host(url, (each["url"] for each in shared["members"] if each["id"] != place.id)):
         for name in settings.keys() & {"ssh_port", "metrics_port"}:
             del settings[name]
             output.warning(f"{name} is not set, because another node runs on this host")
@@ -106,7 +119,7 @@ def _configure(place: ClusterNode, url: str, shared: dict[str, Any], output: Out
             f"messages go over HTTP until you run, on the broker: rabbitmqctl import_definitions {folder}/broker-user.json"
         )
     write_private_text(folder / UNIT_FILE, UNIT.format(url=url, place=folder, program=PROGRAM))
-    write_private_text(place.config, settings_toml(settings, "gitquorum node join"))
+    write_private_text(place.config, settings_toml(settings, made_by))
 
 
 def _post(url: str, request: JoinRequest) -> bytes:

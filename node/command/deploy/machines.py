@@ -14,21 +14,21 @@ It writes to the current folder and overwrites nothing, except the folders of a 
 import os
 import shlex
 import shutil
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
+from typing import Any
 from urllib.parse import urlsplit
 
 from node.command.local import authority, shared_keys
 from node.command.local.home import write_private_text
 from node.command.local.init import NEW_CLUSTER, NODES_MAX, check_name, toml_string
+from node.command.machine_node import NODE_FOLDER
 from node.command.output import CommandError, Exit, Output
 from node.config import Member
 from node.crypto.keys import write_private
 
-NODE_FOLDER = "/srv/gitquorum"
-"""The path of a node's folder on its machine."""
 PROGRAM = "/opt/gitquorum/bin/gitquorum"
 UNIT_FILE = "gitquorum.service"
 UNITS = "/etc/systemd/system"
@@ -62,13 +62,20 @@ def init_machines(parent: Path, urls: Sequence[str], name: str, output: Output) 
     authority.create(*folders)
     members = [Member(id=node, url=url, public_keys=(key,)) for node, url, key in zip(nodes, urls, keys, strict=True)]
     for folder, member in zip(folders, members, strict=True):
-        authority.issue(folder, [urlsplit(member.url).hostname or ""])
-        write_private_text(folder / "node.toml", _node_toml(member, members, name))
-        write_private_text(folder / UNIT_FILE, UNIT.format(url=member.url, place=NODE_FOLDER, program=PROGRAM))
+        write_node(folder, member, members, name, {}, "gitquorum init --url")
     marker.unlink()
     output.progress(f"made {', '.join(names)}: each has the private key of one node")
     output.progress("next: copy them to their machines. docs/run/deploy.md has the commands")
     return {"made": names}
+
+
+def write_node(
+    folder: Path, me: Member, members: Sequence[Member], cluster: str, settings: Mapping[str, Any], made_by: str
+) -> None:
+    """Completes a founder's folder, which already has its keys and the CA. ``node.toml`` is written last."""
+    authority.issue(folder, [urlsplit(me.url).hostname or ""])
+    write_private_text(folder / UNIT_FILE, UNIT.format(url=me.url, place=NODE_FOLDER, program=PROGRAM))
+    write_private_text(folder / "node.toml", _node_toml(me, members, cluster, settings, made_by))
 
 
 def _folders(urls: Sequence[str]) -> list[str]:
@@ -85,14 +92,15 @@ def _folders(urls: Sequence[str]) -> list[str]:
     return [host if hosts.count(host) == 1 else f"{host}-{part.port or 443}" for host, part in zip(hosts, parts, strict=True)]
 
 
-def _node_toml(me: Member, members: Sequence[Member], cluster: str) -> str:
+def _node_toml(me: Member, members: Sequence[Member], cluster: str, settings: Mapping[str, Any], made_by: str) -> str:
     lines = [
-        "# Made by gitquorum init --url. Every setting is described in docs/reference/settings.md.",
+        f"# Made by {made_by}. Every setting is described in docs/reference/settings.md.",
         f"node_id = {toml_string(me.id)}",
         f"cluster = {toml_string(cluster)}",
         f"host = {toml_string(listen_host(me.url))}",
         f"port = {urlsplit(me.url).port or 443}",
-        "# ssh_port = 3021  # turns on git over SSH: docs/use/git.md",
+        *["# ssh_port = 3021  # turns on git over SSH: docs/use/git.md"] * ("ssh_port" not in settings),
+        *(f"{name} = {toml_string(value) if isinstance(value, str) else value}" for name, value in settings.items()),
         'data_dir = "data"',
         'private_key = "key.pem"',
         'tls_certificate = "cert.pem"',

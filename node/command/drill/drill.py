@@ -12,6 +12,7 @@ start`` and ``kill -CONT`` repair that; a partition ends by itself.
 """
 
 import fcntl
+import os
 import secrets
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -283,7 +284,7 @@ def _alone(home: Home) -> Iterator[None]:
     if not home.folder.is_dir():
         yield
         return
-    with open(home.folder / "drill.lock", "w") as file:
+    with open(os.open(home.folder / "drill.lock", os.O_RDONLY | os.O_CREAT | os.O_NOFOLLOW, 0o600)) as file:
         try:
             fcntl.flock(file.fileno(), fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:

@@ -345,7 +345,7 @@ def _try_lock(descriptor: int) -> bool:
 def write_private_text(path: Path, text: str | bytes, mode: int = 0o600) -> None:
     """Replaces ``path`` atomically. By default, only the owner can read the file."""
     fresh = path.with_name(path.name + ".new")
-    with os.fdopen(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
+    with os.fdopen(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600), "wb") as file:
         file.write(text.encode() if isinstance(text, str) else text)
         file.flush()
         os.fchmod(file.fileno(), mode)

@@ -14,13 +14,14 @@ import typer
 from node.command.local import processes
 from node.command.local.down import STOP_TIMEOUT_S
 from node.command.local.home import ClusterNode, Home
+from node.command.options import OwnedHome
 from node.command.output import CommandError, Exit, Output
 from node.common.text.files import read_toml
 from node.storage.reset import FORMER, request_reset
 
 
 def reset(
-    home: Home,
+    home: OwnedHome,
     names: Annotated[list[str], typer.Argument(metavar="NODE...", help="Nodes whose files are on this machine.")],
     output: Output,
     *,

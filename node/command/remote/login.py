@@ -7,6 +7,7 @@ may have no other token.
 import getpass
 import os
 import sys
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -14,16 +15,19 @@ import typer
 
 from node.command.client import authorization, not_a_node, request
 from node.command.credential_store import TOKEN_VARIABLE, clean_token
+from node.command.machine_node import MachineNode
 from node.command.options import From, NodeUrl, home_of
 from node.command.output import CommandError, Exit, Output
 from node.command.remote import store, trust
+from node.command.remote.pinning import fetched_ca
 from node.command.remote.urls import is_loopback, node_url
 from node.common.text.files import decode, read_limited
 
 
 def _preferred_folder(context: typer.Context) -> Path | None:
     """Returns the cluster folder if commands in this directory would use that folder instead of a saved login."""
-    return None if context.obj.uses_login else home_of(context).folder
+    yields = isinstance(home_of(context), MachineNode) and not context.obj.home_is_named
+    return None if context.obj.uses_login or yields else home_of(context).folder
 
 
 def login(
@@ -33,6 +37,10 @@ def login(
     ],
     output: Output,
     *,
+    ca_fingerprint: Annotated[
+        str | None,
+        typer.Option(metavar="sha256:HEX", help="Fetch the cluster's own CA, and trust it if it has this fingerprint."),
+    ] = None,
     plaintext: Annotated[bool, typer.Option("--plaintext", help="Allow an http:// URL on another machine.")] = False,
     folder: Annotated[Path | None, From(_preferred_folder)] = None,
 ) -> None:
@@ -44,9 +52,10 @@ def login(
     for url in urls:
         if url.startswith("http:") and not is_loopback(url) and not plaintext:
             raise CommandError(f"{url} is not encrypted; use https://, or add --plaintext on a private network", Exit.USAGE)
-    ca_file = ca_file or trust.ca_file(urls[0])
-    ca = trust.read_ca(ca_file) if ca_file else ""
-    with trust.trusting(ca_file):
+    if ca_file and ca_fingerprint is not None:
+        raise CommandError("--ca-file and --ca-fingerprint cannot be used together", Exit.USAGE)
+    with _ca_file(urls[0], ca_file, ca_fingerprint) as file, trust.trusting(file):
+        ca = trust.read_ca(file) if file else ""
         for url in urls:
             if (answer := request(url, "GET", "/livez", unknown=True)).body != {"status": "alive"}:
                 raise not_a_node(url, answer)
@@ -66,6 +75,10 @@ def login(
     output.result({"url": urls[0], **answer.body, "git": not problem}, "\n".join(lines))
     if folder:
         output.warning(f"the cluster folder {folder} takes precedence here; override it with GITQUORUM_NODE")
+
+
+def _ca_file(url: str, given: Path | None, fingerprint: str | None) -> AbstractContextManager[Path | None]:
+    return nullcontext(given or trust.ca_file(url)) if fingerprint is None else fetched_ca(url, fingerprint)
 
 
 def whoami(url: NodeUrl, output: Output) -> None:

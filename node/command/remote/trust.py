@@ -6,6 +6,7 @@ import ssl
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import lru_cache
+from hashlib import sha256
 from pathlib import Path
 
 from node.command.output import CommandError, Exit
@@ -71,6 +72,11 @@ def _context(certificates: str) -> ssl.SSLContext:
     if certificates:
         context.load_verify_locations(cadata=certificates)
     return context
+
+
+def fingerprint_of(certificate: str) -> str:
+    """Returns the SHA-256 fingerprint of one PEM certificate. Raises ``ValueError``."""
+    return f"sha256:{sha256(ssl.PEM_cert_to_DER_cert(certificate)).hexdigest()}"
 
 
 def read_ca(path: Path) -> str:

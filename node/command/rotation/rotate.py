@@ -13,7 +13,7 @@ from typing import Annotated
 import typer
 
 from node.command.local.home import Home
-from node.command.options import Confirm, From, Question, always_ask
+from node.command.options import Confirm, From, OwnedHome, Question, always_ask
 from node.command.output import CommandError, Exit, Output
 from node.command.rotation import followers
 from node.command.rotation.holders import survey
@@ -41,7 +41,7 @@ CopyFrom = Annotated[str | None, typer.Option(metavar="NODE", help="Copy this no
 class Step:
     """The rotation step selected on the command line."""
 
-    home: Home
+    home: OwnedHome
     output: Output
     confirm: Confirm
     ask: Annotated[Question, always_ask("replace it")]

@@ -15,11 +15,11 @@ from node.catalog.node_edits import NodeChangeRefused
 from node.catalog.nodes import UNNAMED_HOME, Invitation, NodeList, NodeRecord
 from node.catalog.references import reference_in
 from node.config import Config, Member, plain
-from node.crypto.invitations import InvitationText, JoinRequest
+from node.crypto.invitations import SKEW_S_MAX, InvitationText, JoinRequest
 from node.crypto.keys import read_public
 from node.membership.addresses import Probe, is_foreign
 from node.membership.node_list import NodeListKeeper
-from node.membership.welcome import welcome
+from node.membership.welcome import shares_host, welcome
 from node.ports.errors import NodeError, ReadUnavailable, TransportError
 from node.protocol.features import Feature
 from node.protocol.messages import Pong
@@ -33,7 +33,6 @@ from node.service.cluster.readiness import NodeReadiness
 from node.service.disk import Disk
 
 INVITATION_S = 30 * 60
-SKEW_S_MAX = 60
 PAGE = 1000
 CHECK_S, RESUME_S = 60.0, 30.0
 """A request to remove a node checks repositories for up to ``CHECK_S``. A retry within ``RESUME_S`` resumes the check."""
@@ -197,8 +196,10 @@ class NodeService:
         if (now := self._clock.bounds()).doubt_ms >= 1000 * INVITATION_S:
             raise ReadUnavailable(UNDECIDED_EXPIRY)
         own, now_s = self._nodes.records[self._config.me], now.earliest_ms // 1000
-        text = InvitationText(node, own.url, own.public_keys)
-        invitation = Invitation(self._checked(node, record), text.public_key, now_s + INVITATION_S)
+        record, expires_at_s = self._checked(node, record), now_s + INVITATION_S
+        ssh_port = None if shares_host(record.url, self._nodes.urls.values()) else self._config.ssh_port
+        text = InvitationText(node, own.url, own.public_keys, url=record.url, ssh_port=ssh_port, expires_at_s=expires_at_s)
+        invitation = Invitation(record, text.public_key, expires_at_s)
         await self._change(actor, partial(edits.invite, node=node, invitation=invitation, now_s=now_s))
         return text.encode(), invitation.expires_at_s
 

@@ -83,6 +83,7 @@ OPERATORS = expected("401 403   403    403   403  403   401      401     401    
 TABLE = {
     ("GET", "/livez"): EVERYBODY,
     ("GET", "/-/ssh"): EVERYBODY,
+    ("GET", "/-/ca"): EVERYBODY,
     ("GET", "/readyz"): EVERYBODY,
     ("GET", "/health"): EVERYBODY,
     ("GET", "/problems/{slug}"): EVERYBODY,

@@ -38,6 +38,7 @@ def test_the_openapi_document_lists_exactly_the_public_paths() -> None:
         ("GET", "/-/renames"),
         ("GET", "/health"),
         ("GET", "/-/ssh"),
+        ("GET", "/-/ca"),
         ("GET", "/-/upgrade"),
         ("POST", "/-/upgrade/finalize"),
         ("GET", "/livez"),

@@ -14,7 +14,7 @@ from tests.support.fakes.service import FakeService, make_config
 from tests.support.values.access import FakeAccess, access, user
 
 READS = {path: methods["get"] for path, methods in openapi.document(bare_app())["paths"].items() if "get" in methods}
-NOT_KEPT = {"/-/nodes", "/-/ssh", "/-/upgrade", "/health", "/livez", "/readyz", "/problems/{slug}"}
+NOT_KEPT = {"/-/ca", "/-/nodes", "/-/ssh", "/-/upgrade", "/health", "/livez", "/readyz", "/problems/{slug}"}
 NEEDS_A_DISK = {"/repos/{owner}/{repo}/search", "/repos/{owner}/{repo}/missing-files"}
 PARTS = {"owner": "ada", "repo": "web", "transaction_id": "tx-1", "slug": "busy"}
 REPO = "/repos/ada/web"

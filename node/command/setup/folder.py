@@ -1,0 +1,174 @@
+"""Writes the node's folder, and decides whether a run may continue what it finds there. Callers act as the folder's owner.
+
+``setup.json`` is written first, and marks the folder as made by ``setup``. ``node.toml`` is written last. Until then no node
+has run, so another run starts over, with any arguments. From then on, the arguments are fixed, and no file is replaced.
+"""
+
+import os
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+from urllib.parse import unquote, urlsplit
+
+import msgspec
+
+from broker.connection import split
+from node.command.deploy import join, machines
+from node.command.local import authority, shared_keys
+from node.command.local.home import ClusterNode, write_private_text
+from node.command.output import CommandError, Exit, Output, some
+from node.command.setup.plan import USAGE, Founding, Joining, Plan, checked_url
+from node.common.text.files import read_text, read_toml
+from node.config import Member
+from node.crypto.broker_tls import BROKER_CA
+from node.crypto.keys import write_private
+from node.storage.files import fsync
+
+RECORD = "setup.json"
+MADE_BY = "gitquorum setup"
+_WRITTEN = {
+    *(RECORD, "key.pem", "node.toml", machines.UNIT_FILE, BROKER_CA, "broker-user.json", "hook.key.next", *shared_keys.FILES),
+    *(authority.CA, authority.CA_KEY, authority.CERTIFICATE, authority.KEY),
+}
+"""The files that a run may write before ``node.toml`` is complete."""
+_OF_A_NEW_VOLUME = {"lost+found"}
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """The content of ``setup.json``."""
+
+    arguments: dict[str, str]
+    finished: bool = False
+    """Whether a run has printed its result, which on the first machine includes the admin's token."""
+
+
+def configured_earlier(folder: Path, plan: Plan | None) -> Record | None:
+    """Returns the record of the run that has written ``node.toml``, or ``None`` if the folder is free for a new node.
+
+    Raises:
+        CommandError: FAILED if the folder holds anything else; USAGE if the plan contradicts the earlier run.
+    """
+    record = _read_record(folder)
+    if record is not None and (folder / "node.toml").exists():
+        _check_same(folder, record, plan)
+        return record
+    own = {RECORD} if record is None else set() if record.finished else _WRITTEN
+    if found := [name for name in _contents(folder) if name.removesuffix(".new") not in own]:
+        raise CommandError(
+            f"{folder} may hold a node, so nothing was changed. It contains {some(found)}. Check it with: gitquorum doctor. "
+            "To set up a new node instead, move the folder away first"
+        )
+    if plan is None:
+        raise CommandError(USAGE, Exit.USAGE)
+    return None
+
+
+def _contents(folder: Path) -> list[str]:
+    """Lists the folder. Empty volumes may be mounted on it and on ``data``."""
+    names = set(os.listdir(folder)) - _OF_A_NEW_VOLUME if folder.exists() else set()
+    if (data := folder / "data").is_dir() and not data.is_symlink() and set(os.listdir(data)) <= _OF_A_NEW_VOLUME:
+        names.remove(data.name)
+    return sorted(names)
+
+
+def _check_same(folder: Path, record: Record, plan: Plan | None) -> None:
+    if plan is None or (isinstance(plan, Joining) and is_invited_again(folder, record, plan)):
+        return
+    other = [name for name, value in plan.arguments.items() if record.arguments.get(name) != value]
+    settings = read_toml(folder / "node.toml")
+    if isinstance(plan, Founding) and _password(plan.broker) not in ("", _password(settings.get("amqp_url", ""))):
+        other.append("--broker")
+    if other:
+        earlier = " ".join(f"{name} {value}" for name, value in record.arguments.items() if value)
+        how = "another invitation" if "--join" in record.arguments else earlier
+        raise CommandError(
+            f"this machine is already {settings.get('node_id')}, set up with {how}; {other[0]} differs, so nothing changed. "
+            f"To continue as before, run: gitquorum setup. For other settings, edit {folder}/node.toml",
+            Exit.USAGE,
+        )
+
+
+def _password(broker: str) -> str:
+    return unquote(urlsplit(split(broker)[0]).password or "")
+
+
+def is_invited_again(folder: Path, record: Record, plan: Joining) -> bool:
+    """Whether this is a new invitation for the same node, whose join has never finished and was then canceled."""
+    place = ClusterNode(plan.node_id, 0, folder)
+    waits = "--join" in record.arguments and not record.finished and record.arguments != plan.arguments
+    return waits and join.is_invited(place, plan.invitation) and plan.url in ("", own_node(folder).url)
+
+
+def configure(folder: Path, plan: Plan, output: Output) -> Record:
+    """Writes all files of a new node. The key of an interrupted join is kept, because the cluster may already know it."""
+    record = Record(plan.arguments)
+    kept = {RECORD, "key.pem"} if isinstance(plan, Joining) and _read_record(folder) == record else {RECORD}
+    for name in _contents(folder):
+        if name not in kept and name.removesuffix(".new") in _WRITTEN:
+            (folder / name).unlink()
+    _save(folder, record)
+    if isinstance(plan, Joining):
+        return redeem(folder, plan, output)
+    member = Member(id=plan.node_id, url=plan.url, public_keys=(write_private(folder / "key.pem"),))
+    shared_keys.complete([folder])
+    authority.create(folder)
+    if plan.broker_ca:
+        write_private_text(folder / BROKER_CA, plan.broker_ca)
+    machines.write_node(folder, member, [member], plan.cluster, _settings(plan), MADE_BY)
+    fsync(folder)
+    return record
+
+
+def redeem(folder: Path, plan: Joining, output: Output) -> Record:
+    join.redeem(ClusterNode(plan.node_id, 0, folder), plan.invitation, output, MADE_BY)
+    _save(folder, record := Record(plan.arguments))
+    return record
+
+
+def _settings(plan: Founding) -> dict[str, Any]:
+    settings: dict[str, Any] = {"ssh_port": plan.ssh_port} if plan.ssh_port else {}
+    if plan.broker:
+        settings |= {"transport": "amqp", "amqp_url": plan.broker}
+    if len(split(plan.broker)) > 1:
+        settings["queue_type"] = "quorum"
+    return settings | ({"amqp_ca": BROKER_CA} if plan.broker_ca else {})
+
+
+def own_node(folder: Path) -> ClusterNode:
+    """Reads the node's name and URL. The URL is checked, because root writes it into the unit."""
+    settings = read_toml(folder / "node.toml")
+    try:
+        me = next(each for each in settings["members"] if each["id"] == settings["node_id"])
+        return ClusterNode(me["id"], 0, folder, checked_url(me["url"]))
+    except (KeyError, TypeError, StopIteration) as error:
+        raise CommandError(f"{folder}/node.toml does not list this node in members; correct the file") from error
+
+
+def check_complete(folder: Path) -> None:
+    """Raises ``CommandError`` if the node needs a file that the cluster could not provide."""
+    settings = read_toml(folder / "node.toml")
+    needed = (folder / settings[name] for name in ("tls_certificate", "tls_key", "pre_receive") if name in settings)
+    if missing := [str(path) for path in needed if not os.access(path, os.R_OK)]:
+        raise CommandError(f"provide {' and '.join(missing)}, readable for the user gitquorum, and then run: gitquorum setup")
+
+
+def mark_finished(folder: Path, record: Record) -> None:
+    if not record.finished:
+        _save(folder, replace(record, finished=True))
+
+
+def _read_record(folder: Path) -> Record | None:
+    try:
+        return msgspec.json.decode(read_text(folder / RECORD), type=Record)
+    except FileNotFoundError:
+        return None
+    except msgspec.DecodeError as error:
+        raise CommandError(
+            f"{folder / RECORD} is damaged. The node does not need it; check it with: gitquorum doctor"
+        ) from error
+
+
+def _save(folder: Path, record: Record) -> None:
+    write_private_text(folder / RECORD, msgspec.json.format(msgspec.json.encode(record)) + b"\n")
+    fsync(folder)

@@ -1,0 +1,185 @@
+"""Turns the options of ``gitquorum setup`` into a plan: to found a cluster, or to join one."""
+
+import getpass
+import os
+import re
+import sys
+from dataclasses import dataclass, field
+from hashlib import sha256
+from pathlib import Path
+from typing import Annotated
+from urllib.parse import quote, unquote, urlsplit
+
+import typer
+
+from broker.connection import split
+from node.access.records import RESERVED
+from node.command.access.records import owner_name
+from node.command.deploy.join import read_invitation
+from node.command.local.init import check_name
+from node.command.output import CommandError, Exit
+from node.command.remote.urls import is_loopback, node_url
+from node.config import Member
+from node.crypto.broker_tls import broker_ca
+from node.crypto.invitations import InvitationText
+from node.crypto.keys import KeyRefused
+from node.protocol.model.ids import NodeId
+
+FOUNDER = NodeId("node-1")
+SSH_PORT = 3021
+PASSWORD_VARIABLE = "GITQUORUM_BROKER_PASSWORD"
+PASSWORD_LENGTH_MAX = 1024
+USAGE = "on the first machine, use --url URL --admin NAME; on the others, use --join with what gitquorum node add printed"
+
+
+@dataclass(frozen=True, slots=True)
+class SetupOptions:
+    url: Annotated[str | None, typer.Option(help="On the first machine: its URL, such as https://git1.example.org.")] = None
+    admin: Annotated[str | None, typer.Option(metavar="NAME", help="With --url: the first account, a cluster admin.")] = None
+    join: Annotated[
+        str | None, typer.Option(metavar="INVITATION", help="On the other machines: what node add printed, or - for stdin.")
+    ] = None
+    broker: Annotated[
+        str | None,
+        typer.Option(
+            metavar="URL",
+            help="With --url: vote through RabbitMQ, at amqps://USER@HOST/VHOST. The password is read from stdin, or "
+            f"from {PASSWORD_VARIABLE}.",
+        ),
+    ] = None
+    broker_ca: Annotated[
+        Path | None, typer.Option(help="The broker's private CA, or its self-signed certificate.", exists=True, dir_okay=False)
+    ] = None
+    ssh: Annotated[bool, typer.Option("--ssh", help=f"With --url: enable git over SSH, on port {SSH_PORT}.")] = False
+    ssh_port: Annotated[int | None, typer.Option(min=1, max=65_535, help="Like --ssh, on another port.")] = None
+    cluster: Annotated[str | None, typer.Option(help="With --url: the name of the cluster. Default: gitquorum.")] = None
+
+
+@dataclass(frozen=True, slots=True)
+class Founding:
+    """The plan for the first machine."""
+
+    url: str
+    admin: str
+    cluster: str
+    ssh_port: int | None
+    broker: str = field(repr=False)
+    broker_ca: bytes
+    node_id = FOUNDER
+
+    @property
+    def arguments(self) -> dict[str, str]:
+        """The values that a later run must repeat. They contain no secret."""
+        return {
+            "--url": self.url,
+            "--admin": self.admin,
+            "--cluster": self.cluster,
+            "--ssh-port": str(self.ssh_port or ""),
+            "--broker": ",".join(_with_password(each, None) for each in split(self.broker) if each),
+            "--broker-ca": f"sha256:{sha256(self.broker_ca).hexdigest()[:16]}" if self.broker_ca else "",
+        }
+
+
+@dataclass(frozen=True, slots=True)
+class Joining:
+    """The plan for a further machine. If a release before 0.5.0 made the invitation, the URL is not known in advance."""
+
+    invitation: InvitationText
+
+    @property
+    def node_id(self) -> str:
+        return self.invitation.node_id
+
+    @property
+    def url(self) -> str:
+        return self.invitation.url and checked_url(self.invitation.url)
+
+    @property
+    def ssh_port(self) -> int | None:
+        return self.invitation.ssh_port
+
+    @property
+    def arguments(self) -> dict[str, str]:
+        return {"--join": self.invitation.public_key}
+
+
+Plan = Founding | Joining
+
+
+def plan_of(given: SetupOptions) -> Plan | None:
+    """Returns ``None`` if there are no options, which continues an earlier run. Raises ``CommandError`` (USAGE)."""
+    if given == SetupOptions():
+        return None
+    if given.join is not None:
+        if given != SetupOptions(join=given.join):
+            raise CommandError("--join takes no other settings: the node learns them from the cluster", Exit.USAGE)
+        return Joining(read_invitation(given.join))
+    if given.url is None or given.admin is None:
+        raise CommandError(USAGE, Exit.USAGE)
+    parts = urlsplit(url := node_url(given.url))
+    if parts.scheme != "https" or parts.path or "@" in given.url:
+        raise CommandError("--url must be an https URL without a user or path, such as https://git1.example.org", Exit.USAGE)
+    if (admin := owner_name(given.admin)) in RESERVED:
+        raise CommandError(f"the name {admin} is reserved; choose another one for --admin", Exit.USAGE)
+    check_name(cluster := "gitquorum" if given.cluster is None else given.cluster)
+    if (ssh_port := given.ssh_port or (SSH_PORT if given.ssh else None)) == (parts.port or 443):
+        raise CommandError("SSH needs a port of its own; choose one with --ssh-port", Exit.USAGE)
+    return Founding(checked_url(url), admin, cluster, ssh_port, _broker(given.broker, url), _broker_ca(given))
+
+
+def checked_url(url: str) -> str:
+    """Refuses characters that have a meaning in a unit file or a shell. Raises ``CommandError`` (USAGE)."""
+    url = node_url(Member(id=FOUNDER, url=url, public_keys=("",)).url)
+    if not re.fullmatch(r"[\w.:/\[\]~-]+", url, re.ASCII):
+        raise CommandError(f"invalid node URL {url}; write it like https://git1.example.org", Exit.USAGE)
+    return url
+
+
+def _broker(text: str | None, url: str) -> str:
+    """Checks ``--broker``. Errors do not quote it, because it may contain a password."""
+    for each in split(text) if text is not None else ():
+        try:
+            parts = urlsplit(each)
+            valid = parts.scheme in ("amqp", "amqps") and parts.hostname and parts.username and parts.port != 0
+        except ValueError:
+            valid = False
+        if not valid or not each.isprintable() or parts.query or parts.fragment:
+            raise CommandError("write --broker like amqps://USER@mq.example.org/VHOST", Exit.USAGE)
+        if is_loopback(each) and not is_loopback(url):
+            raise CommandError("--broker needs a host name at which the other machines reach the broker too", Exit.USAGE)
+        if parts.scheme == "amqp" and not is_loopback(each):
+            raise CommandError("--broker needs amqps://, because amqp:// is not encrypted (docs/run/deploy.md)", Exit.USAGE)
+        if unquote(parts.username or "") == FOUNDER:
+            raise CommandError("all nodes share the user in --broker, so it must not be named after a node", Exit.USAGE)
+    return text or ""
+
+
+def _broker_ca(given: SetupOptions) -> bytes:
+    if given.broker_ca is None:
+        return b""
+    if not (given.broker or "").startswith("amqps:"):
+        raise CommandError("--broker-ca needs --broker amqps://…", Exit.USAGE)
+    try:
+        return broker_ca(given.broker_ca)
+    except KeyRefused as error:
+        raise CommandError(str(error), Exit.USAGE) from error
+
+
+def with_broker_password(broker: str) -> str:
+    """Completes the broker's URLs with the password, unless they have one. Raises ``CommandError`` (USAGE)."""
+    if not broker or all(urlsplit(each).password for each in split(broker)):
+        return broker
+    if not (password := os.environ.get(PASSWORD_VARIABLE, "")):
+        asks = sys.stdin.isatty()
+        password = (
+            getpass.getpass("Password at the broker: ") if asks else sys.stdin.readline(PASSWORD_LENGTH_MAX).rstrip("\r\n")
+        )
+    if not password:
+        raise CommandError(f"the broker's password is missing: pass it on stdin, or in {PASSWORD_VARIABLE}", Exit.USAGE)
+    return ",".join(_with_password(each, password) for each in split(broker))
+
+
+def _with_password(url: str, password: str | None) -> str:
+    parts = urlsplit(url)
+    secret = "" if password is None else f":{quote(password, safe='', errors='surrogateescape')}"
+    return parts._replace(netloc=f"{parts.username}{secret}@{parts.netloc.rpartition('@')[2]}").geturl()

@@ -1,0 +1,131 @@
+"""The steps of ``setup`` that need root: the service's user, its folder and its systemd unit. Each is safe to repeat.
+
+Nothing here reads a file in the node's folder. In particular, the unit comes from this program and not from the copy there.
+"""
+
+import fcntl
+import os
+import shlex
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from node.command.deploy.machines import PROGRAM, UNIT, UNIT_FILE, UNITS
+from node.command.local.home import write_private_text
+from node.command.machine_node import ROOT_VARIABLE, system_path
+from node.command.output import CommandError, Exit
+from node.storage.files import fsync
+
+USER = SERVICE = "gitquorum"
+LOG = f"journalctl -u {SERVICE} -n 20"
+PROGRAM_TIMEOUT_S = 60.0
+_SEARCHED = (UNITS, "/run/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system")
+_ADMINISTRATION = ("/usr/sbin", "/sbin")
+"""``su`` without a login shell leaves these folders out of ``PATH``."""
+
+
+def check_root() -> None:
+    if os.geteuid() != 0 and not os.environ.get(ROOT_VARIABLE):
+        raise CommandError("setup creates a user and a service, so run it as root, for example with sudo")
+
+
+@contextmanager
+def alone() -> Iterator[None]:
+    """Keeps a second ``setup`` out. Without the units' folder, the check of systemd ends the run before any change."""
+    if not (units := system_path(UNITS)).is_dir():
+        yield
+        return
+    descriptor = os.open(units, os.O_RDONLY)
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise CommandError("another gitquorum setup is running on this machine", Exit.UNAVAILABLE) from None
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def user_ids() -> tuple[int, int] | None:
+    """Returns the IDs of the service's user and of its group, if the user exists."""
+    fields = ask("getent", "passwd", USER).split(":")
+    return (int(fields[2]), int(fields[3])) if len(fields) > 3 else None
+
+
+def make_user() -> tuple[int, int]:
+    if user_ids() is None:
+        group = ("--gid", USER) if ask("getent", "group", USER) else ("--user-group",)
+        _run("useradd", "--system", *group, "--home-dir", "/nonexistent", "--shell", "/usr/sbin/nologin", USER)
+    if (ids := user_ids()) is None or ids[0] == 0:
+        raise CommandError(f"the user {USER} must exist and must not be root; check it with: getent passwd {USER}")
+    return ids
+
+
+def make_folder(folder: Path, ids: tuple[int, int]) -> None:
+    """Hands the folder to the service's user, together with a volume that is mounted on ``data``."""
+    if not folder.parent.exists():
+        folder.parent.mkdir(parents=True)
+        folder.parent.chmod(0o755)
+    folder.mkdir(mode=0o700, exist_ok=True)
+    with suppress(FileNotFoundError):
+        descriptor = os.open(folder / "data", os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+        try:
+            os.fchown(descriptor, *ids)
+        finally:
+            os.close(descriptor)
+    folder.chmod(0o700)
+    os.chown(folder, *ids)
+    fsync(folder.parent)
+
+
+def existing_unit() -> Path | None:
+    return next((path for each in _SEARCHED if os.path.lexists(path := system_path(each) / UNIT_FILE)), None)
+
+
+def install_unit(folder: Path, url: str) -> None:
+    """Writes the unit, unless there is one. The operator may have changed it."""
+    if existing_unit() is None:
+        text = UNIT.format(url=url, place=folder, program=system_path(PROGRAM))
+        write_private_text(system_path(UNITS) / UNIT_FILE, text, 0o644)
+        fsync(system_path(UNITS))
+
+
+def start() -> None:
+    _run("systemctl", "daemon-reload")
+    _run("systemctl", "enable", "--now", SERVICE)
+
+
+def restarts() -> int:
+    """Returns how often systemd has restarted the node after it exited."""
+    count = ask("systemctl", "show", "--property=NRestarts", "--value", SERVICE)
+    return int(count) if count.isdecimal() else 0
+
+
+def ask(*command: str) -> str:
+    """Returns a program's output, or an empty string if the program is missing or fails."""
+    try:
+        return _run(*command)
+    except CommandError:
+        return ""
+
+
+def _run(*command: str) -> str:
+    environment = os.environ | {"PATH": os.pathsep.join((*os.get_exec_path(), *_ADMINISTRATION))}
+    try:
+        done = subprocess.run(
+            command,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            env=environment,
+            cwd="/",
+            timeout=PROGRAM_TIMEOUT_S,
+            check=False,
+        )
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise CommandError(f"{shlex.join(command)} failed: {error}") from error
+    if done.returncode:
+        raise CommandError(f"{shlex.join(command)} failed: {done.stderr.strip()}; correct that, and run this command again")
+    return done.stdout.strip()

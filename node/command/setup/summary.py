@@ -1,0 +1,88 @@
+"""The last step of ``setup``: creates the first admin, and prints how to add machines, sign in and clone."""
+
+import shlex
+from typing import Any
+
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from node.command.access import tokens
+from node.command.access.records import change
+from node.command.client import get
+from node.command.cluster.nodes import survey
+from node.command.local import authority
+from node.command.local.home import ClusterNode
+from node.command.output import Output
+from node.command.remote.trust import fingerprint_of
+from node.command.setup.folder import Record
+from node.crypto.authority import read_authorities, read_certificates
+
+NODES_WANTED = 3
+EXAMPLE = "web"
+
+
+def summarize(node: ClusterNode, record: Record, notes: list[str], output: Output) -> None:
+    """The token is made last and printed at once. If a run ends between the two, the next run replaces the token."""
+    nodes = survey(node.url)["nodes"]
+    urls = [each["url"] for each in nodes if each["state"] == "active" and each["reachable"]]
+    admin, fingerprint = record.arguments.get("--admin") or _first_admin(node.url), _fingerprint(node)
+    ssh = get(node.url, "/-/ssh").body.get("url")
+    result = {
+        "node_id": node.id,
+        "url": node.url,
+        "config": str(node.config),
+        "nodes": len(nodes),
+        "admin": admin,
+        "ca_fingerprint": fingerprint,
+        "login": shlex.join(("gitquorum", "login", *urls, *(("--ca-fingerprint", fingerprint) if fingerprint else ()))),
+        "clone_url": f"{node.url}/{admin}/{EXAMPLE}.git",
+        "ssh_url": f"{ssh}/{admin}/{EXAMPLE}.git" if ssh else None,
+        "notes": notes,
+        "token": _make_admin(node.url, admin) if "--admin" in record.arguments and not record.finished else None,
+    }
+    output.result(result, _text(result))
+    for note in notes:
+        output.warning(note)
+
+
+def _make_admin(url: str, name: str) -> str:
+    again = "gitquorum setup"
+    change(url, {name: {"kind": "user", "admin": True}}, f"{name} was not added; try again with: {again}", check_with=again)
+    return str(tokens.issue(url, name, tokens.FIRST, "all", tokens.ACCOUNT_DAYS, replace=True)["token"])
+
+
+def _first_admin(url: str) -> str:
+    records = get(url, "/access?limit=100").body.get("records", {})
+    return next((name for name, each in records.items() if each.get("admin") and not each.get("disabled")), "OWNER")
+
+
+def _fingerprint(node: ClusterNode) -> str | None:
+    """Returns the fingerprint of the cluster's CA that has issued the node's certificate, if any."""
+    if not authority.in_use(node.folder):
+        return None
+    certificate = read_certificates(node.folder / authority.CERTIFICATE)[0]
+    issuer = next(each for each in read_authorities(node.folder) if each.has_issued(certificate))
+    return fingerprint_of(issuer.certificate.public_bytes(Encoding.PEM).decode())
+
+
+def _text(result: dict[str, Any]) -> str:
+    admin, count = result["admin"], result["nodes"]
+    lines = [f"{result['node_id']} is running at {result['url']}", ""]
+    if count < NODES_WANTED:
+        lines += [
+            f"A cluster needs {NODES_WANTED} nodes to survive a failure, and this one has {count}. Invite the next machine:",
+            f"  gitquorum node add node-{count + 1} --url https://ITS-NAME",
+            "",
+        ]
+    if result["token"]:
+        lines += [f"{admin} is the cluster's admin. This token is shown only once:", f"  Token: {result['token']}", ""]
+    lines += [
+        f"On your own machine, sign in with {admin}'s token, and create a repository:",
+        f"  {result['login']}",
+        f"  gitquorum repo create {admin}/{EXAMPLE}",
+        f"  git clone {result['clone_url']}",
+    ]
+    if result["ssh_url"]:
+        lines.append(f"After gitquorum key add, you can also use {result['ssh_url']}")
+    if not result["token"]:
+        lines.append(f"If the token is lost, make another one here: gitquorum token create spare --user {admin} --may all")
+    return "\n".join(lines)

@@ -1,0 +1,88 @@
+"""Waits for the new node, and says what it waits for. The node carries on if the wait is interrupted."""
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+
+from node.command.client import NodeSilent, get
+from node.command.cluster.nodes import JOIN_TIMEOUT_S, survey
+from node.command.cluster.waiting import why_not_ready
+from node.command.local.home import ClusterNode, Home
+from node.command.machine_node import as_owner_of
+from node.command.output import CommandError, Exit, Output
+from node.command.setup import service
+
+POLL_S = 0.5
+QUIET_S = 3.0
+"""A reason is shown once it has lasted this long, because a normal start passes through several."""
+COPIES_S = 60.0
+"""A new cluster copies its few repositories well within this time. A large one continues in the background."""
+BROKER_S = 10.0
+RESTARTS_MAX = 2
+
+
+def wait_for_node(home: Home, node: ClusterNode, output: Output) -> list[str]:
+    """Waits until the node is active and accepts pushes. Returns notes on what is unfinished. Raises ``CommandError``."""
+    with output.waiting(f"waiting for {node.id} to serve …"):
+        if reason := _wait(node, lambda: _why_not_active(home, node), JOIN_TIMEOUT_S, output):
+            raise CommandError(
+                f"{node.id} is not ready after {JOIN_TIMEOUT_S:.0f} s: {reason}. Check that the nodes reach each other's "
+                f"URLs, and see: {service.LOG}. The node keeps trying; to wait again, run: gitquorum setup",
+                Exit.UNAVAILABLE,
+            )
+    notes = []
+    with output.waiting("waiting for the copies of the repositories …"):
+        if _wait(node, lambda: _moves(node), COPIES_S, output):
+            notes.append("repositories are still being copied; follow them with: gitquorum node list --watch")
+    if reason := _wait(node, lambda: _why_no_broker(node), BROKER_S, output):
+        notes.append(f"{reason}; the node votes over HTTP meanwhile. For a fix, run: gitquorum doctor")
+    return notes
+
+
+def _wait(node: ClusterNode, obstacle: Callable[[], str], timeout_s: float, output: Output) -> str:
+    """Polls until there is no obstacle. Returns the last one if the time runs out."""
+    began_at = since = time.monotonic()
+    restarts, last, shown = service.restarts(), "", set[str]()
+    while True:
+        try:
+            with as_owner_of(node.folder):
+                reason = obstacle()
+        except (CommandError, NodeSilent) as error:
+            reason = str(error)
+        if not reason or (now := time.monotonic()) - began_at >= timeout_s:
+            return reason
+        if service.restarts() - restarts >= RESTARTS_MAX:
+            raise CommandError(f"{node.id} exits after each start. See why with: {service.LOG}. Then run: gitquorum setup")
+        if reason != last:
+            last, since = reason, now
+        elif now - since >= QUIET_S and reason not in shown:
+            shown.add(reason)
+            output.progress(f"still waiting: {reason}")
+        time.sleep(POLL_S)
+
+
+def _why_not_active(home: Home, node: ClusterNode) -> str:
+    """Prefers a peer's explanation, because a node that the others cannot reach does not know why nothing happens."""
+    if not (reason := why_not_ready(node) or _why_joining(node.url, node.id)):
+        return ""
+    for peer in home.load().nodes:
+        with suppress(CommandError):
+            if peer.id != node.id:
+                return _why_joining(peer.url, node.id) or reason
+    return reason
+
+
+def _why_joining(url: str, name: str) -> str:
+    listed = next((each for each in survey(url)["nodes"] if each["node_id"] == name), None)
+    if listed is None:
+        return f"{name} is not in the list of nodes; if its join was canceled, invite it again"
+    return f"{name} is joining: {listed['problem'] or 'it is about to become active'}" if listed["state"] == "joining" else ""
+
+
+def _moves(node: ClusterNode) -> str:
+    return "" if survey(node.url)["settled"] else "repositories are being copied"
+
+
+def _why_no_broker(node: ClusterNode) -> str:
+    broker = get(node.url, "/health").body.get("broker") or {}
+    return f"{node.id} cannot use RabbitMQ: {broker['detail']}" if broker.get("state") == "down" else ""

@@ -1,0 +1,106 @@
+"""A machine for ``gitquorum setup``: a temporary root, and system programs that keep their state below it.
+
+Its ``systemctl`` really runs the unit's command. If the tests run as root, the service's user is ``nobody``.
+"""
+
+import io
+import json
+import os
+import shlex
+import shutil
+import sys
+import tempfile
+from contextlib import chdir, redirect_stderr, redirect_stdout, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from unittest.mock import patch
+
+import psutil
+
+from node.__main__ import main
+from tests.support.processes import is_alive
+from tests.support.waiting import wait
+
+IS_ROOT = os.geteuid() == 0
+UID, GID = (65_534, 65_534) if IS_ROOT else (os.getuid(), os.getgid())
+_AS_USER = f"setpriv --reuid {UID} --regid {GID} --clear-groups" if IS_ROOT else ""
+
+_PROGRAMS = {
+    "bin/getent": 'cat "$root/etc/$1"',
+    "bin/useradd": f'echo gitquorum:x:{UID}:{GID}:: > "$root/etc/passwd"',
+    "bin/timedatectl": "echo yes",
+    "bin/systemctl": f"""case "$*" in
+    *Version*) echo Version=252 ;;
+    *NRestarts*) cat "$root/restarts" ;;
+    "enable --now gitquorum")
+        grep -qs "$root" "/proc/$(cat "$root/pid")/cmdline" && exit
+        command=$(sed -n 's/^ExecStart=//p' "$root/etc/systemd/system/gitquorum.service")
+        env -i PATH="$PATH" {_AS_USER} $command >> "$root/log" 2>&1 &
+        echo $! > "$root/pid" ;;
+esac""",
+    "opt/gitquorum/bin/gitquorum": f'exec {shlex.quote(sys.executable)} -P -m node "$@"',
+}
+
+
+@dataclass(frozen=True)
+class Result:
+    code: int
+    out: str
+    err: str
+
+    @property
+    def json(self):
+        assert self.code == 0, self.err
+        return json.loads(self.out)
+
+
+class ServiceMachine:
+    """One machine. Its commands run in the test's process."""
+
+    def __init__(self, url: str = "") -> None:
+        self.url = url
+        self.root = Path(tempfile.mkdtemp(prefix="gitquorum-machine-"))  # the service's user cannot enter pytest's folders
+        self.folder, self.unit = self.root / "srv/gitquorum", self.root / "etc/systemd/system/gitquorum.service"
+        self.home = self.root / "root"
+        for folder in (self.unit.parent, self.home):
+            folder.mkdir(parents=True)
+        for name, script in _PROGRAMS.items():
+            self.add_program(name, script)
+        for path in (self.root, *self.root.rglob("*")):
+            path.chmod(0o755)
+
+    def add_program(self, name: str, script: str) -> None:
+        (path := self.root / name).parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(f"#!/bin/sh\nroot={self.root}\n{script}\n")
+        path.chmod(0o755)
+
+    @property
+    def environment(self) -> dict[str, str]:
+        path = f"{self.root}/bin:{os.environ['PATH']}"
+        return {"PATH": path, "HOME": str(self.home), "GITQUORUM_SYSTEM_ROOT": str(self.root), "GIT_CONFIG_NOSYSTEM": "1"}
+
+    def run(self, *words: str, stdin: str = "", **environment: str) -> Result:
+        out, err = io.StringIO(), io.StringIO()
+        with (
+            patch.dict(os.environ, self.environment | environment, clear=True),
+            patch.object(sys, "stdin", io.TextIOWrapper(io.BytesIO(stdin.encode()))),
+            chdir(self.home),
+            redirect_stdout(out),
+            redirect_stderr(err),
+        ):
+            return Result(main(list(words)), out.getvalue(), err.getvalue())
+
+    def files(self) -> dict[Path, bytes | None]:
+        return {path: path.read_bytes() if path.is_file() else None for path in self.root.rglob("*")}
+
+    def kill(self) -> None:
+        with suppress(FileNotFoundError, psutil.NoSuchProcess):
+            process = psutil.Process(int((self.root / "pid").read_text()))
+            if str(self.root) in " ".join(process.cmdline()):
+                for each in (process, *process.children(recursive=True)):
+                    each.kill()
+                wait(lambda: not is_alive(process.pid), 10, "the node has ended")
+
+    def close(self) -> None:
+        self.kill()
+        shutil.rmtree(self.root)
