@@ -8,6 +8,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from node.command.access import tokens
 from node.command.access.records import change
 from node.command.client import get
+from node.command.cluster.copies import copies_of
 from node.command.cluster.nodes import survey
 from node.command.local import authority
 from node.command.local.home import ClusterNode
@@ -16,13 +17,13 @@ from node.command.remote.trust import fingerprint_of
 from node.command.setup.folder import Record
 from node.crypto.authority import read_authorities, read_certificates
 
-NODES_WANTED = 3
 EXAMPLE = "web"
 
 
 def summarize(node: ClusterNode, record: Record, notes: list[str], output: Output) -> None:
     """The token is made last and printed at once. If a run ends between the two, the next run replaces the token."""
-    nodes = survey(node.url)["nodes"]
+    listed = survey(node.url)
+    nodes, copies = listed["nodes"], copies_of(listed)
     urls = [each["url"] for each in nodes if each["state"] == "active" and each["reachable"]]
     admin, fingerprint = record.arguments.get("--admin") or _first_admin(node.url), _fingerprint(node)
     ssh = get(node.url, "/-/ssh").body.get("url")
@@ -31,6 +32,7 @@ def summarize(node: ClusterNode, record: Record, notes: list[str], output: Outpu
         "url": node.url,
         "config": str(node.config),
         "nodes": len(nodes),
+        "copies_warning": copies and str(copies),
         "admin": admin,
         "ca_fingerprint": fingerprint,
         "login": shlex.join(("gitquorum", "login", *urls, *(("--ca-fingerprint", fingerprint) if fingerprint else ()))),
@@ -65,14 +67,10 @@ def _fingerprint(node: ClusterNode) -> str | None:
 
 
 def _text(result: dict[str, Any]) -> str:
-    admin, count = result["admin"], result["nodes"]
+    admin = result["admin"]
     lines = [f"{result['node_id']} is running at {result['url']}", ""]
-    if count < NODES_WANTED:
-        lines += [
-            f"A cluster needs {NODES_WANTED} nodes to survive a failure, and this one has {count}. Invite the next machine:",
-            f"  gitquorum node add node-{count + 1} --url https://ITS-NAME",
-            "",
-        ]
+    if result["copies_warning"]:
+        lines += [f"For now, {result['copies_warning']}", ""]
     if result["token"]:
         lines += [f"{admin} is the cluster's admin. This token is shown only once:", f"  Token: {result['token']}", ""]
     lines += [

@@ -13,7 +13,7 @@ from node.command.output import CommandError, Exit, Output
 from node.command.setup import service
 
 POLL_S = 0.5
-QUIET_S = 3.0
+QUIET_S = 5.0
 """A reason is shown once it has lasted this long, because a normal start passes through several."""
 COPIES_S = 60.0
 """A new cluster copies its few repositories well within this time. A large one continues in the background."""

@@ -1,13 +1,23 @@
 """Tests ``gitquorum setup`` with real nodes, each on a machine of its own (``service_machine.py``)."""
 
+import select
 import shlex
-from contextlib import ExitStack, closing
+import socket
+import ssl
+import threading
+import time
+from contextlib import ExitStack, closing, contextmanager, suppress
+from socketserver import BaseRequestHandler, ThreadingTCPServer
+from urllib.parse import urlsplit
 
 import pytest
 
+from node.command.deploy import join
+from node.command.setup import service, summary, waiting
 from tests.support.cluster.harness import git
 from tests.support.cluster.service_machine import UID, ServiceMachine
 from tests.support.fakes.command_cluster import base_port
+from tests.support.values.certificates import certify
 
 
 @pytest.fixture
@@ -65,3 +75,94 @@ def test_the_printed_commands_grow_a_cluster_that_survives_the_loss_of_its_first
     first.kill()
     assert "committed on 2/3" in push(laptop, third.url, "without the first machine")
     assert laptop.run("repo", "create", "ada/second").code == 0
+
+
+def test_reruns_finish_what_was_interrupted_after_the_node_had_started(machines, monkeypatch) -> None:
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    def invite() -> str:
+        return first.run("node", "add", "node-2", "--url", second.url, "--json").json["invitation"]
+
+    first, second, *_ = machines
+    with monkeypatch.context() as patched:
+        patched.setattr(summary, "_text", interrupt)  # the admin and the token exist, but nothing was printed
+        assert first.run("setup", "--url", first.url, "--admin", "ada").code != 0
+    token = first.run("setup", "--url", first.url, "--admin", "ada", "--json").json["token"]
+    assert first.run("whoami", "--json", GITQUORUM_TOKEN=token).json["account"] == "ada"
+
+    invitation, before, now = invite(), second.files(), time.time()
+    with socket.create_server(("127.0.0.2", urlsplit(second.url).port)), monkeypatch.context() as patched:
+        patched.setattr(time, "time", lambda: now + 600)
+        assert "checks failed: port, clock\n" in second.run("setup", "--join", invitation).err
+    assert (second.files(), first.run("node", "list", "--json").json["invited"]) == (before, ["node-2"])
+
+    for module, step in ((join, "_configure"), (service, "start")):
+        with monkeypatch.context() as patched:
+            patched.setattr(module, step, interrupt)
+            assert second.run("setup", "--join", invitation).code != 0
+        assert [node["state"] for node in first.run("node", "list", "--json").json["nodes"]] == ["active", "joining"]
+    with monkeypatch.context() as patched:
+        patched.setattr(service, "start", lambda: None)
+        patched.setattr(waiting, "JOIN_TIMEOUT_S", 0)
+        assert "node-2 is joining: unreachable" in second.run("setup").err
+    assert first.run("node", "remove", "node-2").code == 0
+    assert second.run("setup", "--join", invite(), "--json").json["nodes"] == 2
+
+
+@contextmanager
+def behind_tls(broker, folder):
+    """Yields a port that leads to the broker, with a self-signed certificate in ``folder``."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*certify(folder))
+
+    class Relay(BaseRequestHandler):
+        def handle(self):
+            with (
+                suppress(OSError),
+                context.wrap_socket(self.request, server_side=True) as outer,
+                socket.create_connection((broker.host, broker.amqp_port)) as inner,
+            ):
+                while (ready := select.select([outer, inner], [], [], 20)[0]) and (data := ready[0].recv(65_536)):
+                    (inner if ready[0] is outer else outer).sendall(data)
+
+    with ThreadingTCPServer(("127.0.0.1", 0), Relay) as server:
+        server.daemon_threads = True
+        threading.Thread(target=server.serve_forever).start()
+        try:
+            yield server.server_address[1]
+        finally:
+            server.shutdown()
+
+
+@pytest.mark.long
+def test_a_joining_node_learns_the_broker_and_its_private_ca(machines, killable_broker, tmp_path) -> None:
+    def found(machine, *more, password="p@ss,/word"):
+        url = f"amqps://shared@localhost:{port}/own"
+        result = machine.run("setup", "--url", machine.url, "--admin", "ada", "--broker", url, *more, stdin=f"{password}\n")
+        assert "word" not in (result.out + result.err).replace("password", "")
+        return result
+
+    def permit(write):
+        body = {"configure": "^gitquorum", "write": write, "read": "^gitquorum"}
+        killable_broker.api("permissions/own/shared", method="PUT", body=body)
+
+    (first, second, other, _), trusted = machines, ("--broker-ca", str(tmp_path / "cert.pem"))
+    killable_broker.api("users/shared", method="PUT", body={"password": "p@ss,/word", "tags": ""})
+    with behind_tls(killable_broker, tmp_path) as port:
+        before = first.files()
+        assert "--broker-ca FILE" in found(first).err
+        assert "check the password" in found(first, *trusted, password="wrong").err
+        assert "add_vhost own" in found(first, *trusted).err
+        killable_broker.api("vhosts/own", method="PUT", body={})
+        permit("^$")
+        assert "on the broker: rabbitmqctl set_permissions" in found(first, *trusted).err
+        assert first.files() == before
+        permit("^gitquorum")
+        assert found(first, *trusted, "--json").json["notes"] == []
+        assert "a vhost of its own" in found(other, *trusted).err
+        invitation = first.run("node", "add", "node-2", "--url", second.url).out
+        assert second.run("setup", "--join", "-", "--json", stdin=invitation).json["notes"] == []
+        assert [node["health"]["broker"]["state"] for node in second.run("status", "--json").json["nodes"]] == ["up", "up"]
+        first.kill()
+        second.kill()

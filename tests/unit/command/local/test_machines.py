@@ -54,17 +54,15 @@ def test_the_systemd_unit_uses_the_paths_from_the_deployment_guide() -> None:
     unit = Path("git1.example.org/gitquorum.service").read_text()
     page = (Path(command.__file__).parents[1] / "docs/run/deploy.md").read_text()
     assert "\nExecStart=/opt/gitquorum/bin/gitquorum serve --config /srv/gitquorum/node.toml\n" in unit
-    assert "venv /opt/gitquorum\n" in page
-    assert "root@git1.example.org:/srv/gitquorum/\n" in page
+    assert "put the directory's files in `/srv/gitquorum`" in page
 
 
 def test_the_systemd_unit_signals_only_the_main_process() -> None:
     assert init(*URLS) == Exit.OK
     assert "\nKillMode=mixed\n" in Path("git1.example.org/gitquorum.service").read_text()
     page = "".join(path.read_text() for path in sorted(Path(command.__file__).parents[1].glob("docs/run/*.md")))
-    assert page.count("\n".join(machines.start_commands(Path(machines.NODE_FOLDER)))) == page.count("enable --now") == 4
+    assert page.count("\n".join(machines.start_commands(Path(machines.NODE_FOLDER)))) == page.count("enable --now") == 2
     assert "systemctl enable --now /" not in page
-    assert page.index(f"install -d -o gitquorum -g gitquorum -m 700 {machines.NODE_FOLDER}\n") < page.index("node join")
 
 
 def test_join_explains_how_to_create_the_folder_if_permission_is_denied(

@@ -1,0 +1,203 @@
+"""``gitquorum setup`` up to the start of the node: its checks, its refusals and its reruns."""
+
+import os
+import socket
+import time
+from contextlib import closing
+
+import pytest
+
+from node.command.deploy.machines import init_machines
+from node.command.doctor import disks
+from node.command.output import Exit, Output
+from node.command.setup import checks, service, setup, waiting
+from node.config import Config
+from node.crypto.invitations import InvitationText
+from tests.support.cluster.service_machine import IS_ROOT, UID, ServiceMachine
+from tests.support.fakes.command_cluster import base_port
+from tests.support.interruptions import killed_at_each_step
+
+
+@pytest.fixture
+def machine(monkeypatch):
+    """A machine whose service is never started."""
+    monkeypatch.setattr(service, "start", lambda: None)
+    monkeypatch.setattr(setup, "wait_for_node", lambda *_: [])
+    monkeypatch.setattr(setup, "summarize", lambda *_: None)
+    monkeypatch.setattr(os, "fsync", lambda _: None)
+    with closing(ServiceMachine(f"https://127.0.0.1:{base_port(1)}")) as made:
+        yield made
+
+
+def found(machine, *more, **options):
+    return machine.run("setup", "--url", machine.url, "--admin", "ada", *more, **options)
+
+
+def refusal(machine, run, code=Exit.FAILED) -> str:
+    """Returns the errors of a run that must fail and change nothing."""
+    before = machine.files()
+    result = run()
+    assert (result.code, machine.files()) == (code, before), result.err
+    return result.err
+
+
+def test_the_service_user_owns_the_folder_and_root_owns_the_unit(machine) -> None:
+    (machine.folder / "data/lost+found").mkdir(parents=True)
+    assert found(machine, "--cluster", "berlin").code == Exit.OK
+    config = Config.from_file(machine.folder / "node.toml")
+    assert (config.cluster, config.client_url, config.replicas, config.mutual_tls) == ("berlin", machine.url, 3, "strict")
+    owners = {(path.stat().st_uid, path.stat().st_mode & 0o077) for path in (machine.folder, *machine.folder.glob("*.*"))}
+    assert (owners, config.data_dir.stat().st_uid) == ({(UID, 0)}, UID)
+    assert (machine.unit.stat().st_uid, machine.unit.stat().st_mode & 0o777) == (os.getuid(), 0o644)
+
+
+def test_a_dry_run_lists_the_checks_and_steps_and_changes_nothing(machine) -> None:
+    before = machine.files()
+    result = found(machine, "--dry-run", "--json").json
+    assert [each["check"] for each in result["checks"] if each["state"] == "ok"] == ["name", "port", "clock", "disk"]
+    assert (result["steps"][0], machine.files()) == ("create the user gitquorum", before)
+
+
+def test_every_failed_check_is_reported_with_its_fix(machine, monkeypatch) -> None:
+    def unknown(*_, **__):
+        raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+
+    (machine.root / "opt/gitquorum/bin/gitquorum").unlink()
+    machine.add_program("bin/systemctl", "exit 1")
+    with socket.create_server(("127.0.0.1", int(machine.url.rpartition(":")[2]))):
+        monkeypatch.setattr(socket, "getaddrinfo", unknown)
+        monkeypatch.setattr(time, "time", lambda: 86_400.0)
+        monkeypatch.setattr(disks, "FREE_BYTES_MIN", 2**70)
+        said = refusal(machine, lambda: found(machine))
+    assert "these checks failed: program, systemd, name, port, clock, disk\n" in said
+    assert said.count("PROBLEM") == said.count("fix: ") == 6
+
+
+def test_a_name_that_leads_to_another_machine_is_a_problem() -> None:
+    port = base_port(1)
+    with socket.create_server(("127.0.0.2", port)):
+        assert checks._name("127.0.0.2", "127.0.0.1", port).state == "problem"
+    assert checks._name("127.0.0.1", "127.0.0.1", port).state == "ok"
+
+
+def test_a_join_changes_nothing_while_the_inviter_is_silent(machine) -> None:
+    invitation = InvitationText("node-2", f"https://127.0.0.2:{base_port(1)}", (), url=machine.url).encode()
+    assert "checks failed: cluster\n" in refusal(machine, lambda: machine.run("setup", "--join", invitation))
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [
+        ("", "on the first machine"),
+        ("--url https://127.0.0.1", "on the first machine"),
+        ("--url http://127.0.0.1 --admin ada", "must be an https URL"),
+        ("--url https://a%h.invalid --admin ada", "invalid node URL"),
+        ("--url https://127.0.0.1 --admin gitquorum", "reserved"),
+        ("--url https://127.0.0.1:3021 --admin ada --ssh", "a port of its own"),
+        ("--join gqi_cut", "invalid invitation"),
+        ("--join gqi_cut --ssh", "learns them from the cluster"),
+        ("--url https://127.0.0.1 --admin ada --broker amqps://u:geheim@127.0.0.1:x/v", "write --broker like"),
+        ("--url https://127.0.0.1 --admin ada --broker amqp://u:geheim@mq.invalid/v", "not encrypted"),
+        ("--url https://git.invalid --admin ada --broker amqps://u:geheim@localhost/v", "the other machines"),
+        ("--url https://127.0.0.1 --admin ada --broker amqps://node-1:geheim@127.0.0.1/v", "named after a node"),
+        ("--url https://127.0.0.1 --admin ada --broker amqps://u@127.0.0.1/v", "password is missing"),
+    ],
+)
+def test_bad_arguments_are_refused_without_showing_a_password(machine, words, said) -> None:
+    errors = refusal(machine, lambda: machine.run("setup", *words.split()), Exit.USAGE)
+    assert (said in errors, "geheim" in errors) == (True, False), errors
+
+
+@pytest.mark.parametrize("left", ["node.toml", "key.pem", "data/.journal/journal.db", "cluster.json"])
+def test_a_folder_that_setup_did_not_make_is_never_touched(machine, left) -> None:
+    (machine.folder / left).parent.mkdir(parents=True)
+    (machine.folder / left).touch()
+    assert "may hold a node" in refusal(machine, lambda: found(machine))
+
+
+def test_a_node_that_has_lost_its_settings_or_its_volume_is_not_founded_again(machine) -> None:
+    assert found(machine).code == Exit.OK
+    (machine.folder / "node.toml").unlink()
+    assert "may hold a node" in refusal(machine, lambda: found(machine))
+    machine.folder.rename(machine.root / "unmounted")
+    assert "this machine has had a node" in refusal(machine, lambda: found(machine))
+
+
+def test_a_rerun_keeps_a_changed_unit_and_refuses_other_arguments(machine) -> None:
+    assert found(machine).code == Exit.OK
+    machine.unit.write_text(machine.unit.read_text() + "# changed\n")
+    refusal(machine, lambda: found(machine), Exit.OK)
+    refusal(machine, lambda: machine.run("setup"), Exit.OK)
+    for other in (("--admin", "bob"), ("--url", "https://127.0.0.2"), ("--ssh-port", "22"), ("--cluster", "other")):
+        assert f"{other[0]} differs" in refusal(machine, lambda other=other: found(machine, *other), Exit.USAGE)
+
+
+@pytest.mark.slow
+def test_a_rerun_finishes_a_run_that_was_killed_at_any_step(machine) -> None:
+    machines = []
+
+    def prepare(_):
+        machines.append(ServiceMachine(machine.url))
+
+    try:
+        for _ in killed_at_each_step(lambda _: found(machines[-1]), prepare=prepare, steps_min=20):
+            assert (again := found(machines[-1])).code == Exit.OK, again.err
+            assert Config.from_file(machines[-1].folder / "node.toml").private_key.is_file()
+            assert machines[-1].unit.read_text().endswith("WantedBy=multi-user.target\n")
+    finally:
+        for each in machines:
+            each.close()
+
+
+def test_a_node_that_keeps_exiting_ends_the_wait(machine, monkeypatch) -> None:
+    monkeypatch.setattr(setup, "wait_for_node", waiting.wait_for_node)
+    monkeypatch.setattr(service, "restarts", iter(range(0, 100, 2)).__next__)
+    assert "exits after each start. See why with: journalctl" in found(machine).err
+
+
+@pytest.mark.skipif(not IS_ROOT, reason="only root has rights to give up")
+def test_root_writes_nothing_through_the_links_or_the_unit_that_the_service_user_plants(machine) -> None:
+    assert found(machine).code == Exit.OK
+    machine.unit.unlink()
+    (machine.folder / "gitquorum.service").write_text("[Service]\nExecStart=/planted\n")
+    (machine.folder / "data").symlink_to(machine.home)
+    assert machine.run("setup").code == Exit.OK
+    assert "planted" not in machine.unit.read_text()
+    machine.run("node", "reset", "node-1", "--yes")
+    assert (list(machine.home.iterdir()), machine.home.stat().st_uid, os.getresuid()) == ([], 0, (0, 0, 0))
+
+
+def test_a_folder_from_init_is_refused_but_commands_find_it(machine) -> None:
+    machine.folder.parent.mkdir()
+    (name,) = init_machines(machine.folder.parent, [machine.url], "gitquorum", Output())["made"]
+    machine.folder.with_name(name).rename(machine.folder)
+    assert "may hold a node" in refusal(machine, lambda: found(machine))
+    assert machine.run("token", "operator").code == Exit.OK
+
+
+def test_commands_use_the_machines_node_only_if_nothing_else_is_chosen(machine, monkeypatch) -> None:
+    def code(*words, **environment):
+        return machine.run(*words, "token", "operator", **environment).code
+
+    assert found(machine).code == Exit.OK
+    (machine.folder / "cluster.json").write_text("planted")
+    assert (code(), code("-C", str(machine.folder))) == (Exit.OK, Exit.OK)
+    assert code("-C", "elsewhere") == code(GITQUORUM_HOME="elsewhere") == Exit.NOT_FOUND
+
+    (logins := machine.home / ".config/gitquorum/logins.json").parent.mkdir(parents=True)
+    for url, expected in (("https://127.0.0.9", Exit.NOT_FOUND), (machine.url, Exit.OK)):
+        logins.write_text(f'[{{"urls": ["{url}"]}}]')
+        assert code() == expected
+    logins.unlink()
+
+    assert "no cluster in" in refusal(machine, lambda: machine.run("down", "--purge", "--yes"), Exit.OK)
+    for words in ("kill node-1", "start node-1", "env", "link cut", "broker kill"):
+        assert str(machine.folder) not in refusal(machine, lambda words=words: machine.run(*words.split()), Exit.NOT_FOUND)
+
+    with monkeypatch.context() as guest:
+        guest.setattr(os, "access", lambda *_: False)
+        assert "run this command with sudo" in machine.run("status").err
+
+    assert machine.run("init", "--nodes", "1", "--json").json["directory"] == str(machine.home / ".gitquorum")
+    (machine.folder / "key.pem").unlink()
+    assert code() == Exit.OK
