@@ -10,9 +10,10 @@ import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
+from tools.generated import filled, write_or_check
+
 ROOT = Path(__file__).parents[1]
 PAGE = ROOT / "docs/internals/architecture.md"
-MARKS = "<!-- generated: layers -->\n", "<!-- end: layers -->"
 
 
 def layers() -> list[list[str]]:
@@ -49,20 +50,11 @@ def _said(path: Path) -> str:
     return re.split(r"(?<=\w\w[.)`])\s", " ".join(said.split("\n\n")[0].split()))[0].replace("``", "`").rstrip(".")
 
 
-def filled(text: str) -> str:
-    before, _, rest = text.partition(MARKS[0])
-    return before + MARKS[0] + "\n".join(rows()) + "\n" + MARKS[1] + rest.partition(MARKS[1])[2]
-
-
 def main() -> int:
     if left := unassigned():
         sys.stderr.write(f"in no layer of the import contract: {', '.join(sorted(left))}\n")
         return 1
-    text = PAGE.read_text()
-    if "--check" in sys.argv:
-        return int(filled(text) != text)
-    PAGE.write_text(filled(text))
-    return 0
+    return write_or_check(PAGE, filled(PAGE, {"layers": "\n".join(rows()) + "\n"}))
 
 
 if __name__ == "__main__":

@@ -1,23 +1,16 @@
 """Writes ``asyncapi.json`` from ``tools.asyncapi``; a test runs it with ``--check``."""
 
 import json
-import sys
 from pathlib import Path
 
 from tools.asyncapi import document
+from tools.generated import write_or_check
 
 PAGE = Path(__file__).with_name("asyncapi.json")
 
 
-def rendered() -> str:
-    return json.dumps(document(), indent=2, ensure_ascii=False) + "\n"
-
-
 def main() -> int:
-    if "--check" in sys.argv:
-        return int(not PAGE.exists() or PAGE.read_text() != rendered())
-    PAGE.write_text(rendered())
-    return 0
+    return write_or_check(PAGE, json.dumps(document(), indent=2, ensure_ascii=False) + "\n")
 
 
 if __name__ == "__main__":

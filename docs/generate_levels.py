@@ -1,15 +1,14 @@
 """Fills in the table of levels in ``run/upgrading.md`` from ``node/protocol/features.py``. A test runs it with ``--check``."""
 
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 from broker.codec import VERSIONS
 from node.protocol.features import Feature
 from node.storage.journal.levels import FORMATS
+from tools.generated import filled, write_or_check
 
 PAGE = Path(__file__).parent / "run/upgrading.md"
-MARKS = "<!-- generated: levels -->\n", "<!-- end: levels -->"
 RELEASES = {1: "bc91165", 2: "0.3.0", 3: "0.4.0", 4: "0.5.0"}
 
 
@@ -23,13 +22,7 @@ def rows() -> Iterator[str]:
 
 
 def main() -> int:
-    text = PAGE.read_text()
-    before, rest = text.split(MARKS[0])
-    filled = before + MARKS[0] + "\n".join(rows()) + "\n" + MARKS[1] + rest.split(MARKS[1])[1]
-    if "--check" in sys.argv:
-        return int(filled != text)
-    PAGE.write_text(filled)
-    return 0
+    return write_or_check(PAGE, filled(PAGE, {"levels": "\n".join(rows()) + "\n"}))
 
 
 if __name__ == "__main__":

@@ -1,13 +1,12 @@
 """Fills in the tables of ``metrics.md`` from ``node/telemetry/metrics.py``. A test runs it with ``--check``."""
 
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 from node.telemetry.metrics import GROUPS, Metric
+from tools.generated import filled, write_or_check
 
 PAGE = Path(__file__).parent / "reference/metrics.md"
-MARKS = "<!-- generated: metrics -->\n", "<!-- end: metrics -->"
 
 
 def lines() -> Iterator[str]:
@@ -22,13 +21,7 @@ def _labels(metric: Metric) -> str:
 
 
 def main() -> int:
-    text = PAGE.read_text()
-    before, _, rest = text.partition(MARKS[0])
-    filled = before + MARKS[0] + "\n".join(lines()) + MARKS[1] + rest.partition(MARKS[1])[2]
-    if "--check" in sys.argv:
-        return int(filled != text)
-    PAGE.write_text(filled)
-    return 0
+    return write_or_check(PAGE, filled(PAGE, {"metrics": "\n".join(lines())}))
 
 
 if __name__ == "__main__":

@@ -5,7 +5,6 @@ pair of markers is generated.
 """
 
 import re
-import sys
 from collections.abc import Mapping
 from enum import Enum
 from pathlib import Path
@@ -15,6 +14,7 @@ from typing import TypeVar
 from node.protocol.consensus import coordinator_states, session
 from node.protocol.model.quorum import blocking, majority
 from node.protocol.recovery import rejoin_states
+from tools.generated import filled, write_or_check
 
 S = TypeVar("S", bound=Enum)
 T = TypeVar("T", bound=Enum)
@@ -70,20 +70,9 @@ def parts() -> dict[str, str]:
     }
 
 
-def filled(text: str) -> str:
-    """Returns ``text`` with every generated part brought up to date.
-
-    Raises:
-        ValueError: if a part has no markers.
-    """
-    for name, part in parts().items():
-        pattern = re.compile(rf"(<!-- generated: {name} -->\n).*?(<!-- end: {name} -->)", re.DOTALL)
-        if not pattern.search(text):
-            raise ValueError(f"{DOCUMENT.name} has no markers for {name!r}")
-        text = pattern.sub(lambda match, part=part: f"{match[1]}{part}\n{match[2]}", text)  # type: ignore[misc]
-    return text
+def rendered() -> str:
+    return filled(DOCUMENT, {name: f"{part}\n" for name, part in parts().items()})
 
 
 if __name__ == "__main__":
-    DOCUMENT.write_text(filled(DOCUMENT.read_text()))
-    sys.stdout.write(f"{DOCUMENT} is in step\n")
+    raise SystemExit(write_or_check(DOCUMENT, rendered()))

@@ -6,10 +6,12 @@
 import json
 from collections.abc import Iterable, Mapping
 from functools import cache
+from itertools import product
 from typing import Any
 
 from fastapi import FastAPI
 from fastapi.openapi.utils import get_openapi
+from fastapi.routing import iter_route_contexts
 from pydantic import BaseModel
 
 from api.etags import REVALIDATE
@@ -123,6 +125,7 @@ def document(app: FastAPI) -> dict[str, Any]:
         for unused in ("HTTPValidationError", "ValidationError"):
             schemas.pop(unused, None)
         _restore_examples(made)
+        _restore_request_examples(made, app)
         app.openapi_schema = made
     return app.openapi_schema
 
@@ -144,6 +147,16 @@ def _restore_examples(made: dict[str, Any]) -> None:
                     extra = examples.get(content["schema"].get("$ref", "").rpartition("/")[2])
                     if "example" in content and isinstance(extra, dict):
                         content["example"] = extra["example"]
+
+
+def _restore_request_examples(made: dict[str, Any], app: FastAPI) -> None:
+    """Does the same for the request bodies that routes describe themselves."""
+    for route in iter_route_contexts(app.routes):
+        contents = (route.openapi_extra or {}).get("requestBody", {}).get("content", {}) if route.include_in_schema else {}
+        for (media_type, content), method in product(contents.items(), route.methods or ()):
+            if "example" in content["schema"]:
+                body = made["paths"][route.path_format][method.lower()]["requestBody"]
+                body["content"][media_type]["schema"]["example"] = content["schema"]["example"]
 
 
 def text(app: FastAPI) -> str:

@@ -18,7 +18,7 @@ def generator() -> ModuleType:
 
 def test_diagrams_and_tables_match_the_code() -> None:
     text = generator().DOCUMENT.read_text()
-    assert generator().filled(text) == text, "run: python docs/generate_protocol.py"
+    assert generator().rendered() == text, "run: python docs/generate_protocol.py"
 
 
 def test_every_state_has_a_description_in_the_protocol_docs() -> None:
