@@ -19,6 +19,7 @@ from node.crypto.host_keys import HostKeys
 from node.crypto.tls import ServerCertificate
 from node.facade import Service
 from node.hooks.sender import Sender
+from node.maintenance.housekeeping.certificate_renewal import keep_renewed
 from node.maintenance.housekeeping.history_compaction import HistoryCompaction
 from node.maintenance.housekeeping.pack_replacement import PackReplacement
 from node.maintenance.housekeeping.pack_scheduler import PackScheduler
@@ -155,7 +156,7 @@ class Adapters:
     budget: RetryBudget | None = None
     """Needed if an adapter retries requests itself, and must share the node's retry budget."""
     certificate: ServerCertificate | None = None
-    """Used only for monitoring."""
+    """The node renews and monitors it."""
     host_keys: HostKeys | None = None
     bucket: Bucket | None = None
     nodes: Nodes | None = None
@@ -254,6 +255,8 @@ class Runtime:
         spawn(supervisor("the outposts", self.admin.outposts.run))
         spawn(supervisor("the webhooks", self.hooks.run))
         spawn(supervisor("the upkeep of webhooks", self.admin.hook_upkeep.run))
+        if certificate := self.adapters.certificate:
+            spawn(supervisor("the renewal of the certificate", lambda: keep_renewed(certificate, self.env.clock)))
         if self.env.config.otlp_url:
             spawn(supervisor("the traces", self.base.traces.run))
         await self.membership.start()

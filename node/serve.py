@@ -47,6 +47,7 @@ from node.crypto.hook_keys import HookKeys
 from node.crypto.host_keys import HostKeys
 from node.crypto.keys import KeyRefused, Keyring, public_text, read_private
 from node.crypto.peer_tls import PeerTls
+from node.crypto.renewal import repair_pair
 from node.crypto.tls import CertificateRefused, ServerCertificate
 from node.hooks.receivers import HttpReceivers
 from node.membership.recall import recall
@@ -165,6 +166,8 @@ class _Keys:
     """The node's keys. They are read once, and outlast a lost journal."""
 
     def __init__(self, config: Config) -> None:
+        if config.tls_certificate and config.tls_key and repair_pair(config.tls_certificate, config.tls_key):
+            log.warning("certificate repaired", key=str(config.tls_key))
         self.signer, self.certificate = _keyring(config), ServerCertificate.of(config)
         self.hook_keys = HookKeys(config.hook_key).current if config.hook_targets else lambda: (b"",)
         self.host_keys = HostKeys(config.ssh_host_keys) if config.ssh_url else None

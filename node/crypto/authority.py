@@ -8,6 +8,7 @@ import re
 import secrets
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from datetime import datetime
 from pathlib import Path
 
 from cryptography import x509
@@ -18,7 +19,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, load_pem_priv
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from node.common.text.files import read_text
-from node.crypto.certificates import AUTHORITY_NAME, common_name, draft, private_pem
+from node.crypto.certificates import AUTHORITY_NAME, common_name, draft, issued_by_cluster, private_pem
 from node.crypto.key_files import replace_file
 from node.crypto.keys import KeyRefused
 
@@ -61,23 +62,33 @@ class Authority:
     def has_issued(self, certificate: x509.Certificate) -> bool:
         try:
             certificate.verify_directly_issued_by(self.certificate)
-        except (ValueError, TypeError, InvalidSignature):
+        except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
             return False
         return True
 
-    def issue(self, names: Iterable[x509.GeneralName], certificate_file: Path, key_file: Path) -> x509.Certificate:
-        """Writes a new TLS key, and then a certificate for it. Raises ``KeyRefused`` and ``OSError``."""
+    def issue(
+        self, names: Iterable[x509.GeneralName], certificate_file: Path, key_file: Path, at: datetime | None = None
+    ) -> x509.Certificate:
+        """Writes a certificate that is valid from ``at`` or now. Raises ``KeyRefused`` and ``OSError``.
+
+        If this CA issued the present certificate, the TLS key stays, so the two files match at every moment. Otherwise a new
+        key is written first, and ``renewal.repair_pair`` completes the pair after a crash.
+        """
         if self.key is None:
             raise KeyRefused(f"the CA's private key was not found in {certificate_file.with_name(CA_KEY)}")
-        key = ec.generate_private_key(ec.SECP256R1())
+        kept = None
+        with suppress(KeyRefused):
+            kept = read_tls_key(key_file) if self.has_issued(read_certificates(certificate_file)[0]) else None
+        key = kept or ec.generate_private_key(ec.SECP256R1())
         certificate = (
-            draft(common_name("gitquorum"), key.public_key(), self.certificate.subject, CERTIFICATE_DAYS, ca=False)
+            draft(common_name("gitquorum"), key.public_key(), self.certificate.subject, CERTIFICATE_DAYS, ca=False, at=at)
             .add_extension(x509.SubjectAlternativeName(names), critical=False)
             .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
             .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key()), critical=False)
             .sign(self.key, SHA256())
         )
-        replace_file(key_file, private_pem(key))
+        if kept is None:
+            replace_file(key_file, private_pem(key))
         replace_file(certificate_file, certificate.public_bytes(Encoding.PEM), public=True)
         return certificate
 
@@ -86,6 +97,21 @@ def read_authorities(folder: Path) -> list[Authority]:
     """Raises ``KeyRefused``."""
     keys = _read_keys(folder)
     return [Authority(certificate, keys) for certificate in read_certificates(folder / CA)]
+
+
+def own_issuer(certificate: x509.Certificate, folder: Path) -> Authority | None:
+    """Returns the cluster's CA that issued the certificate. A CA that an operator has put into ``ca.pem`` does not count."""
+    with suppress(KeyRefused):
+        if issued_by_cluster(certificate.public_bytes(Encoding.PEM)):
+            return next((each for each in read_authorities(folder) if each.has_issued(certificate)), None)
+    return None
+
+
+def names_in(certificate: x509.Certificate) -> list[x509.GeneralName]:
+    try:
+        return list(certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
+    except x509.ExtensionNotFound:
+        return []
 
 
 def write_authorities(authorities: Sequence[Authority], certificate_file: Path, key_file: Path, *, switch: bool) -> None:
@@ -101,8 +127,7 @@ def write_authorities(authorities: Sequence[Authority], certificate_file: Path, 
         replace_file(folder / CA_KEY, stored + absent)
     issuers, certificate = authorities[-1:] if switch else authorities, read_certificates(certificate_file)[0]
     if not any(each.has_issued(certificate) for each in issuers):
-        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-        issuers[0].issue(names, certificate_file, key_file)
+        issuers[0].issue(names_in(certificate), certificate_file, key_file)
     replace_file(folder / CA, b"".join(each.certificate.public_bytes(Encoding.PEM) for each in authorities), public=True)
     if keys := b"".join(each.private for each in authorities):
         replace_file(folder / CA_KEY, keys)
@@ -116,6 +141,13 @@ def read_certificates(path: Path) -> list[x509.Certificate]:
         raise KeyRefused(f"{path} cannot be read: {error.strerror}") from error
     except ValueError as error:
         raise KeyRefused(f"{path} is not a certificate in PEM format") from error
+
+
+def read_tls_key(path: Path) -> ec.EllipticCurvePrivateKey | None:
+    """Returns ``None`` if the file is unreadable, or has no key of the kind that ``Authority.issue`` makes."""
+    with suppress(OSError, ValueError):
+        return next(iter(_keys_in(read_text(path, errors="replace").encode())), None)
+    return None
 
 
 def _read_keys(folder: Path) -> bytes:

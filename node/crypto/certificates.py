@@ -19,10 +19,10 @@ def issued_by_cluster(certificate: bytes) -> bool:
 
 
 def draft(
-    subject: x509.Name, key: CertificatePublicKeyTypes, issuer: x509.Name, days: int, *, ca: bool
+    subject: x509.Name, key: CertificatePublicKeyTypes, issuer: x509.Name, days: int, *, ca: bool, at: datetime | None = None
 ) -> x509.CertificateBuilder:
-    """Builds an unsigned certificate. Its validity starts yesterday, to allow for machines whose clocks are behind."""
-    start = datetime.now(UTC) - timedelta(days=1)
+    """Builds an unsigned certificate. It is valid from the day before ``at`` or now, to allow for clocks that are behind."""
+    start = (at or datetime.now(UTC)) - timedelta(days=1)
     usage = x509.KeyUsage(
         digital_signature=not ca,
         key_cert_sign=ca,

@@ -1,8 +1,16 @@
 """Replaces key files while a node runs, and detects such replacements."""
 
+import fcntl
 import os
-from contextlib import suppress
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
+
+from node.crypto.keys import KeyRefused
+
+LOCK_TRIES, LOCK_PAUSE_S = 20, 0.05
+"""A writer holds the lock for a few fsyncs, so another one waits for about a second."""
 
 
 def replace_file(path: Path, content: bytes, *, public: bool = False, like: Path | None = None) -> None:
@@ -34,6 +42,23 @@ def remove_file(path: Path) -> None:
     if os.path.lexists(path):
         path.unlink()
         _sync(path.parent)
+
+
+@contextmanager
+def locked(folder: Path) -> Iterator[None]:
+    """Excludes other commands and the node from changing the folder's keys. Raises ``KeyRefused`` and ``OSError``."""
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        for _ in range(LOCK_TRIES):
+            with suppress(BlockingIOError):
+                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                break
+            time.sleep(LOCK_PAUSE_S)
+        else:
+            raise KeyRefused(f"another command is changing the keys in {folder}")
+        yield
+    finally:
+        os.close(descriptor)
 
 
 def state_of(path: Path) -> tuple[int, int, int] | None:

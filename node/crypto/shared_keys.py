@@ -4,7 +4,6 @@ A node has one key of each kind, or two during a rotation: the old key, followed
 a rotation, so any step can be repeated. Both the command and a running node change the files through ``KeyFiles``.
 """
 
-import fcntl
 import os
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -19,7 +18,7 @@ from node.crypto.authority import CA, Authority, read_authorities, write_authori
 from node.crypto.certificates import issued_by_cluster
 from node.crypto.hook_keys import fingerprint, new_hook_key, read_hook_keys, write_hook_keys
 from node.crypto.host_keys import PAIR, HostKey, new_host_keys, read_host_keys
-from node.crypto.key_files import replace_file
+from node.crypto.key_files import locked, replace_file
 from node.crypto.keys import KeyRefused
 
 Kind = Literal["ca", "hook", "ssh"]
@@ -103,16 +102,10 @@ class KeyFiles:
         """Applies a change. It is safe to repeat. Raises ``KeyRefused``."""
         path = self.path(change.kind)
         try:
-            folder = os.open(path.parent, os.O_RDONLY)
-            try:
-                fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            with locked(path.parent):
                 if self._holding(change.kind).fingerprints not in (change.expected, _fingerprints(change.keys)):
                     raise KeyRefused(f"{path} was modified by another command meanwhile")
                 self._write(change)
-            finally:
-                os.close(folder)
-        except BlockingIOError as error:
-            raise KeyRefused(f"another command is changing the keys in {path.parent}") from error
         except OSError as error:
             raise KeyRefused(
                 f"cannot write to {path.parent}: {error.strerror}; run the command where that folder is writable "

@@ -10,7 +10,7 @@ import ssl
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -19,9 +19,13 @@ from cryptography import x509
 
 from node.common.text.files import InvalidFile, read_text
 from node.config import Config
+from node.crypto import renewal
+from node.crypto.authority import CA, CA_KEY
 from node.crypto.key_files import state_of
+from node.crypto.keys import KeyRefused
+from node.crypto.validity import Validity
+from node.protocol.model.times import Now
 
-WARN_BEFORE = timedelta(days=14)
 POLL_S = 1.0
 """The minimum interval between checks of the files."""
 
@@ -42,7 +46,7 @@ class ServerCertificate:
         """Raises ``CertificateRefused``."""
         self._certificate, self._key = certificate, key
         self._seen = self._state()
-        self._context, self._ends_at = self._load()
+        self._context, self._validity = self._load()
         self._refusal = ""
         self._checked_at = time.monotonic()
 
@@ -60,26 +64,25 @@ class ServerCertificate:
         return self._context
 
     @property
-    def ends_at(self) -> datetime:
-        """The expiry time of the certificate used for new connections."""
+    def validity(self) -> Validity:
+        """The dates of the certificate used for new connections."""
         self._reload_if_changed()
-        return self._ends_at
+        return self._validity
 
     @property
-    def problem(self) -> str:
-        """Describes any certificate problem that the operator must fix soon. Returns an empty string if there is none."""
-        self._reload_if_changed()
+    def ends_at(self) -> datetime:
+        return self.validity.ends_at
+
+    def problem(self, at: datetime | None = None) -> str:
+        """Describes what the operator must fix soon, as of ``at`` or now. Returns an empty string if there is nothing."""
+        found = self.validity.finding(at or datetime.now(UTC))
         if self._refusal:
             return f"{self._refusal}; the old certificate is still in use"
-        if self.ends_at - datetime.now(UTC) > WARN_BEFORE:
-            return ""
-        verb = "expired" if self.expired else "expires"
-        return f"{self._certificate} {verb} on {self.ends_at:%Y-%m-%d}: put a new TLS certificate there; no restart is needed"
+        return f"{found.detail}: {found.fix}" if found else ""
 
-    @property
-    def expired(self) -> bool:
-        """Whether the certificate has expired. Clients reject an expired certificate, but other nodes accept it."""
-        return self.ends_at <= datetime.now(UTC)
+    def renew_if_due(self, now: Now) -> x509.Certificate | None:
+        """Blocks. See ``renewal.renew_if_due``."""
+        return renewal.renew_if_due(self._certificate, self._key, now)
 
     def _reload_if_changed(self) -> None:
         """Reloads the files if they have changed. The old pair stays in use until the new certificate and key match."""
@@ -90,27 +93,29 @@ class ServerCertificate:
         seen = self._state()
         if seen == self._seen:
             return
-        self._seen = seen
+        self._seen, before = seen, self._validity.certificate
         try:
-            self._context, self._ends_at = self._load()
+            self._context, self._validity = self._load()
         except CertificateRefused as refused:
             self._refusal = str(refused)
             log.warning("new certificate refused", reason=str(refused))
         else:
             self._refusal = ""
-            log.info("new certificate in use", ends=self._ends_at.isoformat())
+            if self._validity.certificate != before:
+                log.info("new certificate in use", ends=self._validity.ends_at.isoformat())
 
     def _state(self) -> tuple[tuple[int, int, int] | None, ...]:
-        return state_of(self._certificate), state_of(self._key)
+        return tuple(map(state_of, (self._certificate, self._key, *map(self._certificate.with_name, (CA, CA_KEY)))))
 
-    def _load(self) -> tuple[ssl.SSLContext, datetime]:
+    def _load(self) -> tuple[ssl.SSLContext, Validity]:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.options |= ssl.OP_NO_RENEGOTIATION
         try:
-            first = x509.load_pem_x509_certificates(read_text(self._certificate, errors="replace").encode())[0]
+            x509.load_pem_x509_certificates(read_text(self._certificate, errors="replace").encode())
             with _for_openssl(self._certificate) as certificate, _for_openssl(self._key) as key:
                 context.load_cert_chain(certificate, key, password="")  # without this, OpenSSL prompts on the terminal
-        except InvalidFile as error:
+            return context, Validity.of(self._certificate)
+        except (InvalidFile, KeyRefused) as error:
             raise CertificateRefused(str(error)) from error
         except ssl.SSLError as error:
             mismatch = error.reason == "KEY_VALUES_MISMATCH"
@@ -120,7 +125,6 @@ class ServerCertificate:
             raise CertificateRefused(f"{error.filename or self._key} cannot be read: {error.strerror}") from error
         except ValueError as error:
             raise CertificateRefused(f"tls_certificate: {self._certificate} is not a certificate in PEM format") from error
-        return context, first.not_valid_after_utc
 
 
 @contextmanager

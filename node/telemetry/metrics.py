@@ -118,7 +118,7 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
         counter("fallback_messages_total", "Messages sent over HTTP because the broker was down or a reply was overdue."),
         counter("messages_refused_total", "Messages from other nodes that were refused.", reason=REFUSALS),
         optional(gauge("access_age_seconds", "Time since a majority confirmed the access rights. Absent in an open cluster.")),
-        optional(gauge("certificate_end_timestamp_seconds", "When this node's TLS certificate expires. Absent without one.")),
+        optional(gauge("certificate_end_timestamp_seconds", "When the TLS certificate or its CA expires. Absent without one.")),
         gauge("clock_seconds", "The current time on this node's clock."),
         gauge(
             "clock_skew_seconds", "How far this node's clock is ahead of a majority of the members. Negative if it is behind."

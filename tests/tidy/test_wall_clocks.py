@@ -33,7 +33,9 @@ EXCEPTIONS = {
     ),
     "a claim that a node checks against the cluster's time": "node/command/credential_store.py node/command/deploy/join.py",
     "a comparison with the cluster's time": "node/command/doctor/clocks.py",
-    "TLS, where each end checks dates by its own clock": "node/crypto/certificates.py node/crypto/tls.py",
+    "TLS, where each end checks dates by its own clock": (
+        "node/crypto/certificates.py node/crypto/tls.py node/command/doctor/settings.py"
+    ),
     "a pause that another server requests": "node/hooks/receivers.py node/command/repo/importing/hosts/api.py",
 }
 

@@ -76,7 +76,10 @@ def key_accepted(home: Home, statuses: Statuses) -> list[Check]:
     with suppress(NodeSilent):
         if all(Symptom.KEY_UNKNOWN.shown_by(get(node.url, "/whoami").reason) for node in peers):
             detail = f"the other nodes refuse the key of {own.id}: it was removed or never added, or its key was replaced"
-            fix = "if it was removed, stop it and erase its disk; it can return only under a new name (docs/run/scaling.md)"
+            fix = (
+                "if it was removed, stop it (systemctl disable --now gitquorum) and erase its disk; "
+                "it can return only under a new name (docs/run/scaling.md)"
+            )
             return [Check("removed", "problem", detail, fix)]
     return []
 
@@ -90,7 +93,7 @@ def identities(statuses: Statuses) -> list[Check]:
             detail = (
                 f"{node.id} reports '{health['status']}' and shows details only to cluster admins: most checks were skipped"
             )
-            fix = "run doctor with a cluster admin's token, or in a node's folder"
+            fix = "run doctor with a cluster admin's token (gitquorum login URL), or in a node's folder"
             by_rights = Check("access", "note" if health["status"] == "ok" else "problem", detail, fix)
             checks.append(details_withheld(node.id, health) or by_rights)
         elif health.get("node_id", node.id) != node.id:

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from functools import partial
 from typing import Any
+from urllib.parse import urlsplit
 
 from node.command.cluster.copies import copies_of
 from node.command.cluster.nodes import Survey
@@ -10,6 +11,8 @@ from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.doctor.network import if_moved
 from node.command.doctor.symptoms import Symptom
 from node.command.local.home import ClusterNode
+from node.common.platform.helm import helm_release
+from node.crypto.validity import RENEW, helm_remedy
 
 
 def nodes_reachable(statuses: Statuses) -> list[Check]:
@@ -21,15 +24,13 @@ def nodes_reachable(statuses: Statuses) -> list[Check]:
         if state.get("seen_by"):
             found.append(Check("nodes", "note", f"{node.id} was not checked: {state['reason']}", "run doctor on its machine"))
         elif not state["serving"]:
-            fix = " && ".join(_restart(node))
-            expired = Symptom.CERTIFICATE_EXPIRED.shown_by(state["reason"])
-            elsewhere = "check its certificate" if state["running"] else f"start it on its machine, or {if_moved(node.id)}"
-            elsewhere = "put a new TLS certificate there" if expired else elsewhere
-            found.append(Check("nodes", "problem", state["reason"], fix or elsewhere, _restart(node)))
+            fix = " && ".join(_restart(node)) or _on_its_machine(node, state)
+            found.append(Check("nodes", "problem", state["reason"], fix, _restart(node)))
         elif not state["ready"]:
             found.append(_not_ready(node, state))
         elif Symptom.PERMISSION_DENIED.shown_by(state["reason"]):
-            found.append(Check("nodes", "problem", f"{node.id}: {state['reason']}", "give the file back to the node's user"))
+            fix = "give the file back to the node's user; under systemd: chown -R gitquorum: /srv/gitquorum"
+            found.append(Check("nodes", "problem", f"{node.id}: {state['reason']}", fix))
         elif state["reason"]:
             found.append(Check("nodes", "note", f"{node.id} is ready to write, but: {state['reason']}"))
         else:
@@ -63,18 +64,29 @@ def removed(node: ClusterNode, *, healthy: bool) -> Check:
     return Check("removed", "problem", detail, *((command, (command,)) if healthy else ("solve the other problems first", ())))
 
 
+def _on_its_machine(node: ClusterNode, state: Mapping[str, Any]) -> str:
+    """Returns the advice for a node that does not answer, and that this command cannot restart."""
+    if not state["running"]:
+        return f"start it on its machine (systemctl start gitquorum), or {if_moved(node.id)}"
+    if not Symptom.CERTIFICATE_OUT_OF_DATE.shown_by(state["reason"]):
+        return "check its certificate: run gitquorum doctor on its machine"
+    release = helm_release(urlsplit(node.url).hostname or "")
+    remedy = helm_remedy(release) if release else f"on its machine: {RENEW}"
+    return f"{remedy}; if that does not help, or another CA issued it, run gitquorum doctor there"
+
+
 def _not_ready(node: ClusterNode, state: Mapping[str, Any]) -> Check:
     """Reports a node that is serving requests but refuses writes."""
     standing = (state["health"] or {}).get("standing")
     problem = partial(Check, "nodes", "problem", f"{node.id} cannot write: {state['reason']}")
-    restart = " && ".join(_restart(node)) or f"restart {node.id}"
+    restart = " && ".join(_restart(node)) or f"restart {node.id} (systemctl restart gitquorum)"
     if Symptom.DISK_FAILED.shown_by(state["reason"]):
         return problem(f"dmesg | tail; if the disk is good again: {restart}", _restart(node))
     if standing == "stopped":
         return problem(f"stop any other process of {node.id}, then: {restart}", _restart(node))
     if standing in ("new", "rejoining") or Symptom.RESTORING.shown_by(state["reason"]):
-        return problem("wait for it, unless another finding says that it needs help")
-    return problem("bring back the other nodes, or the network between them")
+        return problem("wait for it (gitquorum status), unless another finding says that it needs help")
+    return problem("bring back the other nodes, or the network between them; gitquorum status shows which are missing")
 
 
 def _restart(node: ClusterNode) -> tuple[str, ...]:

@@ -49,6 +49,8 @@ from node.common.text.printable import printable
 RECHECK_S = 2.0
 LOSSES_SHOWN = 50
 
+_CHECK_LOGIN = "check the URL and the network, and your login: gitquorum whoami"
+
 _MACHINE: tuple[Callable[[], list[Check]], ...] = (
     machine.environment,
     machine.broker_available,
@@ -102,7 +104,7 @@ def doctor(
         try:
             cluster = home.load()
         except (NodeSilent, CommandError) as error:
-            findings, cluster = [Check("nodes", "problem", str(error), "check the URL, the network and your login")], None
+            findings, cluster = [Check("nodes", "problem", str(error), _CHECK_LOGIN)], None
     elif home.exists:
         cluster, removed = _without_removed(home.load())
         present = replace(cluster, nodes=tuple(node for node in cluster.nodes if not is_lost(node)))
@@ -187,6 +189,8 @@ def _statuses(home: Home, cluster: Cluster, *, link_down: bool) -> Statuses:
 
 def _for_folder(home: Home, command: str) -> str:
     """Adds ``-C FOLDER`` to a command, unless the command would find that folder by itself."""
+    if command.startswith("gitquorum -C "):
+        return command
     if isinstance(home, RemoteHome) or home.folder == Path(os.environ.get("GITQUORUM_HOME") or FOLDER).absolute():
         return command
     return command.replace("gitquorum ", f"gitquorum -C {shlex.quote(str(home.folder))} ", 1)

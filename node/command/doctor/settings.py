@@ -1,6 +1,8 @@
 """Checks of configuration and key files, and of the settings and versions that must match on all nodes."""
 
 from contextlib import suppress
+from datetime import UTC, datetime
+from shlex import quote
 
 from node.command.cluster.upgrade import summarize
 from node.command.doctor.check import Check, Statuses, by_answer
@@ -8,7 +10,7 @@ from node.command.local.home import Cluster, ClusterNode, Home
 from node.config import LONG_ACCESS_AGE_S, Config, plain
 from node.crypto.host_keys import read_host_keys
 from node.crypto.keys import KeyRefused, read_hook_key, read_private
-from node.crypto.tls import ServerCertificate
+from node.crypto.tls import CertificateRefused, ServerCertificate
 
 
 def configurations(home: Home, cluster: Cluster) -> list[Check]:
@@ -21,7 +23,12 @@ def node_configuration(node: ClusterNode) -> Check:
         read_private(config.private_key)
         certificate = ServerCertificate.of(config)
     except KeyRefused as error:
-        return Check("configuration", "problem", str(error), error.fix or "restore the key file")
+        return Check(
+            "configuration", "problem", str(error), error.fix or "restore the key file (docs/run/recovery.md, What to save)"
+        )
+    except CertificateRefused as error:
+        fix = f"restore both files; for new ones from the cluster's CA, move them aside and run: {_renew(node)}"
+        return Check("configuration", "problem", str(error), fix)
     except (ValueError, OSError) as error:
         return Check("configuration", "problem", f"{node.config}: {plain(error)}", f"${{EDITOR:-vi}} {node.config}")
     try:
@@ -34,9 +41,14 @@ def node_configuration(node: ClusterNode) -> Check:
             read_host_keys(config.ssh_host_keys)
     except KeyRefused as error:
         return Check("configuration", "problem", str(error), "docs/use/git.md, Host keys")
-    if certificate is not None and certificate.problem:
-        return Check("configuration", "problem" if certificate.expired else "note", certificate.problem)
+    if certificate is not None and (found := certificate.validity.finding(datetime.now(UTC))):
+        commands = (_renew(node),) if found.renewable else ()
+        return Check("configuration", "problem" if found.refused else "note", found.detail, found.fix, commands)
     return Check("configuration", "ok", str(node.config))
+
+
+def _renew(node: ClusterNode) -> str:
+    return f"gitquorum -C {quote(str(node.folder))} renew-certificate"
 
 
 def copies_of_messages(cluster: Cluster) -> list[Check]:

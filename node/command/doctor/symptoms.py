@@ -10,7 +10,7 @@ class Symptom(Enum):
     DISK_FULL = r"disk full\b"
     DISK_FAILED = "disk failed: "
     PERMISSION_DENIED = "permission denied: "
-    CERTIFICATE_EXPIRED = "certificate has expired"
+    CERTIFICATE_OUT_OF_DATE = "certificate (has expired|is not yet valid)"
     RESTORING = "this node has rejoined, "
     PEER_IS_NO_MEMBER = "it is (new|rejoining)$"
     PEER_REFUSES_WHILE_REJOINING = r"\S+ refused a .*this node is rejoining"

@@ -5,6 +5,7 @@ clients rely on it: nodes recognize each other by their own keys (``crypto/peer_
 """
 
 from collections.abc import Iterable
+from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -14,10 +15,13 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from node.command.local.home import Home, write_private_text
 from node.command.output import CommandError, Output
+from node.common.platform.helm import helm_release
 from node.config import Config
 from node.crypto import authority
 from node.crypto.authority import Authority, read_authorities, read_certificates
+from node.crypto.key_files import locked
 from node.crypto.keys import KeyRefused
+from node.crypto.validity import helm_remedy
 
 CA, CA_KEY, CERTIFICATE, KEY = authority.CA, authority.CA_KEY, "cert.pem", "tls.pem"
 
@@ -31,34 +35,61 @@ def create(*folders: Path) -> None:
 
 
 def issue(folder: Path, hosts: Iterable[str]) -> x509.Certificate:
-    """Writes a certificate for these names or IP addresses, signed by the folder's CA. During a rotation, the old CA signs.
-
-    Raises ``CommandError``.
-    """
-    try:
-        signer = next(each for each in read_authorities(folder) if each.key)
-    except (KeyRefused, StopIteration) as error:
-        raise CommandError(f"{folder} has no usable {CA} and {CA_KEY}: copy both files from another node") from error
-    return signer.issue(map(_alternative_name, hosts), folder / CERTIFICATE, folder / KEY)
+    """Writes a certificate for these names or IP addresses, signed by the folder's CA. Raises ``CommandError``."""
+    return _issue(hosts, folder / CERTIFICATE, folder / KEY)
 
 
 def renew(home: Home, output: Output) -> None:
-    """Issue a new TLS certificate for this node from the cluster's own CA. Needs no restart."""
+    """Issue a new TLS certificate for this node from the cluster's own CA. Needs no restart.
+
+    A node renews its certificate by itself. Run this to add new host names, or if the node cannot write to its folder.
+    """
     if not home.config.is_file():
         raise CommandError(f"{home.folder} has no node.toml: run this on a node's machine, with -C /srv/gitquorum")
-    if (home.folder / CERTIFICATE).exists() and not in_use(home.folder):
-        raise CommandError(f"{home.folder / CERTIFICATE} was not issued by the cluster's CA: ask its issuer to renew it")
     config = Config.from_file(home.config)
-    hosts = sorted({urlsplit(url).hostname or "" for url in (config.urls[config.me], config.client_url)} | {*config.host_names})
-    expires = issue(home.folder, hosts).not_valid_after_utc.date().isoformat()
+    own_host = urlsplit(config.urls[config.me]).hostname or ""
+    if release := helm_release(own_host):
+        raise CommandError(f"a pod cannot renew its certificate: {helm_remedy(release)}")
+    file, key = config.tls_certificate or home.folder / CERTIFICATE, config.tls_key or home.folder / KEY
+    if file.exists() and not _is_from_folders_ca(file):
+        raise CommandError(f"{file} was not issued by the cluster's CA: ask its issuer to renew it")
+    hosts = sorted({own_host, urlsplit(config.client_url).hostname or "", *config.host_names})
+    expires = _issue(hosts, file, key).not_valid_after_utc.date().isoformat()
     output.result({"hosts": hosts, "expires": expires}, f"new certificate for {', '.join(hosts)}, valid until {expires}")
+
+
+def _issue(hosts: Iterable[str], file: Path, key: Path) -> x509.Certificate:
+    try:
+        with locked(file.parent):
+            return _signer(file).issue(map(_alternative_name, hosts), file, key)
+    except KeyRefused as refused:
+        raise CommandError(str(refused)) from refused
+    except OSError as error:
+        advice = "run this where that folder is writable (docs/run/keys.md, Read-only key folders)"
+        raise CommandError(f"cannot write to {file.parent}: {error.strerror}; {advice}") from error
+
+
+def _signer(file: Path) -> Authority:
+    """During a rotation, the CA of the present certificate signs. Without such a certificate, the old CA does."""
+    signers: list[Authority] = []
+    with suppress(KeyRefused):
+        signers = [each for each in read_authorities(file.parent) if each.key]
+        present = read_certificates(file)[0]
+        signers.sort(key=lambda each: not each.has_issued(present))
+    if not signers:
+        raise CommandError(f"{file.parent} has no usable {CA} and {CA_KEY}: copy both files from another node")
+    return signers[0]
 
 
 def in_use(folder: Path) -> bool:
     """Whether the folder's certificate was issued by the folder's CA. An operator may have replaced the certificate."""
+    return _is_from_folders_ca(folder / CERTIFICATE)
+
+
+def _is_from_folders_ca(file: Path) -> bool:
     try:
-        certificate = read_certificates(folder / CERTIFICATE)[0]
-        return any(Authority(each, b"").has_issued(certificate) for each in read_certificates(folder / CA))
+        certificate = read_certificates(file)[0]
+        return any(Authority(each, b"").has_issued(certificate) for each in read_certificates(file.with_name(CA)))
     except KeyRefused:
         return False
 

@@ -63,7 +63,7 @@ class NodeProblems:
                 self.activity.alarms.last(self.cluster.catalog.lists)
                 or f"no quorum is reachable for {count} of this node's repositories"
             )
-        certificate = self.certificate.problem if self.certificate else ""
+        certificate = self.certificate.problem(self.cluster.peers.clock.bounds().best) if self.certificate else ""
         bucket = f"lfs_store is not used: {self.bucket.problem}" if self.bucket and self.bucket.problem else ""
         return (
             self.activity.alarms.last(self.cluster.catalog.lists)

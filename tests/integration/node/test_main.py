@@ -213,7 +213,8 @@ def test_doctor_relays_the_warnings_of_a_node() -> None:
     (found,) = nodes.nodes_reachable({place: {**serving, "reason": "cert.pem expires on 2026-12-24"}})
     assert (found.state, found.detail) == ("note", "node-2 is ready to write, but: cert.pem expires on 2026-12-24")
     (found,) = nodes.nodes_reachable({place: {**serving, "serving": False, "reason": "not accepted: certificate has expired"}})
-    assert (found.state, found.fix) == ("problem", "put a new TLS certificate there")
+    assert found.state == "problem"
+    assert found.fix.startswith("on its machine: gitquorum renew-certificate;")
 
 
 def test_doctor_finds_the_process_that_holds_a_port(home: Home) -> None:

@@ -11,13 +11,17 @@ import pytest
 
 from node.crypto import tls
 from node.crypto.tls import CertificateRefused, ServerCertificate
+from tests.support.fakes.fakes import LoopClock
 from tests.support.in_process.runtime import A, InProcessCluster, simulated
 from tests.support.values.certificates import certify
 
 
 @pytest.mark.parametrize(("days", "said"), [(15.1, ""), (13.9, "expires on"), (-1, "expired on")])
 @simulated
-async def test_health_warns_two_weeks_before_a_certificate_expires(tmp_path: Path, days: float, said: str) -> None:
+async def test_health_warns_two_weeks_before_a_certificate_expires(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, days: float, said: str
+) -> None:
+    monkeypatch.setattr(LoopClock, "ahead_ms", int(1000 * time.time()) - LoopClock().wall_ms())
     certificate, key = certify(tmp_path, timedelta(days=days))
     async with InProcessCluster(tls_certificate=certificate, tls_key=key) as cluster:
         problem = cluster[A].service.status.state().problem
@@ -53,11 +57,11 @@ def test_the_old_certificate_stays_in_use_if_a_new_key_does_not_match(tmp_path: 
     time.sleep(0.02)  # File timestamps are coarse, and the new files may have the same sizes.
     other_key(tmp_path)
     assert served.context is before
-    assert "the old certificate is still in use" in served.problem
+    assert "the old certificate is still in use" in served.problem()
     time.sleep(0.02)
     certify(tmp_path)
     assert served.context is not before
-    assert served.problem == ""
+    assert served.problem() == ""
 
 
 def test_an_unreadable_key_is_loaded_after_chmod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -66,7 +70,7 @@ def test_an_unreadable_key_is_loaded_after_chmod(tmp_path: Path, monkeypatch: py
     time.sleep(0.02)  # File timestamps are coarse, and the new files may have the same sizes.
     _, key = certify(tmp_path)
     with patch.object(ssl.SSLContext, "load_cert_chain", side_effect=PermissionError(13, "Permission denied")):
-        assert "cannot be read" in served.problem
+        assert "cannot be read" in served.problem()
     time.sleep(0.02)  # file timestamps are coarse
     key.chmod(0o640)
-    assert served.problem == ""
+    assert served.problem() == ""
