@@ -119,3 +119,8 @@ def test_every_503_has_retry_after() -> None:
 
 def test_the_document_is_valid_json_for_openapi_3_1() -> None:
     assert json.loads(openapi.text(bare_app()))["openapi"].startswith("3.1")
+
+
+def test_a_request_example_keeps_the_null_that_deletes_a_file() -> None:
+    body = openapi.document(bare_app())["paths"]["/repos/{owner}/{repo}/commits"]["post"]["requestBody"]
+    assert body["content"]["application/json"]["schema"]["example"]["files"][-1]["content"] is None
