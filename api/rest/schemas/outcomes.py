@@ -13,7 +13,7 @@ FILES_EXAMPLE = {
     "branch": "main",
     "expected_head": _PARENT,
     "message": "Release 1.1",
-    "files": [{"path": "VERSION", "content": "1.1\n"}, {"path": "docs/draft.md", "content": None}],
+    "files": [{"path": "VERSION", "content": "1.1\n"}, {"path": "VERSION.old", "content": None}],
 }
 
 
