@@ -4,6 +4,7 @@ The private key is written first and ``node.toml`` last, so an interrupted run c
 A complete folder is left unchanged, and the command reports success, as long as the node has never been started.
 """
 
+import getpass
 import json
 import os
 import secrets
@@ -59,8 +60,11 @@ def join(
 
 def read_invitation(text: str) -> InvitationText:
     """Parses an invitation, or with ``-`` a line from stdin. That may be the whole command that ``node add`` has printed."""
+    if text == "-":
+        line = getpass.getpass("Invitation: ") if sys.stdin.isatty() else sys.stdin.readline(4096)
+        text = line.strip().rpartition(" ")[2]
     try:
-        return InvitationText.parse(sys.stdin.readline(4096).strip().rpartition(" ")[2] if text == "-" else text)
+        return InvitationText.parse(text)
     except KeyRefused as error:
         raise CommandError(str(error), Exit.USAGE) from error
 

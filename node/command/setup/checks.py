@@ -56,9 +56,9 @@ def _installation() -> list[Check]:
 def _address(url: str, ssh_port: int | None) -> list[Check]:
     parts, listen = urlsplit(url), listen_host(url)
     host, port = parts.hostname or "", parts.port or (443 if parts.scheme == "https" else 80)
-    ports = [_port(listen, port, "or use another port in the node's URL")]
+    ports = [_port(listen, port, "use another port in the node's URL, or ")]
     if ssh_port:
-        ports.append(_port(listen, ssh_port, "or free the port in another way: SSH needs it"))
+        ports.append(_port(listen, ssh_port, "SSH needs this port, so "))
     return [_name(host, listen, port if ports[0].state == "ok" else 0), *ports]
 
 
@@ -66,14 +66,14 @@ def _listener(address: str, port: int) -> socket.socket:
     return socket.create_server((address, port), family=socket.AF_INET6 if ":" in address else socket.AF_INET)
 
 
-def _port(address: str, port: int, otherwise: str) -> Check:
+def _port(address: str, port: int, advice: str) -> Check:
     try:
         _listener(address, port).close()
     except OSError as error:
         if error.errno != errno.EADDRINUSE:
             return Check("port", "problem", f"cannot listen on port {port} of {address}: {error.strerror}", "ip address")
         detail, _, fix = sockets.who_holds(port).rpartition("; ")
-        return Check("port", "problem", detail, f"{fix}, {otherwise}")
+        return Check("port", "problem", detail, advice + fix)
     return Check("port", "ok", f"{port} is free")
 
 

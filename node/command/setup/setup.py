@@ -50,7 +50,10 @@ def setup(
             text = "\n".join(("Nothing was changed. Without --dry-run, setup would:", *(f"  {step}" for step in steps)))
             output.result({"checks": [asdict(each) for each in checks], "steps": steps}, text)
             return
-        _run(context, home, _configured(home.folder, plan, record, output), output)
+        try:
+            _run(context, home, _configured(home.folder, plan, record, output), output)
+        except KeyboardInterrupt:
+            raise CommandError("interrupted; to continue, run the same command again") from None
 
 
 def _checked(place: Path, plan: Plan, output: Output) -> list[Check]:

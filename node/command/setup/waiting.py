@@ -63,6 +63,8 @@ def _wait(node: ClusterNode, obstacle: Callable[[], str], timeout_s: float, outp
 
 def _why_not_active(home: Home, node: ClusterNode) -> str:
     """Prefers a peer's explanation, because a node that the others cannot reach does not know why nothing happens."""
+    if silence := why_not_ready(node, "/livez"):
+        return f"{node.id} has not started yet ({silence})"
     if not (reason := why_not_ready(node) or _why_joining(node.url, node.id)):
         return ""
     for peer in home.load().nodes:

@@ -61,7 +61,6 @@ def test_the_printed_commands_grow_a_cluster_that_survives_the_loss_of_its_first
     assert (joined["ssh_url"], joined["token"], joined["notes"]) == (f"ssh://git@127.0.0.2:{ssh_port}/ada/web.git", None, [])
     last = third.run("setup", "--join", "-", stdin=invited[1])
     assert last.code == 0, last.err
-    print(founded.err, founded.out, last.err, last.out)  # noqa: T201
 
     assert "--join differs" in second.run(*printed(invited[1], "gitquorum setup")).err
     assert first.run("setup", "--json").json["token"] is None
@@ -69,7 +68,8 @@ def test_the_printed_commands_grow_a_cluster_that_survives_the_loss_of_its_first
     for machine in (first, second, third):
         assert {path.lstat().st_uid for path in (machine.folder, *machine.folder.glob("*"))} == {UID}
     assert len({(each.folder / name).read_bytes() for each in machines[:3] for name in ("key.pem", "tls.pem")}) == 6
-    assert [node["repositories"] for node in third.run("node", "list", "--json").json["nodes"]] == [2, 2, 2]
+    for name in ("ada/web", "gitquorum/access"):
+        assert len(third.run("repo", "where", name, "--json").json["voters"]) == 3
     assert laptop.run(*printed(last.out, "gitquorum login"), stdin=token).code == 0
 
     first.kill()
@@ -77,6 +77,7 @@ def test_the_printed_commands_grow_a_cluster_that_survives_the_loss_of_its_first
     assert laptop.run("repo", "create", "ada/second").code == 0
 
 
+@pytest.mark.long
 def test_reruns_finish_what_was_interrupted_after_the_node_had_started(machines, monkeypatch) -> None:
     def interrupt(*_):
         raise KeyboardInterrupt
@@ -105,7 +106,7 @@ def test_reruns_finish_what_was_interrupted_after_the_node_had_started(machines,
     with monkeypatch.context() as patched:
         patched.setattr(service, "start", lambda: None)
         patched.setattr(waiting, "JOIN_TIMEOUT_S", 0)
-        assert "node-2 is joining: unreachable" in second.run("setup").err
+        assert "node-2 has not started yet" in second.run("setup").err
     assert first.run("node", "remove", "node-2").code == 0
     assert second.run("setup", "--join", invite(), "--json").json["nodes"] == 2
 
