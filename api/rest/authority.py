@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import suppress
+from pathlib import Path
 
 from cryptography.hazmat.primitives.serialization import Encoding
 from fastapi import Response
@@ -18,16 +19,18 @@ from node.crypto.keys import KeyRefused
 
 class AuthorityRoutes:
     def __init__(self, config: Config) -> None:
-        self._certificate = config.tls_certificate
+        self._config = config
         self.router = RestRouter(tags=["health"])
         self.router.add("GET", "/-/ca", self.authorities, "authorities", documented({200: Authorities}, COMMON_PROBLEMS))
 
     async def authorities(self) -> Response:
         """List the certificates of the cluster's own CA, as `gitquorum login --ca-fingerprint` does."""
-        return answer(Authorities(certificates=await asyncio.to_thread(self._read) if self._certificate else []))
+        certificate = self._config.tls_certificate
+        return answer(Authorities(certificates=await asyncio.to_thread(_own_authorities, certificate) if certificate else []))
 
-    def _read(self) -> list[str]:
-        with suppress(KeyRefused, OSError):
-            if self._certificate and issued_by_cluster(self._certificate.read_bytes()):
-                return [each.public_bytes(Encoding.PEM).decode() for each in read_certificates(self._certificate.with_name(CA))]
-        return []
+
+def _own_authorities(certificate: Path) -> list[str]:
+    with suppress(KeyRefused, OSError):
+        if issued_by_cluster(certificate.read_bytes()):
+            return [each.public_bytes(Encoding.PEM).decode() for each in read_certificates(certificate.with_name(CA))]
+    return []
