@@ -96,7 +96,7 @@ class HttpPeer:
                 ssl=self._tls() if self._tls else True,
             )
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError, aiohttp.InvalidURL) as error:
-            raise PeerUnreachable(f"{self._name} cannot be reached: {error}") from error
+            raise PeerUnreachable(f"{self._name} cannot be reached: {_why_not_connected(error)}") from error
         except (aiohttp.ServerDisconnectedError, aiohttp.ClientOSError, aiohttp.ClientConnectionResetError) as error:
             raise Dropped(f"{self._name} did not answer: {error}") from error
         if (status := response.status) == 200:
@@ -127,6 +127,13 @@ class HttpPeer:
 
     def _mapped(self, error: Exception) -> NoAnswer:
         return NoAnswer(f"{self._name} did not answer: {str(error) or type(error).__name__}")
+
+
+def _why_not_connected(error: Exception) -> str:
+    """aiohttp's own message contains the ``repr`` of the TLS context, which differs for every connection."""
+    if isinstance(error, aiohttp.ClientConnectorError) and error.__cause__:
+        return f"cannot connect to {error.host}:{error.port}: {error.__cause__}"
+    return str(error)
 
 
 def _refusal(peer: str, word: str, status: int, body: bytes) -> PeerUnreachable | NoAnswer:
