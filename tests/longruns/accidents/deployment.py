@@ -59,6 +59,7 @@ class Deployment:
         self._credentials = CredentialStore(home)
 
     def record(self, line):
+        line = line.replace(str(self.home.folder.parent), "…")  # the temporary folder differs from run to run
         self.trace.append(f"{time.monotonic() - self._began_at:7.1f} {line}")
 
     def run(self, *arguments):

@@ -9,6 +9,7 @@ from contextvars import ContextVar
 from dataclasses import replace
 from types import SimpleNamespace
 
+from api.request_log import RequestLog
 from node import serve
 from node.access.packs import packed
 from node.config import Config
@@ -47,6 +48,7 @@ class Machine(Box):
         super().__init__(SimpleNamespace(network=simulation.network, disks=None), local_node.id)
         self.local_node, self.pid = local_node, next(simulation.numbers)
         self.config = Config.from_file(local_node.config)
+        self.request_log = RequestLog()
         self._simulation = simulation
         self._label = local_node.data / ".journal" / "disk"
 

@@ -15,6 +15,7 @@ from unittest.mock import patch
 from node.command.local.home import SSH_ABOVE, Home
 from tests.longruns.accidents.accidents import NOTICED_S, Accidents
 from tests.longruns.accidents.deployment import Deployment, Violation
+from tests.longruns.accidents.determinism import seeded_randomness
 from tests.longruns.accidents.forking import forking
 from tests.longruns.accidents.ledger import Ledger
 from tests.longruns.accidents.shortcuts import shortcuts
@@ -70,13 +71,15 @@ class Report:
 
 
 @contextmanager
-def local_cluster(*, real=False):
+def local_cluster(seed=0, *, real=False):
     """Yields a ``Deployment`` without a cluster, and its ``Simulation``. The simulation is ``None`` if ``real`` is set."""
     with ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="accidents-", dir=IN_MEMORY))
         stack.enter_context(patch.dict(os.environ, {f"GITQUORUM_{name.upper()}": str(each) for name, each in SETTINGS.items()}))
         stack.enter_context(shortcuts(SETTINGS))
         home = Home(Path(folder) / "cluster")
+        if not real:
+            stack.enter_context(seeded_randomness(seed))
         simulation = None if real else stack.enter_context(Simulation(home).running())
         deployment = Deployment(home)
         if real:
@@ -87,7 +90,7 @@ def local_cluster(*, real=False):
 
 def run(seed, *, real=False, verbose=False):
     """Runs one seed and returns a ``Report``. ``verbose`` adds the simulated nodes' logs to the report's trace."""
-    with local_cluster(real=real) as (deployment, simulation):
+    with local_cluster(seed, real=real) as (deployment, simulation):
         report = Report(seed, trace=deployment.trace)
         if simulation and verbose:
             simulation.log = deployment.record

@@ -7,6 +7,7 @@ sockets, process control and the link between regions are replaced.
 import asyncio
 import io
 import socket
+import subprocess
 import time
 from contextlib import ExitStack, contextmanager
 from functools import cache, partial, reduce
@@ -18,9 +19,12 @@ from urllib.parse import urlsplit
 import h11
 import structlog
 
+from api import request_log
 from api.app import create_app
 from api.forwarding.upstream import Upstream
+from api.git import receive_pack
 from api.git.smart_http import SmartHttp
+from api.server import middleware
 from node.command import client
 from node.command.cluster import waiting
 from node.command.doctor import machine as machine_checks
@@ -28,6 +32,7 @@ from node.command.local import account, link, processes, sockets, up
 from node.command.local.link_files import direction_name
 from node.crypto.keys import KeyRefused
 from node.ports.errors import NodeError, PeerUnreachable
+from tests.longruns.accidents.determinism import NumberedTask
 from tests.longruns.accidents.machine import Machine, serving
 from tests.support.asgi import ask
 from tests.support.fakes.fakes import Network
@@ -58,6 +63,9 @@ class Simulation:
     def running(self):
         replacements = {
             time: {"sleep": self._sleep, "monotonic": self.loop.time, "time": lambda: 1_700_000_000 + self.loop.time()},
+            **{module: {"monotonic": self.loop.time} for module in (middleware, receive_pack, request_log)},
+            # Waiting for a real program, such as git, must not advance the simulated time by however long that program takes.
+            subprocess: {"time": SimpleNamespace(sleep=time.sleep)},
             client: {"ThreadPoolExecutor": _SerialExecutor},
             socket: {"create_connection": partial(_Socket, self)},
             processes: {"running": self._running, "start": self._start, "kill": self._kill, "stop": self._stop},
@@ -85,6 +93,7 @@ class Simulation:
         raise structlog.DropEvent
 
     def _close(self):
+        self.log = lambda line: None
         self._stop([each.local_node for each in self.machines.values()], 0)
         for task in (tasks := asyncio.all_tasks(self.loop)):
             task.cancel()
@@ -153,6 +162,11 @@ class Simulation:
 
 class SerialLoop(SimulatedLoop):
     """Runs executor jobs synchronously, so that simulated time cannot jump while they run."""
+
+    def __init__(self):
+        super().__init__()
+        numbers = count()
+        self.set_task_factory(lambda loop, coroutine, **options: NumberedTask(next(numbers), coroutine, loop=loop, **options))
 
     def run_in_executor(self, executor, function, *arguments):
         future = self.create_future()
@@ -274,6 +288,7 @@ def _application():
         config,
         smart_http=SmartHttp(service, config),
         rest_workers=_Serving("workers"),
+        request_log=_Serving("request_log"),
         upstream=_Upstream(_Serving("service.routing"), lambda _: None),
         integrity=_Serving("runtime.integrity"),
         rejoins=_Serving("runtime.membership"),
