@@ -1,13 +1,11 @@
 """Releases and their assets. Drafts are visible only to clients with write access."""
 
 import asyncio
-import re
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, aclosing
 from functools import partial
 from operator import attrgetter
 from typing import Annotated, Literal
-from unicodedata import category
 from urllib.parse import quote
 
 import msgspec
@@ -18,6 +16,7 @@ from starlette.responses import Response
 from starlette.types import ASGIApp
 
 from api.git.body import BodyRefused, ClientGone, RequestBody
+from api.github.imported import Imported, check_importer, imported_in_query
 from api.github.pushes import push_release, require_committed
 from api.github.request import ApiRequest
 from api.github.statuses import commit_of, user_of
@@ -26,24 +25,21 @@ from api.problems import problem
 from api.web.releases import download_asset, visible_releases
 from api.web.revisions import default_branch
 from node.access import protect
+from node.common.text.asset_name import NAME_LENGTH_MAX, asset_name
 from node.ports.errors import DiskFull, FileRefused
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Digest, Oid, RefName, RepoId
 from node.protocol.model.names import check_writable_ref
 from node.service.metadata.edits import NewTag
 from node.service.metadata.latest import UNRANKED, rank_of
+from node.service.metadata.records import created_ms_of
 from node.service.metadata.releases import Asset, Change, Release, changing, check_release, latest_of
 from node.workers.objects.calls import CallResult
 from node.workers.objects.shapes import Json, timestamp
 
 TAG_POLLS, TAG_POLL_S = 20, 0.25
 """A tag that was pushed to an outpost reaches the home region later. These values set how long a release waits for it."""
-NAME_LENGTH_MAX = 255
 
-_BLANK_LETTERS = "\u115f\u1160\u3164\uffa0"
-"""The fillers of Hangul, which are displayed as spaces."""
-_JOINERS = "\u200c\u200d"
-"""These invisible characters are part of the spelling in Persian and in Indic scripts. They never follow an ASCII character."""
 _NO_HASH = Digest("0" * 64)
 _Name = Annotated[str, Meta(max_length=NAME_LENGTH_MAX)]
 
@@ -60,11 +56,15 @@ class _Fields(Struct):
     make_latest: Literal["true", "false", "legacy"] | bool | None = None
     generate_release_notes: bool | None = None
     discussion_category_name: str | None = None
+    imported: Imported | None = None
 
     def applied(self, old: Release, releases: Sequence[Release], now_ms: int) -> Release:
         given = {name: value for name, value in asdict(self).items() if value is not None and hasattr(old, name)}
         new = replace(old, **given | {"target": self.target or old.target})
-        new = replace(new, published_ms=0 if new.draft else old.published_ms or now_ms)
+        if imported := self.imported:
+            published_ms = imported.published_ms or old.published_ms
+            new = replace(new, origin=imported.origin, author=imported.author or old.author, published_ms=published_ms)
+        new = replace(new, published_ms=0 if new.draft else new.published_ms or now_ms)
         make_latest = "" if self.make_latest is None else str(self.make_latest).lower()
         return replace(new, latest_ms=rank_of(old, new, make_latest, releases, now_ms))
 
@@ -111,7 +111,9 @@ async def show_asset(req: ApiRequest) -> ASGIApp:
 
 async def upload_asset(req: ApiRequest) -> Response:
     """Streams the body into a large file, and then adds the asset to the release. A stored file counts toward quotas, so the
-    asset is checked before the body is read, and again before the file is stored."""
+    asset is checked before the body is read, and again before the file is stored.
+
+    Unlike on GitHub, ``replaces`` names an asset that the same change removes, and ``digest`` states the expected content."""
     release, headers, files = await _release(req), req.request.headers, req.service.files
     length, content_type = headers.get("content-length", ""), headers.get("content-type") or "application/octet-stream"
     if not (length.isdecimal() and len(length) < 19) or "content-encoding" in headers:
@@ -119,10 +121,14 @@ async def upload_asset(req: ApiRequest) -> Response:
     if not int(length) or max(len(req.query("label")), len(content_type)) > NAME_LENGTH_MAX:
         raise problem("invalid-request", f"The asset is empty, or its label or type exceeds {NAME_LENGTH_MAX} characters.")
     asset = Asset(0, _file_name(req.query("name")), req.query("label"), content_type, _NO_HASH, int(length), req.login)
+    if imported := imported_in_query(req):
+        await check_importer(req)
+        asset = replace(asset, origin=imported.origin, uploader=imported.author or req.login)
     body, account = RequestBody(req.request.receive, dict(headers.raw), req.config), req.who.holder.partition("/")[0]
 
     def add(old: Release, _: Sequence[Release], now_ms: int) -> Release:
-        return replace(old, assets=tuple(sorted((*old.assets, replace(asset, id=now_ms)), key=attrgetter("id"))))
+        kept = (each for each in old.assets if str(each.id) != req.query("replaces"))
+        return replace(old, assets=tuple(sorted((*kept, replace(asset, id=now_ms)), key=attrgetter("id"))))
 
     async def check() -> None:
         _check_right(req, release)
@@ -145,6 +151,8 @@ async def upload_asset(req: ApiRequest) -> Response:
         except (BodyRefused, FileRefused, DiskFull) as error:
             raise ClientDisconnect if isinstance(error, ClientGone) else problem_of(error) from error
         require_committed(req, outcome)
+        if req.query("digest") not in ("", f"sha256:{file.sha256}"):
+            raise problem("invalid-request", f"The asset does not match its digest: sha256:{file.sha256} has arrived.")
         release, asset = await _release(req), replace(asset, sha256=file.sha256)
         release = await _write(req, release, add, uploaded=asset)
     return req.answer(_shown_asset(req, release, next(each for each in release.assets if each.name == asset.name)), 201)
@@ -180,25 +188,22 @@ async def _asset(req: ApiRequest) -> tuple[Release, Asset]:
 
 
 def _file_name(given: str) -> str:
-    """Keeps the letters, marks and digits of any script, and replaces other characters with dots, as GitHub does. The result is
-    safe as the name of a local file, and in a URL or a header once it is percent-encoded."""
-    marked = "."
-    for char in given:
-        is_kept = char in "_+@-" or category(char)[0] in ("LN" if marked[-1] == "." else "LMN")  # a mark needs a base
-        is_kept |= char in _JOINERS and not marked[-1].isascii()
-        marked += char if is_kept and char not in _BLANK_LETTERS else "."
-    if not 0 < len((name := re.sub(r"\.+", ".", marked).strip(".")).encode()) <= NAME_LENGTH_MAX:
+    if not 0 < len((name := asset_name(given)).encode()) <= NAME_LENGTH_MAX:
         raise problem("invalid-request", f"Invalid asset name: must have a letter, and at most {NAME_LENGTH_MAX} bytes.")
     return name
 
 
 async def _save(req: ApiRequest, old: Release, asked: _Fields) -> Release:
-    """Creates or edits a release. If publishing creates the tag, one change writes both."""
+    """Creates or edits a release. If publishing creates the tag, one change writes both. An import never creates a tag,
+    because only the source knows its commit."""
     if asked.generate_release_notes or asked.discussion_category_name:
         raise problem("invalid-request", "Cannot generate notes or discussions: gitquorum has no pull requests or discussions.")
     req.service.metadata.check_level()
     _check_right(req, old, new := asked.applied(old, (), 1))
     check_release(new, await visible_releases(req))
+    if asked.imported:
+        await check_importer(req)
+        return await _write(req, old, asked.applied)
     tag = await _missing_tag(req, new) if not new.draft and (new.tag != old.tag or not old.published_ms) else None
     return await _write(req, old, asked.applied, tag=tag)
 
@@ -256,11 +261,12 @@ def _shown(req: ApiRequest, release: Release) -> Json:
         "target_commitish": release.target,
         **{name: getattr(release, name) for name in ("id", "name", "body", "draft", "prerelease")},
         "immutable": False,
-        "created_at": timestamp(release.id // 1000),
+        "created_at": timestamp(created_ms_of(release) // 1000),
         "updated_at": timestamp(release.updated_ms // 1000),
         "published_at": None if release.draft else timestamp(release.published_ms // 1000),
         "author": user_of(req, release.author),
         "assets": [_shown_asset(req, release, asset) for asset in release.assets],
+        **({"imported": release.origin} if release.origin else {}),
     }
 
 
@@ -274,6 +280,7 @@ def _shown_asset(req: ApiRequest, release: Release, asset: Asset) -> Json:
         "size": asset.size_bytes,
         "digest": f"sha256:{asset.sha256}",
         "download_count": 0,
-        **dict.fromkeys(("created_at", "updated_at"), timestamp(asset.id // 1000)),
+        **dict.fromkeys(("created_at", "updated_at"), timestamp(created_ms_of(asset) // 1000)),
         "uploader": user_of(req, asset.uploader),
+        **({"imported": asset.origin} if asset.origin else {}),
     }

@@ -35,6 +35,7 @@ class Feature(Enum):
     CLUSTER_IDS = 3, "checking cluster IDs"
 
     RELEASE_TREES = 4, "releases that cost only what changes"
+    IMPORTED_RELEASES = 4, "the dates, authors and origins of imported releases"
     PUSH_QUERIES = 4, "recognizing more repeated pushes"
     LOCK_QUERIES = 4, "finding an account's locks on all nodes"
     LAST_USE = 4, "the last use of tokens and keys on all nodes"

@@ -28,7 +28,17 @@ class Status(Struct, frozen=True, array_like=True, omit_defaults=True, gc=False)
         return self.created_ms or self.id >> 8
 
 
-class Asset(Struct, frozen=True):
+class Origin(Struct, frozen=True):
+    """What an import has copied. Later edits keep it, so that an update can tell which side has changed."""
+
+    id: str
+    version: str
+    """Only the importing client interprets ``id`` and ``version``."""
+    created_ms: int
+    """The creation time at the source, or 0 if it is unknown."""
+
+
+class Asset(Struct, frozen=True, omit_defaults=True):
     id: int
     """The time of the upload in milliseconds, increased if necessary to make it unique in the repository."""
     name: str
@@ -37,6 +47,7 @@ class Asset(Struct, frozen=True):
     sha256: Digest
     size_bytes: int
     uploader: str
+    origin: Origin | None = None
 
 
 class Release(Struct, frozen=True, omit_defaults=True):
@@ -57,8 +68,13 @@ class Release(Struct, frozen=True, omit_defaults=True):
     if the release must not become the latest automatically."""
     assets: tuple[Asset, ...] = ()
     deleted: bool = False
+    origin: Origin | None = None
 
     @property
     def address(self) -> str:
         """The release's name in page URLs. A draft is named by its ID, because several drafts may have the same tag."""
         return f"untagged-{self.id}" if self.draft else self.tag
+
+
+def created_ms_of(record: Release | Asset) -> int:
+    return (record.origin and record.origin.created_ms) or record.id

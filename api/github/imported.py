@@ -1,0 +1,43 @@
+"""The additions to GitHub's release API that ``repo import`` uses: a release or an asset keeps its author and its dates, and
+records what it was copied from. Only an admin of the repository may state these, because they name another person."""
+
+from typing import Annotated
+
+import msgspec
+from msgspec import Meta, Struct
+
+from api.github.request import ApiRequest
+from api.problems import problem
+from node.access.rules import Right
+from node.protocol.features import Feature
+from node.service.metadata.records import Origin
+
+_Text = Annotated[str, Meta(min_length=1, max_length=255)]
+_Time = Annotated[int, Meta(ge=1000, lt=253_402_300_800_000)]
+"""Milliseconds since 1970, before the year 10000."""
+
+
+class Imported(Struct, frozen=True, forbid_unknown_fields=True):
+    id: _Text
+    version: _Text
+    author: _Text | None = None
+    created_ms: _Time | None = None
+    published_ms: _Time | None = None
+
+    @property
+    def origin(self) -> Origin:
+        return Origin(self.id, self.version, self.created_ms or 0)
+
+
+def imported_in_query(req: ApiRequest) -> Imported | None:
+    """Reads the parameter ``imported`` of an upload, whose body is the file."""
+    try:
+        return msgspec.json.decode(text, type=Imported) if (text := req.query("imported")) else None
+    except msgspec.DecodeError as error:
+        raise problem("invalid-request", f"Invalid imported: {error}.") from error
+
+
+async def check_importer(req: ApiRequest) -> None:
+    await req.service.access.require(req.by, Right.ADMIN, req.register.repository)
+    if refusal := Feature.IMPORTED_RELEASES.refusal("An imported release", req.service.status.state().levels.active):
+        raise problem("invalid-request", f"{refusal}.")
