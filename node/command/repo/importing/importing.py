@@ -1,5 +1,6 @@
 """``gitquorum repo import``: the options and the output. ``repository.py`` does the work."""
 
+import os
 from typing import Annotated, Any
 
 import typer
@@ -12,6 +13,8 @@ from node.command.repo.importing.repository import Job, import_repository
 from node.command.repo.repositories import clone_url
 
 JOBS = 4
+NOT_COPIED = ["releases", "topics", "wiki", "issues", "pull_requests"]
+"""What the import of a single URL leaves at a host."""
 
 
 def import_(
@@ -32,11 +35,15 @@ def import_(
     jobs: Annotated[
         int | None, typer.Option(min=1, max=16, help=f"With --all: how many imports run at once. Default: {JOBS}.")
     ] = None,
+    exclude: Annotated[
+        list[str] | None,
+        typer.Option(metavar="PATTERN", help="With --all: leave out these repositories, such as 'old-*'. Repeatable."),
+    ] = None,
     update: Annotated[
-        bool, typer.Option("--update", help="Bring an imported repository up to date. A ref that has diverged stays.")
+        bool, typer.Option("--update", help="Bring an imported repository up to date. What was changed here stays.")
     ] = False,
     prune: Annotated[
-        bool, typer.Option("--prune", help="With --update: overwrite diverged refs, and delete refs that the source lacks.")
+        bool, typer.Option("--prune", help="With --update: overwrite changes made here, and delete what the source lacks.")
     ] = False,
     allow_unrelated: Annotated[
         bool,
@@ -45,10 +52,11 @@ def import_(
     skip_invalid_refs: Annotated[
         bool, typer.Option("--skip-invalid-refs", help="Leave out refs whose names are too long or not UTF-8.")
     ] = False,
-    missing_files: Annotated[bool, typer.Option("--missing-files", help="Skip LFS files that cannot be downloaded.")] = False,
+    missing_files: Annotated[bool, typer.Option("--missing-files", help="Skip files that the source has lost.")] = False,
 ) -> dict[str, Any]:
     """Copy a repository from another Git server: branches, tags, notes, default branch and large files.
 
+    Only --all also copies releases, topics and wikis.
     It needs space for the whole repository in TMPDIR, or with --update in ~/.cache/gitquorum/imports.
     If the command is interrupted, run it again.
     """
@@ -61,6 +69,8 @@ def import_(
     if not all_ and (name is None or jobs is not None):
         problem = "--jobs needs --all" if name else "name the new repository as OWNER/REPO, or add --all for an owner's URL"
         raise CommandError(problem, Exit.USAGE)
+    if exclude and not all_:
+        raise CommandError("--exclude needs --all", Exit.USAGE)
     name = name or ""
     job = Job(
         source,
@@ -72,10 +82,13 @@ def import_(
         missing_files=missing_files,
     )
     if all_:
-        return import_all(url, job, output, jobs=jobs or JOBS)
+        return import_all(url, job, output, jobs=jobs or JOBS, exclude=exclude or ())
     report = import_repository(url, job, output)
     advice = [f"clone it with: git clone {clone_url(url, name)}"] if report.created else []
-    output.result(result := report.as_json(), "\n".join([report.summary(), *listed(report.left_out), *advice]))
+    if report.created and not os.path.exists(source):
+        advice.insert(0, "only Git data was copied; --all with the owner's URL also copies releases, topics and wikis")
+    result = report.as_json() | {"not_copied": NOT_COPIED}
+    output.result(result, "\n".join([report.summary(), *listed(report.left_out), *advice]))
     for warning in report.warnings:
         output.warning(warning)
     if report.problem:

@@ -15,13 +15,12 @@ continues (``resumption.py``). A repository that existed before the run is never
 import os
 import shutil
 import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from node.access.records import ABOUT_MAX, SHORT_ABOUT_MAX
-from node.command.access.records import change, record
 from node.command.client import NodeSilent, authorization, get, request
 from node.command.lfs import upload_all
 from node.command.output import CommandError, Exit, Output
@@ -35,6 +34,7 @@ from node.command.repo.importing.pointers import Pointer, pointers_in, some_of
 from node.command.repo.importing.report import Report, divergence
 from node.command.repo.importing.resumption import check_related, check_resumable, check_same_import, is_half
 from node.command.repo.importing.selection import Selection, select
+from node.command.repo.importing.settings import set_settings, unarchived
 from node.command.repo.importing.source import Remote, Settings, branch_in, download, shown
 from node.command.repo.importing.workspace import Workspace, workspace
 from node.command.repo.repositories import clone_url, counted, format_field, format_in, path_of, repository_name
@@ -72,7 +72,8 @@ class Job:
     git_settings: Settings = ()
     """Settings for git and git-lfs when they read the source."""
     quiet: bool = False
-    """See ``Remote.quiet``."""
+    retry: Callable[[int], bool] = lambda failures: False
+    """See ``Remote`` for ``quiet`` and ``retry``."""
 
 
 class _FilesMissing(CommandError):
@@ -93,7 +94,7 @@ def import_repository(url: str, job: Job, output: Output) -> Report:
     """Raises ``CommandError`` and ``NodeSilent``. Diverged refs raise no error; they are reported in ``Report.problem``."""
     location = os.path.abspath(job.source) if os.path.exists(job.source) else job.source
     with workspace(shown(location), repository_name(job.name).key, lasting=job.update) as folder:
-        return _Import(url, job, Remote(location, job.git_settings, job.quiet), folder, output).run()
+        return _Import(url, job, Remote(location, job.git_settings, job.quiet, job.retry), folder, output).run()
 
 
 class _Import:
@@ -162,7 +163,9 @@ class _Import:
             if here and not live and not job.allow_unrelated:
                 check_same_import(self._url, self._repository, self._source.url, self._local, here)
             if job.public is False and self._created_version is None:
-                self._set({"public": False})  # make the repository private before pushing private commits to it
+                set_settings(
+                    self._url, self._name, {"public": False}
+                )  # make the repository private before pushing private commits to it
             if head is not None and head in there:
                 self._local.run("symbolic-ref", "HEAD", head)  # git-lfs reads .lfsconfig from HEAD
             elif there:
@@ -177,7 +180,8 @@ class _Import:
         steps = plan(there, sender.refs, prune=job.prune, is_imported=selection.accepts, is_ancestor=self._is_ancestor)
         sender.missing_files = len(files) < len(absent)
         moves_head = head is not None and get(self._url, self._path).body.get("head", head) != head
-        with self._unarchived(needed=bool(steps or files or moves_head)):
+        may_be_archived = job.archived is not None and self._created_version is None
+        with unarchived(self._url, self._name) if may_be_archived and (steps or files or moves_head) else nullcontext():
             upload_all(self._url, self._name, files, self._output, self._count_upload)
             problem = self._write(sender, steps, head, moves_head=moves_head)
         shutil.rmtree(self._folder.large_files, ignore_errors=True)
@@ -193,7 +197,7 @@ class _Import:
         if about and len(about) > most:
             about = f"{about[: most - 1]}…"
             warnings.append(f"the description is cut to {most} characters")
-        self._set({"about": about, "public": job.public, "archived": job.archived})
+        set_settings(self._url, self._name, {"about": about, "public": job.public, "archived": job.archived})
         return Report(
             repo_id=str(self._repository),
             source=shown(job.source),
@@ -293,24 +297,6 @@ class _Import:
         sender.delete(steps.deletions)
         sender.finish()
         return problem
-
-    @contextmanager
-    def _unarchived(self, *, needed: bool) -> Iterator[None]:
-        """Temporarily unarchives the repository for writing. It does so only if the job specifies the ``archived`` flag."""
-        may_be_archived = needed and self._job.archived is not None and self._created_version is None
-        if not (may_be_archived and record(self._url, self._repository.key).get("archived")):
-            yield
-            return
-        self._set({"archived": False})
-        try:
-            yield
-        finally:
-            self._set({"archived": True})
-
-    def _set(self, settings: Mapping[str, object]) -> None:
-        if wanted := {key: value for key, value in settings.items() if value is not None}:
-            failed = f"the settings of {self._name} were not changed"
-            change(self._url, {self._repository.key: wanted}, failed, check_with=f"gitquorum repo access {self._name}")
 
     @contextmanager
     def _cleaning_up(self, *, was_empty: bool) -> Iterator[None]:

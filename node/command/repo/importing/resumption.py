@@ -11,6 +11,7 @@ An update or a resumed import must not mix two projects. So the repository must 
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from node.command.client import get_even_if_incomplete
 from node.command.output import CommandError
 from node.command.repo.importing.local import LocalRepository
 from node.command.repo.importing.pieces import all_pages
@@ -76,6 +77,16 @@ def check_same_import(
             "add --allow-unrelated-histories if only the source's address has changed, "
             f"or discard the unfinished import with: gitquorum repo delete {repository}"
         )
+
+
+def came_from(url: str, repository: RepositoryName, sources: Iterable[str]) -> str | None:
+    """Returns the one of ``sources`` that the repository was imported from. Most others cost only one request."""
+    by_digest = {source_digest(source): source for source in sources}
+    first = get_even_if_incomplete(url, f"{path_of(repository)}/history?limit={HISTORY_PAGE}")
+    creations = (change for change in first.body.get("changes", ()) if change["kind"] == "create")
+    if not any(change["requests"][0].get("import_source") in by_digest for change in creations):
+        return None
+    return by_digest.get(_source_of(url, repository) or "")
 
 
 def _source_of(url: str, repository: RepositoryName) -> str | None:

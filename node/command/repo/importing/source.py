@@ -4,7 +4,7 @@ import os
 import re
 import shutil
 import subprocess
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -30,9 +30,11 @@ class Remote:
     """The settings are passed in git's environment, where ``ps`` does not show them."""
     quiet: bool = False
     """If true, git neither prompts nor prints, and the end of its output becomes part of the error."""
+    retry: Callable[[int], bool] = lambda failures: False
+    """Decides whether to repeat a failed listing or clone. It may wait before it returns."""
 
     def listing(self) -> str:
-        return self.git("ls-remote", "--symref", "--", self.url)
+        return self._repeating("ls-remote", "--symref", "--", self.url)
 
     def clone(self, copy: Path, patterns: Iterable[str] = ()) -> None:
         """Creates a bare clone with branches, tags and the refs that match ``patterns``. It replaces an existing ``copy``."""
@@ -41,7 +43,7 @@ class Remote:
         others = [f"--config=remote.origin.fetch=+{pattern}:{pattern}" for pattern in patterns]
         # Without --no-local, git would copy a local repository file by file.
         arguments = "--bare", "--no-local", "--template=", *others, "--", self.url, str(new)
-        self.git("clone", *arguments, options=("-c", "clone.defaultRemoteName=origin"))
+        self._repeating("clone", *arguments, options=("-c", "clone.defaultRemoteName=origin"))
         LocalRepository(new).run("config", "--remove-section", "remote.origin")  # the URL may contain a password
         shutil.rmtree(copy, ignore_errors=True)
         new.rename(copy)
@@ -60,6 +62,15 @@ class Remote:
             *refspecs,
             options=options,
         )
+
+    def _repeating(self, command: str, *arguments: str, options: Sequence[str] = ()) -> str:
+        failures = 0
+        while True:
+            try:
+                return self.git(command, *arguments, options=options)
+            except CommandError:
+                if not self.retry(failures := failures + 1):
+                    raise
 
     def git(self, command: str, *arguments: str, options: Sequence[str] = (), settings: Settings = ()) -> str:
         """Returns git's output. Unless ``quiet`` is set, progress and prompts stay on the terminal."""

@@ -1,6 +1,6 @@
 """Tests how ``repo import --all`` reads the APIs of GitHub, Gitea and GitLab, using mock servers on loopback."""
 
-import threading
+import socket
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -10,30 +10,20 @@ import pytest
 from node.command.local.git_credentials import environment
 from node.command.output import CommandError, Exit
 from node.command.repo.importing.hosts.api import TRIES, SourceApi
-from node.command.repo.importing.hosts.listing import GITEA, GITHUB, GITLAB, Host, HostedRepository, find, hosts_for
+from node.command.repo.importing.hosts.hosted import HostedRepository
+from node.command.repo.importing.hosts.listing import GITEA, GITHUB, GITLAB, Host, find, hosts_for
 from node.command.repo.importing.hosts.owner import git_settings
-from node.command.repo.importing.hosts.plan import plan
+from node.command.repo.importing.hosts.plan import Naming, check_names
 from tests.support.cluster.harness import git
 from tests.support.fakes.canned_server import Server, answering
 from tests.support.fakes.command_cluster import Recorder
+from tests.support.fakes.source_host import Waits
 
 GITHUB_QUERY = "per_page=100&sort=created&direction=asc"
 GITLAB_QUERY = "per_page=100&order_by=id&sort=asc"
 GITEA_LIST = "GET /api/v1/orgs/acme/repos?limit=50"
 NOON = {"Date": "Thu, 01 Jan 2026 12:00:00 GMT"}
 NOON_S = 1_767_268_800
-
-
-class Waits(threading.Event):
-    """Records each wait instead of sleeping."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.seconds: list[float | None] = []
-
-    def wait(self, timeout: float | None = None) -> bool:
-        self.seconds.append(timeout)
-        return self.is_set()
 
 
 @pytest.fixture
@@ -48,7 +38,7 @@ def named(*paths: str, field: str = "full_name") -> list[dict[str, Any]]:
 
 def listed(url: str, token: str = "secret") -> tuple[str, list[str]]:
     found, repositories = find(SourceApi(token, Recorder(), Waits()), hosts_for(url), Recorder())
-    return found.product, [found.clone_url(each).removeprefix(found.web) for each in repositories]
+    return found.product, [found.clone_url(each.path).removeprefix(found.web) for each in repositories]
 
 
 def test_a_github_organization_is_listed_page_by_page(host: Server) -> None:
@@ -101,7 +91,7 @@ def test_links_and_redirects_never_leak_the_token_to_another_server(host: Server
     with answering(Server(otherwise=lambda _: (200, [], {}))) as other:
         host.answer(GITEA_LIST, 200, named("acme/a"), Link=f'<{other.url}/repos?page=2>; rel="next"')
         host.answer("GET /api/v1/orgs/acme/repos?page=2", 302, {}, Location=f"{other.url}/repos")
-        with pytest.raises(CommandError, match=r"a redirect to .*nothing was imported"):
+        with pytest.raises(CommandError, match="a redirect to "):
             listed(f"{host.url}/acme")
         assert other.asked == []
 
@@ -110,7 +100,7 @@ def test_links_and_redirects_never_leak_the_token_to_another_server(host: Server
     ("status", "body", "headers", "said"),
     [
         (200, [{"name": "web"}], {}, "not a list of repositories"),
-        (200, b'[{"full_name": "acme/a"', {}, "not a list of repositories"),
+        (200, b'[{"full_name": "acme/a"', {}, "is incomplete; try again later"),
         (200, [], {"Link": '</?limit=50>; rel="next"'}, "has not ended"),
         (200, b"<html>Sign in</html>", {}, "no GitHub, Gitea or GitLab at .* lists the owner acme"),
         (401, {"message": "bad token"}, {}, "bad token.*GITQUORUM_SOURCE_TOKEN"),
@@ -141,6 +131,27 @@ def test_a_rate_limited_request_is_retried_after_the_requested_delay(
     host.otherwise = lambda _: (status, {"message": message}, headers) if len(host.asked) < 3 else (200, [], {})
     assert SourceApi("", Recorder(), waits := Waits()).get(host.url).status == 200
     assert waits.seconds == seconds
+
+
+@pytest.mark.parametrize("headers", [{}, {"Content-Length": "99"}, {"Transfer-Encoding": "chunked"}])
+def test_a_truncated_answer_is_requested_again(host: Server, headers: dict[str, str]) -> None:
+    host.otherwise = lambda _: (200, b"[1, ", headers) if len(host.asked) < 3 else (200, [1, 2], {})
+    assert SourceApi("", Recorder(), waits := Waits()).get(host.url).body == b"[1, 2]"
+    assert waits.seconds == [1, 2]
+
+
+@pytest.mark.parametrize(("listens", "said"), [(False, "nothing listens there"), (True, "timed out")])
+def test_a_connection_error_is_retried_a_limited_number_of_times(
+    monkeypatch: pytest.MonkeyPatch, said: str, *, listens: bool
+) -> None:
+    monkeypatch.setattr("node.command.repo.importing.hosts.api.TIMEOUT_S", 0.02 if listens else 60)
+    with socket.socket() as silent:
+        silent.bind(("127.0.0.1", 0))
+        if listens:
+            silent.listen()
+        with pytest.raises(CommandError, match=f"{said}; try again later"):
+            SourceApi("", Recorder(), waits := Waits()).get(f"http://127.0.0.1:{silent.getsockname()[1]}")
+    assert waits.seconds == [1, 2, 4, 8, 16]
 
 
 @pytest.mark.parametrize(("after", "requests"), [("1", TRIES), ("86400", 1)])
@@ -181,15 +192,15 @@ def test_a_url_without_an_owner_is_refused_and_not_echoed_in_the_error(url: str)
 
 def test_an_import_plan_refuses_invalid_or_colliding_names() -> None:
     paths = ["acme/tools/lint", "acme/a/b", "acme/A-b", "acme/-x", f"acme/{'x' * 65}", "acme/yarn.lock"]
-    projects = [
-        *(HostedRepository(path) for path in paths),
-        HostedRepository("acme/issues", repository_access_level="disabled"),
-    ]
-    moves = plan(Host(GITLAB, "https://h", "https://h/api/v4", "acme"), projects, "team")
-    assert [move.result for move in moves] == ["waiting", *["refused"] * 5, "skipped"]
+    naming = Naming(Host(GITLAB, "https://h", "https://h/api/v4", "acme"), "team", ["OLD/*"])
+    moves = [naming.move(HostedRepository(path)) for path in [*paths, "acme/old/x", "acme/old-x", "acme/tools-lint.wiki"]]
+    moves.append(naming.move(HostedRepository("acme/tools/lint.wiki"), wiki_of=moves[0]))
+    check_names(moves)
+    assert [move.result for move in moves] == ["waiting", *["refused"] * 5, "excluded", "waiting", "waiting", "refused"]
     assert moves[0].name == "team/tools-lint"
     assert moves[1].problem == (
-        "acme/A-b would get the same name; choose another name with: gitquorum repo import https://h/acme/a/b.git team/NAME"
+        "acme/A-b would get the same name; rename it at the source, or add --exclude acme/a/b and copy its Git data with: "
+        "gitquorum repo import https://h/acme/a/b.git team/NAME"
     )
 
 

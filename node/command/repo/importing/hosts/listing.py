@@ -8,11 +8,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from urllib.parse import quote, unquote, urlsplit
 
-import msgspec
-
 from node.command.output import CommandError, Exit, Output
 from node.command.remote.urls import node_url
-from node.command.repo.importing.hosts.api import TOKEN_VARIABLE, Response, SourceApi
+from node.command.repo.importing.hosts.api import TOKEN_VARIABLE, SourceApi
+from node.command.repo.importing.hosts.hosted import HostedRepository
 
 GITHUB, GITEA, GITLAB = "GitHub", "Gitea", "GitLab"
 SEGMENTS_MAX = 24
@@ -40,34 +39,16 @@ class Host:
         query = "limit=50" if self.product == GITEA else "per_page=100&sort=created&direction=asc"
         return f"{self.api}/orgs/{owner}/repos?{query}", f"{self.api}/users/{owner}/repos?{query}"
 
-    def clone_url(self, repository: "HostedRepository") -> str:
-        return f"{self.web}/{quote(repository.path)}.git"
-
-
-class HostedRepository(msgspec.Struct, frozen=True):
-    """One repository, as listed by the GitHub, Gitea or GitLab API."""
-
-    full_name: str = ""
-    path_with_namespace: str = ""
-    description: str | None = None
-    archived: bool = False
-    private: bool | None = None
-    visibility: str | None = None
-    repository_access_level: str | None = None
-    """GitLab sets this field to ``disabled`` if the project has no repository."""
-
-    def __post_init__(self) -> None:
-        if "/" not in self.path:
-            raise ValueError("a repository name in the listing lacks its owner prefix")
-
     @property
-    def path(self) -> str:
-        return self.path_with_namespace or self.full_name
+    def git_user(self) -> str:
+        """The user name that goes with a token in git's requests."""
+        return "x-access-token" if self.product == GITHUB else "oauth2"
 
-    @property
-    def may_be_public(self) -> bool:
-        """Whether the repository is listed as public. The owner's or the server's settings may still require a sign-in."""
-        return not self.private and self.visibility in (None, "public")
+    def clone_url(self, path: str) -> str:
+        return f"{self.web}/{quote(path)}.git"
+
+    def api_url(self, path: str) -> str:
+        return f"{self.api}/projects/{quote(path, safe='')}" if self.product == GITLAB else f"{self.api}/repos/{quote(path)}"
 
 
 def hosts_for(source: str) -> list[Host]:
@@ -106,7 +87,7 @@ def find(api: SourceApi, hosts: list[Host], output: Output) -> tuple[Host, list[
         if first.status != 200 or not first.body.lstrip().startswith(b"["):
             failures.append(first)
             continue
-        found = list(_listed(api, first))
+        found = list(api.items(first, HostedRepository, "repositories"))
         if is_user and host.product == GITHUB and api.token:
             found += _private_on_github(api, host, output)
         own = {each.path: each for each in found if each.path.lower().startswith(f"{host.owner.lower()}/")}
@@ -124,12 +105,4 @@ def _private_on_github(api: SourceApi, host: Host, output: Output) -> Iterator[H
     if (first := api.get(f"{host.api}/user/repos?{query}")).status == 403:  # an app's token belongs to no account
         output.warning(f"only public repositories are imported, because the list of private ones answers {first.reason}")
     else:
-        yield from _listed(api, first)
-
-
-def _listed(api: SourceApi, first: Response) -> Iterator[HostedRepository]:
-    for page in api.pages(first):
-        try:
-            yield from msgspec.json.decode(page.body, type=list[HostedRepository])
-        except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise CommandError(f"{page.url} is not a list of repositories: {error}; nothing was imported") from error
+        yield from api.items(first, HostedRepository, "repositories")

@@ -6,85 +6,122 @@ a repository internal, because other people have accounts here than at the sourc
 """
 
 import threading
+from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
-from node.access.visibility import Visibility
 from node.command.client import get, refuse
-from node.command.output import CommandError, Exit, Output
-from node.command.repo.importing.hosts.api import SourceApi
+from node.command.output import CommandError, Output
+from node.command.repo.importing.hosts import states, topics
+from node.command.repo.importing.hosts.api import AFTER_ERROR, SourceApi
+from node.command.repo.importing.hosts.listing import Host
 from node.command.repo.importing.hosts.plan import Move
+from node.command.repo.importing.hosts.releases.copier import Copier
 from node.command.repo.importing.pieces import refs_of
 from node.command.repo.importing.repository import Job, import_repository
 from node.command.repo.importing.selection import select
+from node.command.repo.importing.settings import visibility_of
 from node.command.repo.importing.source import Remote
 from node.command.repo.repositories import counted, path_of, repository_name
 from node.protocol.levels import LOWEST
 from node.protocol.model.outpost_refs import recovered_ref
 
 SHOWN_MAX = 3
+GIT_TRIES = 3
 
 
 class Mover:
     """The methods run in several threads at once. Each thread works on a different ``Move``."""
 
     def __init__(
-        self, url: str, wanted: Job, api: SourceApi, output: Output, stopping: threading.Event, *, with_settings: bool
+        self,
+        url: str,
+        wanted: Job,
+        host: Host,
+        api: SourceApi,
+        output: Output,
+        stopping: threading.Event,
+        *,
+        with_settings: bool,
     ) -> None:
-        self._url, self._wanted, self._api = url, wanted, api
+        self._url, self._wanted, self._host, self._api = url, wanted, host, api
         self._output, self._stopping, self._with_settings = output, stopping, with_settings
+        self._copiers: dict[str, Copier] = {}
+        self.saw_drafts = False
+        """Whether the source has shown the token any draft release."""
 
     def run(self, move: Move) -> None:
+        if move.wiki_of and move.wiki_of.result == "refused":
+            move.refuse(f"the name of {move.wiki_of.name} was refused")
+            return
         found = get(self._url, path_of(repository_name(move.name)))
         if not found.ok and found.status not in (404, 410):
             raise refuse(found, "nothing was imported")
         if found.ok and (present := found.body["repo_id"]).lower() != move.name.lower():
             move.refuse(f"it is a former name of {present}")
             return
-        job = replace(self._wanted, source=move.source, name=move.name)
-        was = self._present_visibility(move) if self._with_settings and found.ok else "private"
+        job = replace(self._wanted, source=move.source, name=move.name, retry=partial(self._retry, move))
+        output = _Named(self._output, move.name, self._stopping)
+        copier = Copier(self._url, self._host, self._api, move, job, output)
+        releases = copier.read()
+        self.saw_drafts |= any(each.text.draft for each in releases.all)
+        was = visibility_of(self._url, move.name) if self._with_settings and found.ok else "private"
         if self._with_settings:
-            public = self._visibility(move, exists=found.ok, was=was)
+            public = self._visibility(move, exists=found.ok, was=was, restricted=releases.restricted)
             job = replace(
                 job,
                 about=" ".join((move.hosted.description or "").split()) or None,
                 public=public,
                 archived=move.hosted.archived,
             )
-        move.report = report = import_repository(self._url, job, _Named(self._output, move.name, self._stopping))
+        move.report = report = import_repository(self._url, job, output)
         changed = report.written or report.deleted or report.uploaded or not found.ok
         move.result = "unchanged" if not changed else "imported" if report.created else "updated"
         move.notes += [*(f"left out: {line}" for line in report.left_out), *report.warnings]
         if was != "private" and job.public is False:
             move.notes.append("it is now private, because its source requires a sign-in")
-        if self._with_settings and move.hosted.visibility == "internal":
+        if self._with_settings and releases.restricted and move.hosted.visibility != "private":
+            move.notes.append("it is private, because the source shows its releases or their files only to members")
+        elif self._with_settings and move.hosted.visibility == "internal":
             if was != "internal":
                 move.notes.append(f"to make it internal like its source: gitquorum repo edit {move.name} --internal")
         elif self._with_settings and job.public is None and was != "public":
             move.notes.append(f"it stays {was}; to make it public like its source: gitquorum repo edit {move.name} --public")
         if report.problem:
-            move.result, move.problem, move.code = "differs", report.problem, Exit.FAILED
+            move.fail(report.problem, "differs")
+        if not report.refs:
+            states.explain_empty(move)
+        if move.wiki_of is None:
+            changed = self._with_settings and topics.copy(self._url, self._host, self._api, move, prune=job.prune)
+            if (copier.copy(releases, may_be_archived=self._with_settings) or changed) and move.result == "unchanged":
+                move.result = "updated"
+            self._copiers[move.name] = copier
 
-    def _present_visibility(self, move: Move) -> Visibility:
-        answer = get(self._url, f"{path_of(repository_name(move.name))}/access")
-        roles = answer.require("the repository exists already, and its settings cannot be read")["access"]
-        readers = {role["who"] for role in roles}
-        return "public" if "everybody" in readers else "internal" if "all" in readers else "private"
+    def _retry(self, move: Move, failures: int) -> bool:
+        """Git does not tell why it has failed. It is tried again if the source now accepts the first request of a clone."""
+        with suppress(CommandError):
+            if failures < GIT_TRIES and self._api.begin_clone(move.source, self._host.git_user).is_advertisement:
+                self._api.pause(f"git could not read {move.source}", AFTER_ERROR.after_failures(failures))
+                return True
+        return False
 
-    def _visibility(self, move: Move, *, exists: bool, was: Visibility) -> bool | None:
+    def _visibility(self, move: Move, *, exists: bool, was: str, restricted: bool) -> bool | None:
         """Returns whether the repository must be public, or ``None`` to leave its visibility as it is."""
-        if move.hosted.may_be_public and self._api.allows_anonymous_clone(move.source):
-            return None if exists and self._wanted.update else True
-        if was == move.hosted.visibility == "internal":
+        if move.hosted.may_be_public and not restricted and self._api.allows_anonymous_clone(move.source):
+            parent = move.wiki_of
+            is_hidden = parent and parent.report and visibility_of(self._url, parent.name) != "public"
+            return None if is_hidden or (exists and self._wanted.update) else True
+        if was == move.hosted.visibility == "internal" and not restricted:
             return None
         if was != "private" and not self._wanted.update:
             raise CommandError(f"the existing repository is {was}, but its source is private; use --update to make it private")
         return False
 
     def compare(self, move: Move) -> None:
-        """Compares the refs of the source and the cluster again. The large files were already checked during the import."""
+        """Compares refs, topics and releases again. The large files were already checked during the import."""
         assert move.report is not None
         found = get(self._url, path_of(repository_name(move.name))).require("the repository cannot be compared with its source")
-        listing = Remote(move.source, self._wanted.git_settings, quiet=True).listing()
+        listing = Remote(move.source, self._wanted.git_settings, quiet=True, retry=partial(self._retry, move)).listing()
         selected = select(listing, found.get("limits", {}).get("level", LOWEST), skip_invalid=self._wanted.skip_invalid_refs)
         there, here = {str(recovered_ref(ref)): oid for ref, oid in selected.refs.items()}, refs_of(self._url, move.name)
         differing = sorted(ref for ref, oid in there.items() if here.get(ref) != oid)
@@ -101,8 +138,11 @@ class Mover:
         if only_here:
             move.notes.append(f"the source lacks {_some(only_here)}")
         if differing and not move.problem:
-            move.result, move.code = "differs", Exit.FAILED
-            move.problem = f"{_some(differing)} changed during the import; run the command with --update"
+            move.fail(f"{_some(differing)} changed during the import; run the command with --update", "differs")
+        if copier := self._copiers.pop(move.name, None):
+            if self._with_settings:
+                move.comparison["topics"] = topics.compare(self._url, self._host, self._api, move)
+            move.comparison |= copier.compare()
 
 
 def _some(refs: list[str]) -> str:

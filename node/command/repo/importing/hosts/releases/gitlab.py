@@ -1,0 +1,147 @@
+"""Reads GitLab's releases. They have no drafts and no files, only links.
+
+A link counts as a file if it names an upload, a generic package or a job's artifact of the same project. The file is then
+requested through the API, because most web routes ignore tokens. No other link is fetched, even on the same server: anybody who
+may edit a release could otherwise publish whatever the token can read. Uploads that the notes refer to are files too.
+
+References: "Project release API", "Packages API", "Job Artifacts API", "Markdown uploads API" (GitLab 17.4 and later).
+"""
+
+import re
+from collections.abc import Iterator
+from datetime import datetime
+from urllib.parse import quote, unquote, urlencode, urlsplit
+
+from msgspec import Struct, field
+
+from node.command.repo.importing.hosts.api import Response, SourceApi
+from node.command.repo.importing.hosts.hosted import HostedRepository
+from node.command.repo.importing.hosts.listing import Host
+from node.command.repo.importing.hosts.releases.model import File, Release, Text, fingerprint, ms_of
+
+_UPLOAD_IN_NOTES = re.compile(r"\]\((/uploads/[0-9a-f]{32}/[^\s/)]+)")
+
+
+class _User(Struct):
+    username: str | None = None
+
+
+class _Link(Struct):
+    name: str
+    url: str
+    id: int = 0
+
+
+class _Assets(Struct):
+    links: list[_Link] = []
+
+
+class _Release(Struct):
+    tag_name: str
+    name: str | None = None
+    description: str | None = None
+    upcoming_release: bool = False
+    author: _User | None = None
+    created_at: datetime | None = None
+    released_at: datetime | None = None
+    assets: _Assets = field(default_factory=_Assets)
+
+
+class _Package(Struct):
+    id: int
+    name: str
+    version: str | None = None
+
+
+class _PackageFile(Struct):
+    id: int
+    file_name: str
+    size: int | None = None
+    file_sha256: str | None = None
+
+
+def releases(api: SourceApi, host: Host, hosted: HostedRepository, first: Response) -> Iterator[Release]:
+    """An upcoming release becomes a prerelease."""
+    listed, project = list(api.items(first, _Release, "releases")), _Project(api, host, hosted)
+    released = (each for each in listed if not each.upcoming_release)
+    latest = max(released, key=lambda each: ms_of(each.released_at) or 0, default=None)
+    for each in listed:
+        files, links = [], []
+        for link in sorted(each.assets.links, key=lambda link: link.id):
+            if file := project.file_at(link.url, link.name):
+                files.append(file)
+            else:
+                links.append((link.name, link.url))
+        for path in _UPLOAD_IN_NOTES.findall(each.description or ""):
+            file = project.file_at(f"{host.web}/{hosted.path}{path}", "")
+            files += [file] if file and all(other.url != file.url for other in files) else []
+        yield Release(
+            fingerprint(each.tag_name),
+            Text(each.tag_name, each.name or "", each.description or "", draft=False, prerelease=each.upcoming_release),
+            tuple(files),
+            tuple(links),
+            author=(each.author and each.author.username) or None,
+            created_ms=ms_of(each.created_at),
+            published_ms=ms_of(each.released_at),
+            latest=each is latest,
+        )
+
+
+class _Project:
+    def __init__(self, api: SourceApi, host: Host, hosted: HostedRepository) -> None:
+        self._api, self._hosted, self._url, self._web = api, hosted, host.api_url(hosted.path), urlsplit(host.web)
+        path, encoded = re.escape(hosted.path), re.escape(quote(hosted.path, safe=""))
+        roots = f"{path}|-/project/{hosted.id}|api/v4/projects/(?:{hosted.id}|{encoded})"
+        self._own = re.compile(f"{re.escape(self._web.path)}/(?:{roots})/(.+)", re.IGNORECASE)
+        self._packages: dict[tuple[str, str], dict[str, _PackageFile]] = {}
+
+    def file_at(self, url: str, title: str) -> File | None:
+        """Returns the file that a link names, or ``None`` if it is no file of this project."""
+        try:
+            link = urlsplit(url)
+        except ValueError:
+            return None
+        if link.netloc.lower() != self._web.netloc.lower() or not (found := self._own.fullmatch(link.path)):
+            return None
+        if {"", ".", ".."}.intersection(parts := re.split(r"[/\\]", unquote(found[1]))):
+            return None
+        closed_jobs = self._hosted.builds_access_level == "private" or self._hosted.public_jobs is False
+        match parts:
+            case ["uploads", _, _]:
+                return self._file(parts, title)
+            case ["packages", "generic", package, version, *path] if path:
+                stored = self._package_files(package, version).get("/".join(path))
+                closed = self._hosted.package_registry_access_level == "private"
+                return self._file(parts, title, restricted=closed, stored=stored, changes=True)
+            case ["-", "jobs", job, "artifacts", "raw" | "file", *path] | ["jobs", job, "artifacts", *path] if job.isdecimal():
+                return self._file(["jobs", job, "artifacts", *path], title, restricted=closed_jobs)
+            case ["-", "jobs", job, "artifacts", "download"] if job.isdecimal() and link.query in ("", "file_type=archive"):
+                return self._file(["jobs", job, "artifacts"], title, restricted=closed_jobs)
+        return None
+
+    def _file(
+        self,
+        parts: list[str],
+        title: str,
+        *,
+        restricted: bool = False,
+        stored: _PackageFile | None = None,
+        changes: bool = False,
+    ) -> File:
+        """``changes`` tells that the same URL may later serve other content."""
+        name, url = "artifacts.zip" if parts[-1] == "artifacts" else parts[-1], f"{self._url}/{quote('/'.join(parts))}"
+        version = fingerprint(parts, stored) if stored or not changes else ""
+        size, checksum = (stored.size, stored.file_sha256) if stored else (None, None)
+        return File(name, url, version, size, checksum, title * (title != name), restricted=restricted)
+
+    def _package_files(self, name: str, version: str) -> dict[str, _PackageFile]:
+        """Returns the newest file of each name, which is the one that a download gets."""
+        if (name, version) not in self._packages:
+            query = urlencode({"package_type": "generic", "package_name": name, "package_version": version, "per_page": 100})
+            first, files = self._api.get(f"{self._url}/packages?{query}"), list[_PackageFile]()
+            for each in self._api.items(first, _Package, "packages") if first.status == 200 else ():
+                if (each.name, each.version) == (name, version):  # the filter also accepts similar names
+                    page = self._api.get(f"{self._url}/packages/{each.id}/package_files?per_page=100")
+                    files += self._api.items(page, _PackageFile, "files")
+            self._packages[name, version] = {unquote(it.file_name): it for it in sorted(files, key=lambda it: it.id)}
+        return self._packages[name, version]
