@@ -281,12 +281,15 @@ def _alive(process: psutil.Process) -> bool:
 
 
 def _configuration(addresses: _Addresses, folder: Path) -> str:
+    definitions = str(folder / "definitions.json")
+    if "#" in definitions or "$(" in definitions:  # these would begin a comment or a substitution, and 3.10 has no quoting
+        definitions = "definitions.json"  # the broker runs in the folder
     return "\n".join(
         (
             f"listeners.tcp.default = 127.0.0.1:{addresses.amqp_port}",
             "management.tcp.ip = 127.0.0.1",
             f"management.tcp.port = {addresses.management_port}",
-            f"load_definitions = {folder / 'definitions.json'}",
+            f"load_definitions = {definitions}",
             "log.file = broker.log",
             "log.file.level = info",
             "log.console = false",
