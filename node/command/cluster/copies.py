@@ -92,7 +92,7 @@ def _detail(count: int, complete: bool) -> str:
     if complete:
         return f"a push has only 1 copy: {_ONE}" if count == 1 else f"a push has 2 copies, and needs both: {_TWO}"
     risk = "may survive fewer failures" if count > ENOUGH else "may be unavailable or lost if a machine fails"
-    return f"a push may have fewer than {count} copies until all repositories are copied: those that are not {risk}"
+    return f"copies are still being made, so a push may have fewer than {count} copies: its repository {risk}"
 
 
 def _fix(listed: Survey, members: Members, region: str, local: bool) -> str:
