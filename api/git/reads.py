@@ -47,7 +47,19 @@ async def for_capabilities(service: Service, exchange: GitExchange, name: Reposi
 
 
 async def to_push(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
-    """Returns the refs to advertise for a push. If no majority is reachable, the local refs are enough, because the
+    """Returns the refs to advertise for a push, and lets the node prepare for that push. Raises ``Busy`` if too many wait.
+
+    The claim starts before the read, so that the two share a round trip. If the previous push was still in doubt here, the
+    claim can start only after the read, which has waited for its outcome."""
+    service.writes.check(name)
+    await service.writes.expect(name)
+    register = await _newest_available(service, exchange, name, fresh)
+    await service.writes.expect(name)
+    return register
+
+
+async def _newest_available(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
+    """Returns the newest refs that this node can get. Without a majority, the local refs are enough, because the
     coordinator rechecks the old values and reports any missing quorum for each ref.
 
     The short timeout does not apply in two cases. If this node lacks the repository, a peer may have just created it. If this

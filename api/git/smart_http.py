@@ -164,7 +164,6 @@ class SmartHttp:
     async def _advertise(self, exchange: GitExchange, name: RepositoryName, service: str, by: Credential) -> None:
         fresh, head = reads.freshness(exchange), pkt(f"# service={service}\n".encode()) + FLUSH_PKT
         if service == "git-receive-pack":
-            self._service.writes.check(name)
             register = await reads.to_push(self._service, exchange, name, fresh)
             self._service.writes.repeats.advertised(register, by, confirmed=exchange.consistency is Consistency.LINEARIZABLE)
             pieces = advertise.receive_pack(register, head, exchange.headers.get(b"user-agent", b""))

@@ -25,7 +25,6 @@ async def push(call: Call) -> str:
     An idle client uses no push slot. As in git, rejected refs appear in the status report, and the exit code is still 0."""
     service, config, channel = call.ssh_context.service, call.ssh_context.config, call.channel
     async with call.request("refs") as exchange:
-        service.writes.check(call.name)
         register = await reads.to_push(service, exchange, call.name, call.fresh)
         await channel.write(advertise.receive_pack(register))
     hint = OLD_GIT_HINT if register.takes_any_format else ""

@@ -102,6 +102,11 @@ class Submitted:
 
 
 @dataclass(frozen=True, slots=True)
+class Announced:
+    """A client that may push has asked for the refs, so a request will probably follow (C13)."""
+
+
+@dataclass(frozen=True, slots=True)
 class Returned:
     """The reply from the node that attempt ``txn`` was delegated to. ``outcome`` is ``None`` if that node reported none."""
 
@@ -159,6 +164,7 @@ Event = (
     | Committed
     | ObjectsStaged
     | Submitted
+    | Announced
     | Returned
     | Ready
     | SettleNow

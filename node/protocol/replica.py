@@ -22,6 +22,7 @@ from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.consensus.voter import Voter
 from node.protocol.effects import Alarm, Apply, Broke, CheckHistory, Effect, KeepAside, Wake, WriteLater
 from node.protocol.events import (
+    Announced,
     Committed,
     Decided,
     EndRounds,
@@ -79,7 +80,7 @@ class Replica:
         match event:
             case Requested():
                 self._deliver(voter, event, now)
-            case Submitted() | Returned() | Received() | SettleNow() | EndRounds() | Ready():
+            case Submitted() | Announced() | Returned() | Received() | SettleNow() | EndRounds() | Ready():
                 self._deliver(coordinator, event, now)
             case Tick():
                 self._wakes_at = math.inf

@@ -20,7 +20,9 @@ class Timing:
     busy_s: float = 1.0
     """After contention with another node, a node forwards its requests to the round's owner for this long (C9)."""
     recall_s: float = 0.3
-    """Outstanding-off requests are recalled if the round's owner proposes nothing for this long (C11)."""
+    """Delegated requests are recalled if the round's owner proposes nothing for this long (C11)."""
+    wasted_claim_s: float = 10.0
+    """After an early claim that served no request, a node makes none for this long (C13)."""
     doubt_jitter_s: float = 0.4
     """The maximum jitter before a node settles a doubt, so that nodes do not preempt each other (R1)."""
     backoff_s: float = 0.03

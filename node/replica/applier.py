@@ -192,6 +192,11 @@ class Applier:
         """Start writing out the waiting changes, because a git process will probably need them (F2)."""
         self._want(self.applied)
 
+    def write_out_objects_soon(self, timeout_s: float) -> None:
+        """Start ``write_out_objects`` in the background, unless it has nothing to do or the disk is in use."""
+        if self._waiting and self._objects < self._waiting[-1][1].position.version and not self._disk.locked():
+            self._tasks.spawn(self.write_out_objects(timeout_s))
+
     async def write_out_objects(self, timeout_s: float) -> int:
         """Write the objects of all waiting changes to disk, so that git can read them (F2). This need not wait for the journal,
         because the changes are already decided (F1). Return the last version whose objects are on disk."""

@@ -51,6 +51,7 @@ from node.protocol.effects import (
     WriteLater,
 )
 from node.protocol.events import (
+    Announced,
     Decided,
     EndRounds,
     Enrolled,
@@ -278,6 +279,11 @@ class ReplicaHost:
         elif message.seen:
             self._cluster.peers.epochs.learn(each for each in message.seen if each[0] != self._env.config.me)
         self.feed(Received(sender, message, self._cluster.peers.epochs.incarnations))
+
+    def expect_push(self) -> None:
+        """Claims a round (C13) and writes objects out for git (F2), while a client is still building its pack."""
+        self.feed(Announced())
+        self._applier.write_out_objects_soon(WRITE_OUT_S)
 
     async def submit(self, submitted: Submitted, watch: Stopwatch | None = None) -> Outcome:
         """Submit a client's request, and return its outcome. This takes at most the deadline plus the time for an abort.

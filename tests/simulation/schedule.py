@@ -15,6 +15,7 @@ from random import Random
 
 from node.protocol.consensus.coordinator_states import State as Doing
 from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.events import Announced
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import ZERO_OID, NodeId, RefName, TxnId
 from node.protocol.model.lfs import LfsUpdate, Lock
@@ -51,8 +52,9 @@ class Schedule:
     def __init__(
         self, seed: int, on_log: Log | None = None, profiles: tuple[Profile, ...] = PROFILES, *, delegations: bool = True
     ) -> None:
-        """If ``delegations`` is false, the schedule simulates a cluster below level 3."""
+        """If ``delegations`` is false, the schedule simulates a cluster below level 3, which makes no early claims either."""
         self.seed = seed
+        self._announces = delegations
         self._rng = rng = Random(seed)
         if seed >= REGION_SEEDS:
             profiles = tuple(profile for profile in PROFILES if profile.bounded)
@@ -181,6 +183,24 @@ class Schedule:
                 self.sim.after(rng.uniform(0, profile.faults_s + 3.0), conditions.intrude, self.sim)
         if self.sim.delegations:
             self._plan_crowd()
+        if self._announces:
+            self._plan_announcements()
+
+    def _plan_announcements(self) -> None:
+        """Plans requests for refs, of which only some are followed by a push (C13)."""
+        rng = Random(f"announcements {self.seed}")
+        for _ in range(rng.choice((0, 0, 3, 8))):
+            at_s, name = rng.uniform(0, self.profile.faults_s - 0.1), rng.choice(self._names)
+            self.sim.after(at_s, self._announce, name)
+            if rng.random() < 0.5:
+                self.sim.after(at_s + 0.1 * rng.random(), self._push, name)
+
+    def _announce(self, name: NodeId) -> None:
+        if (node := self.sim.nodes[name]).awake:
+            coordinator = node.coordinator
+            before = coordinator.last_round
+            node.feed(Announced())
+            self.sim.occasions[Occasion.CLAIMED_EARLY] += coordinator.last_round > before
 
     def _plan_crowd(self) -> None:
         """Plans a burst of overlapping pushes. The round's owner may fail during the burst (C9)."""

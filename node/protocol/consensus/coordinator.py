@@ -1,4 +1,4 @@
-"""The coordinator drives one repository's changes to a decision on this node (C1–C12, P1–P3, and the settling part of R1).
+"""The coordinator drives one repository's changes to a decision on this node (C1–C13, P1–P3, and the settling part of R1).
 
 One change is in flight at a time. While the machine owns a round (C2), it proposes a new change, a change found by its claim,
 or "no change" to abort or settle. ``coordinator_states.py`` has the transition table; only ``_move`` writes ``state``.
@@ -19,6 +19,7 @@ from node.protocol.consensus.batch import Pending
 from node.protocol.consensus.clients import Clients
 from node.protocol.consensus.coordinator_states import TRANSITIONS, State, Trigger
 from node.protocol.consensus.delegations import INTAKE_MAX, Delegations, Intake
+from node.protocol.consensus.early_claims import EarlyClaims
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.consensus.promises import Promises
 from node.protocol.consensus.proposal import Proposal, ProposalKind
@@ -39,6 +40,7 @@ from node.protocol.effects import (
     Write,
 )
 from node.protocol.events import (
+    Announced,
     Committed,
     EndRounds,
     Enrolled,
@@ -93,6 +95,7 @@ class Coordinator:
         self._reach = Reach(me, register.voters, quorum_rule)
         self._clients = Clients(self._reach, timing)
         self._delegations = Delegations(self._clients, self._reach, timing)
+        self._early_claims = EarlyClaims(timing)
         self._intake: Intake | None = None
         self._busy_until = -math.inf
         """Until this time, this node delegates its requests to the owner of the round instead of claiming one (C9)."""
@@ -124,6 +127,8 @@ class Coordinator:
         match event:
             case Submitted():
                 self._on_submitted(event, now)
+            case Announced():
+                self._claim_early(now)
             case Returned():
                 self._out += self._delegations.on_returned(event)
             case Received():
@@ -165,6 +170,11 @@ class Coordinator:
         return self._clients.waiting or self._delegations.waiting or self._settling or self._ending is not None or not resting
 
     @property
+    def _needs_round(self) -> bool:
+        """Whether anything waits for this node to own a round."""
+        return self._clients.undecided or self._settling or self._delegations.recalling or self._ending is not None
+
+    @property
     def last_round(self) -> int:
         """No round that this node has claimed is higher than this one. All its future claims use higher rounds."""
         return self._ballot.round
@@ -178,7 +188,10 @@ class Coordinator:
         clients, pending = self._clients, Pending.of(event)
         if event.in_round is not None and not self._admit(pending, event.in_round):
             return
+        self._early_claims.on_submitted(None if self.state in _BETWEEN_CLAIMS else self.last_round, now)
         rival = self.record.in_doubt is not None and self.record.accepted_ballot.node != self.me
+        if rival:
+            self._early_claims.on_contention(now)
         if event.may_delegate and (rival or self._delegations.waiting):
             self._busy_until = now + self._timing.busy_s
         if self.state is State.SET_ASIDE:
@@ -221,10 +234,9 @@ class Coordinator:
             return
         if now < self._busy_until:
             self._delegate_queued(now)
-        wanted = self._clients.undecided or self._settling or self._delegations.recalling or self._ending is not None
         if self.state is State.WAITING and now < self._pause_end():
             return
-        if not wanted:
+        if not self._needs_round:
             if self.state is State.WAITING:
                 self._move(Trigger.REST)
         elif self._reach.alive >= self.register.voters.majority:
@@ -242,6 +254,15 @@ class Coordinator:
             self._out += self._delegations.send(owner, now)
         elif self.state is State.IDLE and self._clients.shared:
             self._pause(now)
+
+    def _claim_early(self, now: float) -> None:
+        """Claims a round for a push that has not arrived yet, unless the repository is in use (C13)."""
+        idle = self.state is State.IDLE and not self.busy and self.record.in_doubt is None
+        able = self._abstains is None and self._reach.alive >= self._reach.quorum
+        if idle and able and self._early_claims.allowed(now):
+            self._pauses = 0
+            self._claim(now)
+            self._early_claims.on_claimed(self.last_round)
 
     def _claim(self, now: float) -> None:
         """Start a claim by promising a new highest round locally (C2, V1). The round number grows by one more for each lost
@@ -479,6 +500,7 @@ class Coordinator:
         elif isinstance(event.op, AcceptOp) and self._proposal is not None and event.op.ballot == self._proposal.ballot:
             self._on_own_acceptance(event, self._proposal, now)
         elif isinstance(event.op, PromiseOp | AcceptOp) and event.verdict is WriteVerdict.DONE:
+            self._early_claims.on_rival(event.op.ballot, now)
             self._on_foreign(event.op.ballot, now)
 
     def _on_foreign(self, ballot: Ballot, now: float) -> None:
@@ -656,7 +678,8 @@ class Coordinator:
             self._out.append(Wake(max(now, min(wishes))))
 
     def _pause(self, now: float) -> None:
-        """Back off after losing a round or a claim. Pauses grow each time, but are shorter on the preferred voter (C6, C7)."""
+        """Back off after losing a round or a claim. Pauses grow each time, but are shorter on the preferred voter (C6, C7).
+        Without work or contention there is no pause, or a rival's unused early claim would delay the next request (C13)."""
         self._move(Trigger.LOST)
         self._out += (self._clients.refuse(each, _ROUND_ENDED) for each in self._clients.take(lambda each: each.from_peer))
         self._proposal = None
@@ -669,6 +692,10 @@ class Coordinator:
         draw = (self._spread + self._pauses * 0.618) % 1.0
         self._pauses = min(self._pauses + 1, 10)
         self._resume_at = now + longest_s * (0.25 + 0.5 * draw if first else 0.5 + draw)
+        if self._needs_round or self._delegations.waiting:
+            self._early_claims.on_contention(now)
+        elif self.state is State.WAITING and not self._early_claims.contended(now):
+            self._move(Trigger.REST)
 
     def _pause_end(self) -> float:
         """Return the time at which the pause ends. A live rival node gets time to finish its turn, and extra time if a large

@@ -249,6 +249,13 @@ class Writes:
         """Raises ``Busy`` if the queue of writes is full. It is called when a client lists refs before a push."""
         self.limiter.check(name.key)
 
+    async def expect(self, name: RepositoryName) -> None:
+        """Prepares for a push by a client that has the right to push and asks for the refs. Failures are left to the push."""
+        with suppress(NodeError):
+            replica = await self._replicas.get(name.key)
+            if replica.register.exists and replica.votes and not self._disk.refuses(name.key, ChangeKind.UPDATE):
+                replica.expect_push()
+
     async def submit(
         self,
         kind: ChangeKind,

@@ -41,7 +41,8 @@ class Bound:
     pushes: tuple[tuple[int, str], ...]
     """Pairs of (node number, transaction name). Each push may arrive at any time. The name encodes the request. Suffix "p"
     adds a pack. Prefix "c" creates the repository. "h124" is a handover to nodes 1, 2 and 4. With suffix "s", the push arrives
-    while its node is in doubt, and may be delegated (C9). "lookup" asks for the outcome of delegated pushes (C12)."""
+    while its node is in doubt, and may be delegated (C9). "lookup" asks for the outcome of delegated pushes (C12).
+    "announce" asks for the refs, which starts an early claim (C13)."""
     budget: Budget
     crashers: tuple[int, ...] = (1,)
     """The nodes that may crash, at any point. If ``restarts`` is set, each may restart at any time."""
@@ -307,6 +308,32 @@ _TABLE = (
         "1 pushes; 2 hands it a push; 3 is asked about that push; any losses and copies, none between 2 and 3",
         3,
         ((1, "t1"), (2, "t2s"), (3, "lookup")),
+        Budget(claims=2),
+        apart=(2, 3),
+        prompt=True,
+    ),
+    Bound(
+        "early-claim",
+        "1 is told of a push, before or after it arrives; 1 crashes at any point; any losses and copies; one timer of 1",
+        3,
+        ((1, "announce"), (1, "t1")),
+        Budget(crashes=1, timers=1, claims=2),
+        settlers=(1,),
+        prompt=True,
+    ),
+    Bound(
+        "early-claim-rival",
+        "1 pushes; 2 is told of a push that never comes; any losses and copies; no timer",
+        3,
+        ((1, "t1"), (2, "announce")),
+        Budget(claims=2),
+        prompt=True,
+    ),
+    Bound(
+        "early-claim-delegation",
+        "1 pushes; 2 hands it a push; 3 is told of a push that never comes; any losses and copies, none between 2 and 3",
+        3,
+        ((1, "t1"), (2, "t2s"), (3, "announce")),
         Budget(claims=2),
         apart=(2, 3),
         prompt=True,

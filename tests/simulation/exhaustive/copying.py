@@ -32,7 +32,9 @@ _REASONS = {"noes", "others"}
 """Dictionaries whose values are human-readable text."""
 _TIMES = {"held_until", "_until"}
 """The deadlines whose names do not follow the convention of ending in ``_at``."""
-_TIMING_ONLY = {"_pauses": 0, "_accepted_at": PAST}
+_EARLY_CLAIMS = {"_owner_busy_until": PAST, "_contended_until": PAST, "_suspended_until": PAST, "_unused_round": 0}
+"""The limits on early claims (C13), which the search lifts."""
+_TIMING_ONLY = {"_pauses": 0, "_accepted_at": PAST, **_EARLY_CLAIMS}
 """Attributes that affect only waiting times, mapped to their normalized values."""
 
 

@@ -56,6 +56,7 @@ from node.protocol.effects import (
     WriteLater,
 )
 from node.protocol.events import (
+    Announced,
     Decided,
     EndRounds,
     Enrolled,
@@ -402,6 +403,9 @@ class Step:
         self._leave(actions.Packet(local.me, waiter[1], Returned(waiter[2], told)))
 
     def _submit(self, txn: TxnId) -> None:
+        if txn == "announce":
+            self._feed(Announced())
+            return
         if txn == "lookup":
             self.facts.append(actions.LookedUp())
             self._feed(EndRounds())

@@ -36,7 +36,7 @@ class Lie(Enum):
 
 
 class Occasion(Enum):
-    """Notable events involving packs, snapshots, handovers and delegations. ``Simulator.occasions`` counts them."""
+    """Notable events involving packs, snapshots, handovers, delegations and claims. ``Simulator.occasions`` counts them."""
 
     JOINED = "packs joined"
     SWEPT = "objects swept"
@@ -71,6 +71,7 @@ class Occasion(Enum):
     RECALLED_FOUND = "push recalled and found in history"
     RECALLED_RETRIED = "push recalled and retried"
     LOOKED_UP = "rounds ended for a lookup of a delegated push"
+    CLAIMED_EARLY = "round claimed for an announced push"
 
 
 class Conditions:

@@ -10,6 +10,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import NodeId, TxnId
 from node.protocol.model.quorum import VoterSet
+from node.protocol.timing import Timing
 from tests.simulation.scenarios.conditions import Conditions
 from tests.simulation.scenarios.envelope import Envelope
 from tests.simulation.scenarios.simulator import Simulator
@@ -95,7 +96,9 @@ class Crowd:
 def test_every_push_is_accepted_within_a_few_turns(nodes: int, clients: int, hop_s: float) -> None:
     crowd = Crowd(nodes, clients, hop_s).run()
     assert crowd.refused == 0
-    assert crowd.waits_s[len(crowd.waits_s) * 95 // 100] < 10 * nodes * hop_s, "a turn takes five or six hops"
+    turns_s, pauses_s = 10 * nodes * hop_s, 6 * Timing().backoff_s  # on a fast network, the pauses of C7 make the longest waits
+    assert crowd.waits_s[len(crowd.waits_s) // 2] < turns_s / 2, "a turn takes five or six hops"
+    assert crowd.waits_s[len(crowd.waits_s) * 95 // 100] < max(turns_s, pauses_s)
     assert crowd.uneven.sent["Abort"] < len(crowd.waits_s) / 50
 
 

@@ -35,6 +35,10 @@ def replicas(runtime: Runtime) -> Replicas:
     return runtime.replication.replicas
 
 
+def may_claim_early(replica: ReplicaHost) -> bool:
+    return replica.coordinator._early_claims.allowed(replica._env.clock.now())
+
+
 def packing(runtime: Runtime) -> PackScheduler:
     return runtime.housekeeping.packing
 
