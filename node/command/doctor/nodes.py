@@ -66,13 +66,13 @@ def removed(node: ClusterNode, *, healthy: bool) -> Check:
 
 def _on_its_machine(node: ClusterNode, state: Mapping[str, Any]) -> str:
     """Returns the advice for a node that does not answer, and that this command cannot restart."""
-    if not state["running"]:
-        return f"start it on its machine (systemctl start gitquorum), or {if_moved(node.id)}"
-    if not Symptom.CERTIFICATE_OUT_OF_DATE.shown_by(state["reason"]):
+    if Symptom.CERTIFICATE_OUT_OF_DATE.shown_by(state["reason"]):
+        release = helm_release(urlsplit(node.url).hostname or "")
+        remedy = helm_remedy(release) if release else f"on its machine: {RENEW}"
+        return f"{remedy}; if that does not help, or another CA issued it, run gitquorum doctor there"
+    if state["running"]:
         return "check its certificate: run gitquorum doctor on its machine"
-    release = helm_release(urlsplit(node.url).hostname or "")
-    remedy = helm_remedy(release) if release else f"on its machine: {RENEW}"
-    return f"{remedy}; if that does not help, or another CA issued it, run gitquorum doctor there"
+    return f"start it on its machine (systemctl start gitquorum), or {if_moved(node.id)}"
 
 
 def _not_ready(node: ClusterNode, state: Mapping[str, Any]) -> Check:
