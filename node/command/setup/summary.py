@@ -24,7 +24,8 @@ def summarize(node: ClusterNode, record: Record, notes: list[str], output: Outpu
     """The token is made last and printed at once. If a run ends between the two, the next run replaces the token."""
     listed = survey(node.url)
     nodes, copies = listed["nodes"], copies_of(listed)
-    urls = [each["url"] for each in nodes if each["state"] == "active" and each["reachable"]]
+    peers = [each["url"] for each in nodes if each["state"] == "active" and each["reachable"] and each["node_id"] != node.id]
+    urls = [node.url, *peers]  # login fetches the CA from the first, and a peer's release may be too old for that
     admin, fingerprint = record.arguments.get("--admin") or _first_admin(node.url), _fingerprint(node)
     ssh = get(node.url, "/-/ssh").body.get("url")
     result = {
