@@ -81,6 +81,7 @@ def _fill(release: Release, python: Path, sources: Mapping[str, bytes], lock: in
     environment = {name: value for name, value in os.environ.items() if not name.startswith(_REDIRECTS)}
 
     def step(what: str, *command: str | Path, **variables: str) -> None:
+        say(f"  {what}")
         # The step inherits the lock. If this process is killed, no other run can begin until the step has ended too.
         run(f"cannot {what}", command, STEP_TIMEOUT_S, cwd=source, env=environment | variables, pass_fds=[lock])
 
