@@ -65,6 +65,18 @@ def test_s3_request_signing_works_although_the_image_omits_botocores_data_files(
     assert "Signature=" in docker("run", "--rm", "--network", "none", "--entrypoint", "python", image, "-c", script).out
 
 
+def test_every_library_loads_although_the_image_omits_its_debugging_information(image: str) -> None:
+    script = (
+        "import ctypes, pathlib\n"
+        "print(len([ctypes.CDLL(str(path)) for path in pathlib.Path('/opt/gitquorum/lib').rglob('*.so')]))\n"
+        "from node.workers.charsets import charset_of\n"
+        "print(charset_of('Не удалось открыть файл'.encode('cp1251')))"
+    )
+    count, charset = docker("run", "--rm", "--network", "none", "--entrypoint", "python", image, "-c", script).out.split()
+    assert int(count) > 10
+    assert charset == "windows-1251"
+
+
 def test_a_missing_configuration_causes_a_one_line_error(image: str) -> None:
     done = docker("run", "--rm", "--network", "none", image, ok=False)
     assert done.code == 1
