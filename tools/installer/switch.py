@@ -30,8 +30,9 @@ class Switch:
             self.releases.activate(self.target, keep_previous=self.back)
             say(f"{self.target} is installed. This machine has no node yet; next: gitquorum setup --help")
         self.releases.unconfirmed.unlink(missing_ok=True)
-        for release in self.releases.prune():
-            say(f"removed {release}")
+        if not self.back:  # the operator may want to go forward again, without another build
+            for release in self.releases.prune():
+                say(f"removed {release}")
 
     @property
     def _command(self) -> str:

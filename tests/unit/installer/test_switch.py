@@ -26,7 +26,7 @@ def test_an_upgrade_restarts_the_node_once_and_a_rerun_does_not(machine):
 
 def test_a_repeated_rollback_does_not_go_forward_again(machine):
     assert [machine.install("b"), machine.rollback(), machine.rollback()] == [0, 0, 0]
-    assert (machine.active, machine.restarts) == ("a", ["b", "a"])
+    assert (machine.active, machine.restarts, machine.kept) == ("a", ["b", "a"], ["a", "b"])
 
 
 def test_a_rollback_needs_an_earlier_release(machine, capsys):
