@@ -362,6 +362,8 @@ def describe(error: BaseException) -> str:
         error = inner
     if isinstance(error, ConnectionOpenAborted):
         return f"the broker accepted the connection, but the AMQP handshake did not finish within {HANDSHAKE_TIMEOUT_S:g} s"
+    if isinstance(error, TimeoutError):  # pika's own message contains the repr of an address record
+        return "the connection timed out"
     text = getattr(error, "reply_text", None) or str(error) or type(error).__name__
     return " ".join(str(text).split())[:300]
 

@@ -264,7 +264,8 @@ class Home:
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
             raise CommandError(f"{self.config} cannot be used: {error!r}; correct the file") from error
         broker = urlsplit(url.partition(",")[0])
-        choice = BrokerChoice("url", url, broker.port or 5672, host=broker.hostname or "") if url else BrokerChoice()
+        port = broker.port or (5671 if broker.scheme == "amqps" else 5672)
+        choice = BrokerChoice("url", url, port, host=broker.hostname or "") if url else BrokerChoice()
         return Cluster(settings.get("cluster", "gitquorum"), nodes, choice)
 
     def _addresses(self, settings: dict[str, Any]) -> dict[str, str]:

@@ -60,7 +60,7 @@ def _nodes(home: Home, names: Sequence[str]) -> Sequence[ClusterNode]:
     cluster = home.load()
     if not home.exists:
         raise CommandError(
-            "this node logs to standard error: read its log with docker compose logs, or journalctl",
+            "this node logs to standard error: read its log with journalctl -u gitquorum, or docker compose logs",
             Exit.USAGE,
         )
     others = {"link": LinkFiles.within(home.folder)} if cluster.regions else {}

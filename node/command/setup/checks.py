@@ -7,6 +7,7 @@ import socket
 import ssl
 import time
 from contextlib import closing, suppress
+from dataclasses import replace
 from email.utils import parsedate_to_datetime
 from ipaddress import ip_address
 from pathlib import Path
@@ -32,7 +33,7 @@ SYNCHRONIZE = "timedatectl set-ntp true (on Debian, after: apt-get install syste
 
 def check_machine(folder: Path, plan: Plan) -> list[Check]:
     found = [each for each in machine.environment() if each.state != "ok"] + _installation()
-    found += _address(plan.url, plan.ssh_port) if plan.url else []
+    found += _address(plan) if plan.url else []
     found += _inviter(plan) if isinstance(plan, Joining) else [_clock()]
     found.append(disks.writable(folder / "data" if (folder / "data").is_dir() else folder))
     if isinstance(plan, Founding) and plan.broker:
@@ -53,27 +54,33 @@ def _installation() -> list[Check]:
     return found
 
 
-def _address(url: str, ssh_port: int | None) -> list[Check]:
-    parts, listen = urlsplit(url), listen_host(url)
+def _address(plan: Plan) -> list[Check]:
+    parts, listen = urlsplit(plan.url), listen_host(plan.url)
     host, port = parts.hostname or "", parts.port or (443 if parts.scheme == "https" else 80)
-    ports = [_port(listen, port, "use another port in the node's URL, or ")]
-    if ssh_port:
-        ports.append(_port(listen, ssh_port, "SSH needs this port, so "))
-    return [_name(host, listen, port if ports[0].state == "ok" else 0), *ports]
+    joins, ports = isinstance(plan, Joining), [_port(listen, port)]
+    if plan.ssh_port:  # the holder may be sshd, which the operator must not be told to stop
+        advice = "move that program to another port: the cluster uses this one for SSH"
+        ports.append(_port(listen, plan.ssh_port, advice if joins else "choose another port with --ssh-port"))
+    name = _name(host, listen, port if ports[0].state == "ok" else 0)
+    if joins and name.state == "problem":
+        name = replace(name, fix=f"this invitation is for {host}, so run it there. If that is this machine, {name.fix}")
+    return [name, *ports]
 
 
 def _listener(address: str, port: int) -> socket.socket:
     return socket.create_server((address, port), family=socket.AF_INET6 if ":" in address else socket.AF_INET)
 
 
-def _port(address: str, port: int, advice: str) -> Check:
+def _port(address: str, port: int, advice: str = "") -> Check:
     try:
         _listener(address, port).close()
     except OSError as error:
         if error.errno != errno.EADDRINUSE:
             return Check("port", "problem", f"cannot listen on port {port} of {address}: {error.strerror}", "ip address")
         detail, _, fix = sockets.who_holds(port).rpartition("; ")
-        return Check("port", "problem", detail, advice + fix)
+        if (process := sockets.holder(port)) and (unit := service.unit_of(process)):
+            fix = f"stop it with: systemctl disable --now {shlex.quote(unit)}"
+        return Check("port", "problem", detail, advice or f"use another port in the node's URL, or {fix}")
     return Check("port", "ok", f"{port} is free")
 
 

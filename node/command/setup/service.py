@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+import psutil
+
 from node.command.deploy.machines import PROGRAM, UNIT, UNIT_FILE, UNITS
 from node.command.local.home import write_private_text
 from node.command.machine_node import ROOT_VARIABLE, system_path
@@ -100,6 +102,16 @@ def restarts() -> int:
     """Returns how often systemd has restarted the node after it exited."""
     count = ask("systemctl", "show", "--property=NRestarts", "--value", SERVICE)
     return int(count) if count.isdecimal() else 0
+
+
+def unit_of(process: psutil.Process) -> str:
+    """Returns the service whose main process is this one or its parent. systemd would start such a process again."""
+    with suppress(OSError, psutil.Error):
+        unit = Path(f"/proc/{process.pid}/cgroup").read_text(errors="replace").strip().rpartition("/")[2]
+        main = unit.endswith(".service") and ask("systemctl", "show", "--property=MainPID", "--value", "--", unit)
+        if main in (str(process.pid), str(process.ppid())):
+            return unit
+    return ""
 
 
 def ask(*command: str) -> str:

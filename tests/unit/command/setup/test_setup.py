@@ -4,6 +4,7 @@ import os
 import socket
 import time
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 
@@ -78,6 +79,14 @@ def test_a_name_that_leads_to_another_machine_is_a_problem() -> None:
     with socket.create_server(("127.0.0.2", port)):
         assert checks._name("127.0.0.2", "127.0.0.1", port).state == "problem"
     assert checks._name("127.0.0.1", "127.0.0.1", port).state == "ok"
+
+
+def test_a_port_that_a_service_holds_is_freed_through_systemd(monkeypatch) -> None:
+    monkeypatch.setattr(Path, "read_text", lambda *_, **__: "0::/system.slice/nginx.service\n")
+    with socket.create_server(("127.0.0.1", port := base_port(1))):
+        for main, fix in ((os.getpid(), "systemctl disable --now nginx.service"), (0, f"kill {os.getpid()}")):
+            monkeypatch.setattr(service, "ask", lambda *_, main=main: str(main))
+            assert checks._port("127.0.0.1", port).fix.endswith(fix)
 
 
 def test_a_join_changes_nothing_while_the_inviter_is_silent(machine) -> None:
@@ -163,7 +172,7 @@ def test_root_writes_nothing_through_the_links_or_the_unit_that_the_service_user
     (machine.folder / "data").symlink_to(machine.home)
     assert machine.run("setup").code == Exit.OK
     assert "planted" not in machine.unit.read_text()
-    machine.run("node", "reset", "node-1", "--yes")
+    assert "cannot be written" in machine.run("node", "reset", "node-1", "--yes").err
     assert (list(machine.home.iterdir()), machine.home.stat().st_uid, os.getresuid()) == ([], 0, (0, 0, 0))
 
 
