@@ -13,7 +13,8 @@ from urllib.parse import urlsplit
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from node.command.local.home import Home, write_private_text
+from node.command.local.home import write_private_text
+from node.command.options import OwnedHome
 from node.command.output import CommandError, Output
 from node.common.platform.helm import helm_release
 from node.config import Config
@@ -39,13 +40,13 @@ def issue(folder: Path, hosts: Iterable[str]) -> x509.Certificate:
     return _issue(hosts, folder / CERTIFICATE, folder / KEY)
 
 
-def renew(home: Home, output: Output) -> None:
+def renew(home: OwnedHome, output: Output) -> None:
     """Issue a new TLS certificate for this node from the cluster's own CA. Needs no restart.
 
     A node renews its certificate by itself. Run this to add new host names, or if the node cannot write to its folder.
     """
     if not home.config.is_file():
-        raise CommandError(f"{home.folder} has no node.toml: run this on a node's machine, with -C /srv/gitquorum")
+        raise CommandError(f"{home.folder} has no node.toml: run this on a node's machine, as root")
     config = Config.from_file(home.config)
     own_host = urlsplit(config.urls[config.me]).hostname or ""
     if release := helm_release(own_host):
