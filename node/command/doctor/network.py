@@ -104,11 +104,13 @@ def identities(statuses: Statuses) -> list[Check]:
 
 def broker_connections(statuses: Statuses) -> list[Check]:
     """Even a running broker may be frozen, be blocked by an alarm, or refuse a password."""
-    found = []
+    found, connected = [], []
     for node, state in statuses.items():
         broker = (state["health"] or {}).get("broker") or {}
+        if node.address and (broker.get("name"), broker.get("state")) == ("rabbitmq", "up"):  # a local broker has its own check
+            connected.append(node.id)
         if broker.get("state") == "down":
             effect = "; pushes continue over HTTP" if state["ready"] else ""
             said = f"{node.id} cannot use RabbitMQ: {broker['detail']}{effect}"
             found.append(Check("broker connection", "problem", said, "docs/run/troubleshooting.md, The broker is down"))
-    return found
+    return found or [Check("broker connection", "ok", f"RabbitMQ is used by {', '.join(connected)}")] * bool(connected)

@@ -93,8 +93,11 @@ def _replace(cluster: Availability, needed: Sequence[str]) -> Check:
     )
     fix = f"{_bring_back(cluster, needed)}; if lost for good, "
     if not all(name in cluster.by_id and is_lost(cluster.by_id[name]) for name in needed):
-        fix += "start a new machine with the old settings and keys and an empty data directory (docs/run/recovery.md)"
-        fix += f", and {AGAIN}"
+        if cluster.has_majority:
+            fix += "invite a new machine with gitquorum node add NAME --url URL, and run the printed command there"
+        else:
+            fix += "start a new machine under the old name, with the saved keys or with a new one"
+        fix += f" (docs/run/recovery.md), and {AGAIN}"
         return Check("lost nodes", "problem", detail, fix)
     commands = (f"gitquorum node replace {' '.join(needed)} --yes",)
     return Check("lost nodes", "problem", detail, f"{fix}start again with a new key and no data, and {AGAIN}", commands)

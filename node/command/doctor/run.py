@@ -53,7 +53,6 @@ _CHECK_LOGIN = "check the URL and the network, and your login: gitquorum whoami"
 
 _MACHINE: tuple[Callable[[], list[Check]], ...] = (
     machine.environment,
-    machine.broker_available,
     machine.clock_set,
 )
 _CLUSTER: tuple[Callable[[Home, Cluster], list[Check]], ...] = (
@@ -100,6 +99,8 @@ def doctor(
     """Check the cluster for problems, and show how to fix them."""
     remote, removed = isinstance(home, RemoteHome), list[ClusterNode]()
     findings = [] if remote else [finding for check in _MACHINE for finding in check()]
+    if not remote and not home.config.is_file():  # only gitquorum up starts a broker on this machine
+        findings += machine.broker_available()
     if remote:
         try:
             cluster = home.load()
