@@ -281,8 +281,12 @@ class ReplicaHost:
         self.feed(Received(sender, message, self._cluster.peers.epochs.incarnations))
 
     def expect_push(self) -> None:
-        """Claims a round (C13) and writes objects out for git (F2), while a client is still building its pack."""
-        self.feed(Announced())
+        """Claims a round (C13) and writes objects out for git (F2), while a client is still building its pack.
+
+        The coordinator knows only of changes that this node has accepted. An unanswered request or a catch-up therefore
+        prevents the claim, because the owner may be busy."""
+        if not (self._messaging.owed or self.lags):
+            self.feed(Announced())
         self._applier.write_out_objects_soon(WRITE_OUT_S)
 
     async def submit(self, submitted: Submitted, watch: Stopwatch | None = None) -> Outcome:
