@@ -6,6 +6,7 @@ clients rely on it: nodes recognize each other by their own keys (``crypto/peer_
 
 from collections.abc import Iterable
 from contextlib import suppress
+from datetime import UTC, datetime
 from ipaddress import ip_address
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -22,7 +23,7 @@ from node.crypto import authority
 from node.crypto.authority import Authority, read_authorities, read_certificates
 from node.crypto.key_files import locked
 from node.crypto.keys import KeyRefused
-from node.crypto.validity import helm_remedy
+from node.crypto.validity import Validity, helm_remedy
 
 CA, CA_KEY, CERTIFICATE, KEY = authority.CA, authority.CA_KEY, "cert.pem", "tls.pem"
 
@@ -55,7 +56,11 @@ def renew(home: OwnedHome, output: Output) -> None:
     if file.exists() and not _is_from_folders_ca(file):
         raise CommandError(f"{file} was not issued by the cluster's CA: ask its issuer to renew it")
     hosts = sorted({own_host, urlsplit(config.client_url).hostname or "", *config.host_names})
-    expires = _issue(hosts, file, key).not_valid_after_utc.date().isoformat()
+    _issue(hosts, file, key)
+    validity = Validity.of(file)
+    if (found := validity.finding(datetime.now(UTC))) and found.refused:
+        raise CommandError(f"clients will refuse the new certificate too, because {found.detail}: {found.fix}")
+    expires = validity.ends_at.date().isoformat()
     output.result({"hosts": hosts, "expires": expires}, f"new certificate for {', '.join(hosts)}, valid until {expires}")
 
 

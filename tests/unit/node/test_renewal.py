@@ -165,3 +165,16 @@ def test_the_command_that_doctor_prints_renews_the_certificate(tmp_path, monkeyp
     assert found.state == "problem"
     assert main(found.commands[0].split()[1:]) == 0
     assert node_configuration(node).state == "ok"
+
+
+@pytest.mark.parametrize("days", [100, 0.5], ids=["the CA ends first", "the CA has expired"])
+def test_the_command_promises_no_more_time_than_the_ca_has(tmp_path, monkeypatch, capsys, days):
+    monkeypatch.chdir(tmp_path)
+    assert main(["init", "--url", "https://127.0.0.1:3001"]) == 0
+    monkeypatch.setattr("node.crypto.authority.AUTHORITY_DAYS", days)
+    authority.create(folder := next(tmp_path.glob("127.0.0.1*")))
+    ends_at = Validity.of(issued(folder)[0]).ends_at
+    capsys.readouterr()
+    code, said = main(["-C", str(folder), "renew-certificate"]), " ".join("".join(capsys.readouterr()).split())
+    assert (code == 0) == (days > 1)
+    assert (f"valid until {ends_at:%Y-%m-%d}" if code == 0 else "ca rotate --now") in said
