@@ -326,6 +326,9 @@ class Coordinator:
     def _on_promise(self, sender: NodeId, promise: Promise, known: Incarnations, now: float) -> None:
         if self.state is not State.CLAIMING or promise.ballot != self._ballot:
             self._note(f"promise of {sender} at {promise.ballot} is late")
+            unused = self.state is State.OWNING and promise.ballot == self._ballot
+            if unused and (found := promise.accepted) and found.change and found.base == self.register.position:
+                self._settling = True  # an early claim has interrupted that change, and no request may come to end it (C13)
         elif promise.voters != self.register.voters.digest:
             self._out.append(Alarm(f"{sender} promises for another voter set"))
         elif self._fresh(sender, promise.incarnation, known):

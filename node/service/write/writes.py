@@ -43,6 +43,8 @@ from node.service.write.repeats import Repeats
 Admit = Callable[[], Awaitable[object]]
 """Raises ``AccessRefused`` unless this change is allowed now."""
 
+LOAD_S = 0.1
+"""How long a request for refs waits for the replica to be loaded, in order to prepare for the push."""
 STALE_POLL_S = 1.0
 """How long to wait for a majority to confirm that a large push is based on outdated refs."""
 
@@ -251,8 +253,9 @@ class Writes:
 
     async def expect(self, name: RepositoryName) -> None:
         """Prepares for a push by a client that has the right to push and asks for the refs. Failures are left to the push."""
-        with suppress(NodeError):
-            replica = await self._replicas.get(name.key)
+        with suppress(NodeError, TimeoutError):
+            async with asyncio.timeout(LOAD_S):
+                replica = await self._replicas.get(name.key)
             if replica.register.exists and replica.votes and not self._disk.refuses(name.key, ChangeKind.UPDATE):
                 replica.expect_push()
 

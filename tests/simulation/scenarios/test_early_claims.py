@@ -6,6 +6,7 @@ from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import NodeId, TxnId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.timing import Timing
+from tests.simulation.scenarios.envelope import Envelope
 from tests.simulation.scenarios.simulator import Simulator
 from tests.simulation.scenarios.test_crowd import Uneven
 from tests.simulation.scenarios.values import creation, update
@@ -20,8 +21,20 @@ OWNED, CLAIMED = 1, 2
 class Even(Uneven):
     """Every message takes exactly one hop, and writes take no time."""
 
+    def __init__(self) -> None:
+        super().__init__(HOP_S, 0)
+        self.slow_prepares = False
+        """Whether prepares take longer than a claim, as those of a large change do."""
+        self.senders: set[tuple[NodeId, str]] = set()
+
     def about(self, time_s: float) -> float:
         return time_s
+
+    def deliveries(self, sim: Simulator, sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
+        kinds = [type(message).__name__ for message in envelope.messages]
+        self.sent.update(kinds)
+        self.senders.update((sender, kind) for kind in kinds)
+        return [10 * HOP_S if self.slow_prepares and "Prepare" in kinds else HOP_S]
 
     def journal_delays(self, node: NodeId) -> tuple[float, float]:
         return 0.0001, 0.0
@@ -29,7 +42,7 @@ class Even(Uneven):
 
 class Cluster:
     def __init__(self) -> None:
-        self.network = Even(HOP_S, 0)
+        self.network = Even()
         self.sim = Simulator(3, self.network, history=[creation(VoterSet.of(NodeId(f"node-{n}") for n in (1, 2, 3)))])
         self._pushes = 0
 
@@ -121,3 +134,12 @@ def test_the_round_of_a_dead_owner_is_claimed_early() -> None:
     for name in ("node-2", "node-3"):
         cluster.sim.nodes[NodeId(name)].suspect(frozenset({NodeId("node-1")}))
     assert [cluster.push(number) for number in (2, 3, 2)] == [OWNED] * 3
+
+
+def test_an_unused_claim_settles_the_change_that_it_has_interrupted() -> None:
+    cluster = Cluster()
+    cluster.push(1)
+    cluster.network.slow_prepares = True
+    cluster.sim.after(0.001, cluster.announce, 2)
+    cluster.push(1, announced=False)
+    assert ("node-2", "Abort") in cluster.network.senders
