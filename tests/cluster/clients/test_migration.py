@@ -177,7 +177,7 @@ def test_an_organization_is_migrated_from_gitea_and_later_updated(tmp_path: Path
                 releases[name].edit("v0.2", body="Corrected notes")
                 releases[name].upload("v0.2", "app.zip")
                 releases[name].edit("v0.3", draft=False, prerelease=True)
-                releases[name].create("v1", "app.zip")
+                releases[name].create("v1.1", "app.zip")  # Gitea may still be recording the pushed tag v1
                 releases[name].create("v2", "app.zip", draft=True)
                 releases[name].delete("v0.1")
                 work.git("fetch", "-q", "--tags", "origin")

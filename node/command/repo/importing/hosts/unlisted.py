@@ -55,7 +55,7 @@ def explain(url: str, host: Host, api: SourceApi, move: Move, *, restricts: bool
         return
     move.notes.append(f"{reason}; this copy is no longer updated, and you can delete it: gitquorum repo delete {move.name}")
     if restricts:
-        _restrict(url, api, move, now and host.clone_url(now.path + move.hosted.path.removeprefix(path)))
+        _restrict(url, api, move, host.clone_url(now.path + move.hosted.path.removeprefix(path)) if now else None)
 
 
 def restrict_skipped(url: str, api: SourceApi, move: Move) -> None:

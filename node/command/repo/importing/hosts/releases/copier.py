@@ -130,9 +130,9 @@ class Copier:
             folder.keep = bool(self._errors)
         if self._job.prune and not self._errors and (lacking := self._lacking(releases)):
             # A deletion at the source shifts the pages, so that one reading may miss a release that still exists.
-            for stored in self._lacking(self._read()):
-                if stored in lacking:
-                    self._cluster.delete(stored)
+            for each in self._lacking(self._read()):
+                if each in lacking:
+                    self._cluster.delete(each)
 
     @contextmanager
     def _attempt(self, what: str) -> Iterator[None]:
