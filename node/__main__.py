@@ -54,7 +54,7 @@ def settings(
         home.check_found()
     if context.invoked_subcommand != "serve":  # a node needs neither the user's credentials nor the command's HTTP client
         from node.command.machine_node import choose_home
-        from node.command.options import use_folder
+        from node.command.own_folder import use_folder
 
         use_folder(context, choose_home(home, context.invoked_subcommand, named=named), named=named)
 

@@ -9,7 +9,7 @@ from typing import Annotated, Literal
 
 import typer
 
-from node.command.client import acting_with, first_alive
+from node.command.client import first_alive
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home, NoCluster
 from node.command.machine_node import MachineNode, as_owner_of
@@ -55,17 +55,6 @@ class Settings:
     def uses_login(self) -> bool:
         """Whether to use a saved login. An explicit folder disables logins, so that a typo cannot select another cluster."""
         return not (self.home_is_named or self.home.exists or isinstance(self.home, MachineNode))
-
-
-def use_folder(context: typer.Context, home: Home, *, named: bool) -> None:
-    """Makes the command use the folder's credentials and certificate authority."""
-    context.obj = Settings(home, CredentialStore(home), named)
-    context.with_resource(acting_with(context.obj.wallet))
-    if os.path.isfile(home.folder / "ca.pem"):
-        from node.command.local import authority
-
-        if authority.in_use(home.folder):
-            context.with_resource(trust.trusting_own(home.folder / authority.CA, home.has_node))
 
 
 def home_of(context: typer.Context) -> Home:

@@ -14,8 +14,9 @@ import typer
 from node.command.deploy.machines import UNIT_FILE, UNITS
 from node.command.doctor.check import Check
 from node.command.machine_node import MachineNode, as_owner_of, system_path
-from node.command.options import From, use_folder
+from node.command.options import From
 from node.command.output import CommandError, Exit, Output
+from node.command.own_folder import use_folder
 from node.command.setup import folder, service
 from node.command.setup.checks import check_machine
 from node.command.setup.folder import Record

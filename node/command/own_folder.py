@@ -1,0 +1,22 @@
+"""Prepares a command's context for its cluster folder: the credentials found there, and the cluster's own CA."""
+
+import os
+
+import typer
+
+from node.command.client import acting_with
+from node.command.credential_store import CredentialStore
+from node.command.local.home import Home
+from node.command.options import Settings
+from node.command.remote import trust
+
+
+def use_folder(context: typer.Context, home: Home, *, named: bool) -> None:
+    """Makes the command use the folder's credentials and certificate authority."""
+    context.obj = Settings(home, CredentialStore(home), named)
+    context.with_resource(acting_with(context.obj.wallet))
+    if os.path.isfile(home.folder / "ca.pem"):
+        from node.command.local import authority
+
+        if authority.in_use(home.folder):
+            context.with_resource(trust.trusting_own(home.folder / authority.CA, home.has_node))
