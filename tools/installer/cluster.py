@@ -7,6 +7,7 @@ behind. Wrong clocks can defeat it, which interrupts pushes but loses none.
 """
 
 import json
+import math
 import os
 import time
 from collections.abc import Callable, Mapping
@@ -87,14 +88,21 @@ def _all_up(status: Status, me: str) -> Status:
     return status
 
 
-def await_current(read: Callable[[], Status], me: str, has_exited: Callable[[], bool], wait_s: float) -> None:
-    """Returns when the node accepts pushes and its replicas have caught up. Raises ``InstallError``."""
+def await_current(
+    read: Callable[[], Status], me: str, has_exited: Callable[[], bool], wait_s: float, unreported_s: float = 0.0
+) -> None:
+    """Returns when the node accepts pushes and its replicas have caught up. Raises ``InstallError``.
+
+    A node does not report a lag of less than ``unreported_s``, so its report counts only once it has been ready for longer.
+    """
     began_at = reported_at = time.monotonic()
+    ready_at = math.inf
     targets: dict[str, int] = {}
     while True:
         try:
-            status = read()
-            reason = _why_not_current(status, me, targets)
+            ready_s, status = time.monotonic() - ready_at, read()
+            ready_at = min(ready_at, time.monotonic()) if status.is_ready(me) else math.inf
+            reason = _why_not_current(status, me, targets) or _why_behind_elsewhere(status, me, ready_s > unreported_s)
             down = status.others_down(me) if status.health(me).get("ready") and not status.is_ready(me) else ""
         except InstallError as error:
             reason, down = str(error), ""
@@ -121,6 +129,15 @@ def _why_not_current(status: Status, me: str, targets: dict[str, int]) -> str:
         return "the repositories cannot be listed"
     behind = [each["repo_id"] for each in status.state["repositories"] if not _has_caught_up(each, me, targets)]
     return f"it is behind in {', '.join(behind[:3])}{' and others' if behind[3:] else ''}" if behind else ""
+
+
+def _why_behind_elsewhere(status: Status, me: str, would_report: bool) -> str:
+    """Covers the repositories that the status does not list. ``behind_s`` is the age of the oldest change that a node lacks."""
+    if not status.state["more_repositories"]:
+        return ""
+    if behind_s := status.health(me).get("behind_s"):
+        return f"it has been catching up for {behind_s:.0f} s"
+    return "" if would_report else "it is comparing its repositories with those of the other nodes"
 
 
 def _has_caught_up(repository: Mapping[str, Any], me: str, targets: dict[str, int]) -> bool:

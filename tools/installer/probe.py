@@ -26,7 +26,8 @@ def main(path: Path, read_journal: bool) -> None:
     except ValueError as error:
         sys.exit(f"{path}: {plain(error)}")
     too_new = read_journal and _journal_is_too_new(config.data_dir)
-    json.dump({"node_id": config.node_id, "supported_level": _supported_level(), "journal_is_too_new": too_new}, sys.stdout)
+    found = {"node_id": config.node_id, "supported_level": _supported_level(), "journal_is_too_new": too_new}
+    json.dump(found | {"suspect_after_s": config.suspect_after_s}, sys.stdout)
 
 
 def _supported_level() -> int:

@@ -1,6 +1,7 @@
 """Makes a release the active one, and moves the node to it. Nothing changes until every check has passed."""
 
 import json
+import shlex
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -43,7 +44,7 @@ class Switch:
             raise InstallError(
                 f"the unit starts {service.program}; make it start {self.releases.launcher} with: systemctl edit --full {UNIT}"
             )
-        me, status = self._check(service)
+        me, suspect_after_s, status = self._check(service)
         # A release with which the node never worked must not replace the last one with which it did.
         keep_previous = self.back or (self.releases.unconfirmed.exists() and not status.is_ready(me))
         restarts = not service.is_stopped and not self._is_running(service)
@@ -58,14 +59,17 @@ class Switch:
         if service.is_stopped:
             say(f"{self.target} is installed. {me} was stopped, and stays so; start it with: systemctl start {UNIT}")
         else:
-            self._bring_up(service, me, restarts)
+            self._bring_up(service, me, restarts, suspect_after_s)
             say(f"{me} {'runs' if restarts else 'already runs'} {self.target}, and is current")
 
     def _is_running(self, service: Service) -> bool:
         return service.state == "active" and self.target.runs(service.pid)
 
-    def _check(self, service: Service) -> tuple[str, Status]:
-        """Checks that the release can run this node, which ``force`` does not skip. Returns the node's ID and the status."""
+    def _check(self, service: Service) -> tuple[str, float, Status]:
+        """Checks that the release can run this node, which ``force`` does not skip.
+
+        Returns the node's ID, its ``suspect_after_s`` and the status.
+        """
         probe = [str(self.target.python), "-Ic", PROBE.read_text(), str(service.config)]
         refusal = f"nothing was changed, because {self.target} cannot run this node"
         found = json.loads(service.run(refusal, probe, service.environment))
@@ -83,18 +87,19 @@ class Switch:
                 f"{refusal}: it supports levels up to {supported}, and the cluster was finalized at a higher one. "
                 "Only a backup from before then leads back; see Finalize in docs/run/upgrading.md"
             )
-        return me, status
+        return me, found["suspect_after_s"], status
 
-    def _bring_up(self, service: Service, me: str, restarts: bool) -> None:
+    def _bring_up(self, service: Service, me: str, restarts: bool, suspect_after_s: float) -> None:
         try:
             if restarts:
                 say(f"restarting {me} with {self.target} …")
                 service.restart()
             pid = _pid()
             read = partial(Status.read, self.target, service)
-            cluster.await_current(read, me, lambda: not pid or _pid() != pid, self.wait_s)
+            cluster.await_current(read, me, lambda: not pid or _pid() != pid, self.wait_s, suspect_after_s)
         except InstallError as error:
-            advice = [f"{self.target} is active. For the cause, run: journalctl -u {UNIT} -n 50; gitquorum doctor"]
+            doctor = f"gitquorum -C {shlex.quote(str(service.config.parent))} doctor"  # releases before 0.5.0 need the folder
+            advice = [f"{self.target} is active. For the cause, run: journalctl -u {UNIT} -n 50; {doctor}"]
             advice.append(f"To wait again, run: {self._command}")
             if self.releases.previous not in (None, self.target):
                 advice.append(f"To go back to {self.releases.previous}, run: make rollback")

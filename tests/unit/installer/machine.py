@@ -63,7 +63,7 @@ class Machine:
     def release(self, name: str, *, level=4, refusal="", journal_is_too_new=False, then=None, crashes=False) -> Release:
         """Makes a release. ``then`` is the cluster's status once the node has been restarted with it."""
         release = self.releases.named(name)
-        answer = {"node_id": "node-1", "supported_level": level, "journal_is_too_new": False}
+        answer = {"node_id": "node-1", "supported_level": level, "journal_is_too_new": False, "suspect_after_s": 1.5}
         with_journal = answer | {"journal_is_too_new": journal_is_too_new}
         probe = f"if [ \"$4\" = --journal ]; then echo '{json.dumps(with_journal)}'; else echo '{json.dumps(answer)}'; fi"
         script(release.python, "#!/bin/sh\n" + (f"echo '{refusal}' >&2; exit 1" if refusal else probe))

@@ -39,6 +39,16 @@ def test_a_node_is_current_in_a_busy_repository_once_it_has_the_version_first_se
     assert states == []
 
 
+def test_the_wait_covers_the_repositories_that_the_status_does_not_list(clock):
+    def read():
+        state = status() | {"more_repositories": True}
+        state["nodes"][0]["health"]["behind_s"] = clock.now if 5 <= clock.now < 40 else 0
+        return Status(state)
+
+    await_current(read, "node-1", bool, 600, unreported_s=5)
+    assert clock.now == 40
+
+
 def test_a_divergent_replica_is_not_current(clock):
     with pytest.raises(InstallError, match="ada/web"):
         await_current(lambda: Status(status(replicas=[("divergent", 5), ("current", 5)])), "node-1", bool, 600)

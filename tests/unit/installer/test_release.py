@@ -61,7 +61,8 @@ def test_the_probe_reads_a_real_configuration_and_journal(tmp_path):
     config, data = tmp_path / "git1.example.org/node.toml", tmp_path / "git1.example.org/data"
     data.mkdir()
     with closing(open_database(data, "node-1", "gitquorum")[0]) as db:
-        assert json.loads(probe().stdout) == {"node_id": "node-1", "supported_level": HIGHEST, "journal_is_too_new": False}
+        expected = {"node_id": "node-1", "supported_level": HIGHEST, "journal_is_too_new": False, "suspect_after_s": 1.5}
+        assert json.loads(probe().stdout) == expected
         db.execute("UPDATE identity SET schema = 999")
         assert json.loads(probe().stdout)["journal_is_too_new"]
     config.write_text(f"colour = 1\n{config.read_text()}")
