@@ -4,6 +4,7 @@ The subsequent push runs fsck, which refuses other problems: NTFS and HFS+ alias
 link or has a dangerous URL, and duplicate entries. Only changed entries are checked, so that a commit can repair a bad tree.
 """
 
+import re
 from stat import S_ISLNK, S_ISREG
 from tempfile import NamedTemporaryFile
 
@@ -18,6 +19,8 @@ CHANGES_BYTES_MAX = 64 * 1024**2
 """The limit on the output of ``git diff-tree``, which prints about 100 bytes plus the path for each changed file."""
 
 _ENCODING = b"working-tree-encoding"
+_BEFORE_ATTRIBUTES = re.compile(rb'\s*(?:#.*|"(?:[^"\\]|\\[abfnrtv"\\]|\\[0-3][0-7]{2})*+"|\S*)')
+"""A comment or a pattern. Git reads a pattern as unquoted if its quoting is invalid."""
 
 
 def check_changes(git: Git, parent: str, tree: str) -> None:
@@ -42,8 +45,8 @@ def check_content(git: Git, path: str, mode: int, content: bytes) -> None:
     if S_ISLNK(mode) and (not 0 < len(content) <= PATH_BYTES_MAX or b"\0" in content):
         raise Refused(f"Invalid symbolic link {path}: the target must be 1 to {PATH_BYTES_MAX} bytes long, with no NUL.")
     if S_ISREG(mode) and path.rpartition("/")[2] == ".gitattributes":
-        for number, words in enumerate(map(bytes.split, content.split(b"\n")), 1):
-            if _ENCODING in words[1:] and not words[0].startswith(b"#"):
+        for number, line in enumerate(content.split(b"\n"), 1):
+            if _ENCODING in line and _ENCODING in _BEFORE_ATTRIBUTES.sub(b"", line, count=1).split():
                 raise Refused(f"{path}, line {number}: the attribute working-tree-encoding needs a value.")
     if S_ISREG(mode) and path == ".gitmodules":
         with NamedTemporaryFile(buffering=0) as file:

@@ -102,6 +102,7 @@ async def test_git_can_check_out_every_commit_created_through_rest(tmp_path):
             (".gitmodules", "100644", '[submodule "../a"]\nurl = x', "gitmodulesName"),
             (".gitmodules", "100644", "[[[", "bad config line 1 in file .gitmodules"),
             ("d/.gitattributes", "100644", "\n* text working-tree-encoding\r\n", "d/.gitattributes, line 2"),
+            (".gitattributes", "100644", '"a working-tree-encoding \\"" text\n"b c"working-tree-encoding', "line 2"),
         ):
             body = {"message": "m", "files": [{"path": path, "mode": mode, "content": content}]}
             assert said in (await api("POST", NATIVE, body, 422)).json["detail"]
