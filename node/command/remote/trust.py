@@ -2,6 +2,7 @@
 
 import os
 import re
+import shlex
 import ssl
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -87,4 +88,7 @@ def read_ca(path: Path) -> str:
         return ssl.DER_cert_to_PEM_cert(content)
     if found := _CERTIFICATE.findall(decode(content, path, errors="replace")):
         return "\n".join(found) + "\n"
+    if b"BEGIN TRUSTED CERTIFICATE" in content:  # dropping its trust settings could trust a CA that the file rejects
+        advice = f"convert the CA's certificate with: openssl x509 -in {shlex.quote(str(path))} -out plain-ca.pem"
+        raise CommandError(f"{path} has OpenSSL's trust settings, which are not supported; {advice}", Exit.USAGE)
     raise CommandError(f"{path} contains no certificate in PEM or DER format", Exit.USAGE)

@@ -119,3 +119,9 @@ def test_a_token_is_never_shared_with_a_plain_http_node():
     assert may_share_token("https://a.example", "https://b.example")
     assert not may_share_token("https://a.example", "http://b.example")
     assert not may_share_token("http://a.example", "http://127.0.0.1:3002")
+
+
+def test_a_ca_file_with_trust_settings_is_refused_with_the_command_that_converts_it(tmp_path, capsys, node):
+    (tmp_path / "ca.pem").write_text("-----BEGIN TRUSTED CERTIFICATE-----\nMIIB\n-----END TRUSTED CERTIFICATE-----\n")
+    assert main(["login", node.url, "--ca-file", "ca.pem"]) == Exit.USAGE
+    assert "openssl x509 -in ca.pem" in " ".join(capsys.readouterr().err.split())
