@@ -15,6 +15,7 @@ EXCEPTIONS = {
         "node/common/platform/system.py node/peers/clocks.py node/serve.py node/service/access/age.py "
         "node/service/cluster/peer_heartbeats.py node/telemetry/readings.py api/rest/operations/health.py"
     ),
+    "a check of this very clock against that of the inviter": "node/command/setup/checks.py",
     "display only": (
         "api/server/server.py api/web/frame.py broker/codec.py node/common/logs.py node/common/platform/machine.py "
         "node/workers/html/formatting.py node/command/audit/audit.py node/command/backup/backup.py "
