@@ -15,7 +15,6 @@ EXCEPTIONS = {
         "node/common/platform/system.py node/peers/clocks.py node/serve.py node/service/access/age.py "
         "node/service/cluster/peer_heartbeats.py node/telemetry/readings.py api/rest/operations/health.py"
     ),
-    "a check of this very clock against that of the inviter": "node/command/setup/checks.py",
     "display only": (
         "api/server/server.py api/web/frame.py broker/codec.py node/common/logs.py node/common/platform/machine.py "
         "node/workers/html/formatting.py node/command/audit/audit.py node/command/backup/backup.py "
@@ -33,9 +32,9 @@ EXCEPTIONS = {
         "node/storage/git/packs/obsolete_packs.py node/storage/git/repair/cleanup.py"
     ),
     "a claim that a node checks against the cluster's time": "node/command/credential_store.py node/command/deploy/join.py",
-    "a comparison with the cluster's time": "node/command/doctor/clocks.py",
+    "a comparison with the cluster's time": "node/command/doctor/clocks.py node/command/setup/checks.py",
     "TLS, where each end checks dates by its own clock": (
-        "node/crypto/certificates.py node/crypto/tls.py node/command/doctor/settings.py"
+        "node/crypto/certificates.py node/crypto/tls.py node/command/doctor/settings.py node/command/local/authority.py"
     ),
     "a pause that another server requests": "node/hooks/receivers.py node/command/repo/importing/hosts/api.py",
 }
