@@ -75,6 +75,8 @@ class Remote:
     def git(self, command: str, *arguments: str, options: Sequence[str] = (), settings: Settings = ()) -> str:
         """Returns git's output. Unless ``quiet`` is set, progress and prompts stay on the terminal."""
         kept = {name: value for name, value in os.environ.items() if name not in _LOCATIONS}
+        if any(name.endswith(".sslCAInfo") for name, _ in self.settings):
+            kept.pop("GIT_SSL_CAINFO", None)  # git prefers this variable to any setting
         kept |= environment([*self.settings, *settings], kept) | ({"GIT_TERMINAL_PROMPT": "0"} if self.quiet else {})
         try:
             done = subprocess.run(

@@ -14,6 +14,7 @@ from node.command.repo.importing.hosts.hosted import HostedRepository
 from node.command.repo.importing.hosts.listing import GITEA, GITHUB, GITLAB, Host, find, hosts_for
 from node.command.repo.importing.hosts.owner import git_settings
 from node.command.repo.importing.hosts.plan import Naming, check_names
+from node.command.repo.importing.source import Remote
 from tests.support.cluster.harness import git
 from tests.support.fakes.canned_server import Server, answering
 from tests.support.fakes.command_cluster import Recorder
@@ -214,3 +215,10 @@ def test_git_sends_the_token_only_to_the_source_server(tmp_path: Path) -> None:
 
     assert password_for("https://127.0.0.1:1/git/acme/a.git") == "s$c\\nr%s\n"
     assert password_for("https://127.0.0.1:2/git/acme/a.git") == password_for("http://127.0.0.1:1/git/acme/a.git") == ""
+
+
+def test_the_ca_of_a_login_takes_precedence_over_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("GIT_SSL_CAINFO", "other.pem")
+    shows = "-c", "alias.ca=!echo $GIT_SSL_CAINFO"
+    assert Remote("").git("ca", options=shows) == "other.pem\n"
+    assert Remote("", [("http.https://127.0.0.1:1.sslCAInfo", "login.pem")]).git("ca", options=shows) == "\n"
