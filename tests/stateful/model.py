@@ -29,6 +29,8 @@ class Release:
     fields: dict[str, Any]
     assets: dict[str, tuple[int, bytes]] = field(default_factory=dict)
     """Maps each name to the asset's ID and content."""
+    origins: dict[int, dict[str, Any]] = field(default_factory=dict)
+    """Maps the ID of each imported asset to the fields that its import has set."""
 
 
 @dataclass

@@ -1,7 +1,10 @@
 """Releases and their assets."""
 
+import json
+import time
 from contextlib import suppress
-from urllib.parse import quote
+from hashlib import sha256
+from urllib.parse import quote, urlencode
 
 from tests.stateful.limits import RELEASE_BYTES
 from tests.stateful.model import Release
@@ -11,6 +14,7 @@ from tests.stateful.scenario import NoEffect, require, require_equal
 ASSET_NAMES = ("app.tar.gz", "app.zip", "説明.pdf", "仕様.pdf", "Größen.csv")
 OVERHEAD_BYTES = 300
 """The size of a release or an asset, apart from its texts and its content."""
+ORIGIN_BYTES = 100
 
 
 @rule(5, writes=True)
@@ -66,6 +70,34 @@ def delete_asset(s):
     del release.assets[file_name]
 
 
+@rule(2, writes=True)
+def import_release(s):
+    """An imported release keeps its author and its dates, and creates no tag."""
+    name, repository = refs.with_commits(s)
+    fields = {"tag_name": s.pick(refs.TAGS), "body": s.text(10), "draft": s.chance(0.3), "prerelease": False}
+    taken = {each.fields["tag_name"] for each in repository.releases.values() if not each.fields["draft"]}
+    imported, shown = _origin(s, "author")
+    body = fields | {"make_latest": "false", "imported": imported | {"published_ms": imported["created_ms"]}}
+    checks = {"invalid": not fields["draft"] and fields["tag_name"] in taken, "too_large": _is_nearly_full(repository, 1000)}
+    saved = s.write(name, "POST", f"/api/v3/repos/{name}/releases", body, size_bytes=2 * OVERHEAD_BYTES, **checks).json
+    published = {} if fields["draft"] else {"published_at": shown["created_at"]}
+    repository.releases[saved["id"]] = Release(fields | shown | published)
+
+
+@rule(2, writes=True)
+def import_asset(s):
+    """The same change removes an asset of the same name."""
+    name, key, release = _some_release(s)
+    file_name, content = s.pick([*release.assets] or ASSET_NAMES), s.rng.randbytes(s.pick((10, 20_000)))
+    imported, shown = _origin(s, "uploader")
+    query = {"name": file_name, "imported": json.dumps(imported), "digest": f"sha256:{sha256(content).hexdigest()}"}
+    query |= {"replaces": release.assets[file_name][0]} if file_name in release.assets else {}
+    path, kind = f"/api/v3/repos/{name}/releases/{key}/assets?{urlencode(query)}", {"Content-Type": "application/octet-stream"}
+    size_bytes, too_large = len(content) + len(file_name) + 2 * OVERHEAD_BYTES, _is_nearly_full(s.model.live[name], 1000)
+    asset = s.write(name, "POST", path, content, kind, size_bytes=size_bytes, too_large=too_large).json
+    release.assets[file_name], release.origins[asset["id"]] = (asset["id"], content), shown
+
+
 @rule(1)
 def create_and_delete_many_releases(s):
     """Long notes may reach the limit of all releases."""
@@ -86,6 +118,14 @@ def upload_many_assets(s):
         s.attempt(delete_asset)
     s.write(name := s.focus, "DELETE", f"/api/v3/repos/{name}/releases/{key}")  # its assets would slow down every check
     del s.model.live[name].releases[key]
+
+
+def _origin(s, role):
+    """Returns the field ``imported`` of a request, and the fields that the API must show from then on."""
+    created_s, login = s.rng.randrange(1, 2**32), f"old-{s.rng.randrange(100)}"
+    origin = {"id": s.text(8), "version": s.text(20), "created_ms": created_s * 1000}
+    created_at = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(created_s))
+    return origin | {"author": login}, {"imported": origin, "created_at": created_at, role: login}
 
 
 def _some_release(s, key=None):
@@ -124,13 +164,20 @@ def _is_nearly_full(repository, more_bytes):
     return sum(sizes) + more_bytes > RELEASE_BYTES
 
 
+def _require_fields(shown, stored, what):
+    shown = shown | {role: shown[role]["login"] for role in ("author", "uploader") if role in shown}
+    require_equal({field: shown.get(field) for field in (*stored, "imported")}, stored, what)
+
+
 @repository_check
 def check_releases(s, name, repository):
     path, stored = f"/api/v3/repos/{name}/releases", repository.releases
     shown = {each["id"]: each for each in s.read(f"{path}?per_page=100")}
     require(shown.keys() == stored.keys(), f"{name} has the releases {sorted(shown)}, but {sorted(stored)} were stored")
     for key, release in stored.items():
-        require_equal({field: shown[key][field] for field in release.fields}, release.fields, f"release {key} of {name}")
+        _require_fields(shown[key], release.fields, f"release {key} of {name}")
+        for asset in shown[key]["assets"]:
+            _require_fields(asset, release.origins.get(asset["id"], {}), f"the asset {asset['id']} of {name}")
         assets = {each["name"]: (each["id"], each["size"]) for each in shown[key]["assets"]}
         wanted = {file_name: (number, len(content)) for file_name, (number, content) in release.assets.items()}
         require_equal(assets, wanted, f"the assets of release {key} of {name}")

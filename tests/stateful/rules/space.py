@@ -59,6 +59,8 @@ def content_bytes(repository):
     for release in repository.releases.values():
         size_bytes += len(release.fields["body"]) + releases.OVERHEAD_BYTES
         size_bytes += sum(len(name) + len(content) + releases.OVERHEAD_BYTES for name, (_, content) in release.assets.items())
+        imported = ("imported" in release.fields) + sum(number in release.origins for number, _ in release.assets.values())
+        size_bytes += imported * releases.ORIGIN_BYTES
     return size_bytes
 
 
