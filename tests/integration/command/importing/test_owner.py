@@ -43,6 +43,18 @@ async def test_an_update_makes_repositories_private_but_never_public(tmp_path, c
         assert not any(record.get("public") for record in (await move.records()).values())
 
 
+async def test_an_internal_repository_becomes_private_if_only_members_may_read_its_source(tmp_path, capsys, monkeypatch):
+    async with migration(tmp_path, capsys, monkeypatch, "gitlab") as move:
+        move.add("web", visibility="internal")
+        await move.run()
+        await move.shell.run("repo edit acme/web --internal")
+        for level, is_internal in (("enabled", True), ("private", False)):
+            move.describe("web", visibility="internal", repository_access_level=level)
+            await move.run("--update")
+            roles = (await move.shell.rest("GET", "/repos/acme/web/access")).body["access"]
+            assert any(role["who"] == "all" for role in roles) is is_internal
+
+
 async def test_other_repositories_of_the_same_name_are_left_alone(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch) as move:
         await move.here.create("acme/closed", {"a": "b"}, about="ours")

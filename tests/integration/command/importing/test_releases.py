@@ -102,7 +102,7 @@ async def test_releases_arrive_with_their_dates_authors_and_files_and_follow_the
 
 async def test_only_pruning_overwrites_what_was_made_or_edited_here(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch, "github") as move:
-        hub = GitHub(move, "v1", "v2", "ours", permissions={"push": False})
+        hub = GitHub(move, "v1", "v2", "ours", permissions={"push": True})
         one, draft = hub.release(1, "v1"), hub.release(2, "hidden", draft=True)
         await move.run()
         path = f"releases/{(await hub.here())['v1']['id']}"
@@ -120,6 +120,9 @@ async def test_only_pruning_overwrites_what_was_made_or_edited_here(tmp_path, ca
         assert await move.run("--update --prune") == {"web": "updated"}
         assert {tag: each["body"] for tag, each in (await hub.here()).items()} == dict.fromkeys(("v1", "v2", "hidden"), "Notes")
         assert await hub.files() == {"v1/app": b"them", "v2/app": b"two"}
+        hub.release(4, "shown", draft=True)
+        await move.run("--update --prune")
+        assert (await hub.here()).keys() == {"v1", "v2", "shown"}
 
 
 async def test_a_file_that_cannot_be_copied_is_an_error_and_nothing_is_lost(tmp_path, capsys, monkeypatch):
@@ -146,6 +149,18 @@ async def test_a_file_that_cannot_be_copied_is_an_error_and_nothing_is_lost(tmp_
         one["assets"].append(hub.asset(5, "app", b"new"))
         assert await move.run("--update --prune --missing-files") == {"web": "updated"}
         assert await hub.files() == {"v1/app": b"new"}
+
+
+async def test_if_the_source_lists_only_its_newest_releases_they_are_copied_and_none_is_pruned(tmp_path, capsys, monkeypatch):
+    async with migration(tmp_path, capsys, monkeypatch, "github") as move:
+        hub = GitHub(move, "v1", "v2")
+        hub.release(1, "v1")
+        await move.run()
+        move.answer("web", "/releases", [hub.release(2, "v2")], Link='</x?page=2>; rel="next"')
+        move.answer("web", "/releases?page=2", {"message": "Only the first 1000 results are available."}, 422)
+        assert await move.run("--update --prune", code=1) == {"web": "failed"}
+        assert "only the newest 1;" in move.found["web"]["problem"]
+        assert (await hub.here()).keys() == {"v1", "v2"}
 
 
 async def test_the_final_comparison_detects_a_new_release(tmp_path, capsys, monkeypatch):
@@ -214,6 +229,23 @@ async def test_only_links_to_the_files_of_the_same_gitlab_project_are_fetched(tm
         assert (copied["published_at"], move.result["left_behind"]["linked_files"]["count"]) == (PUBLISHED, 4)
         assert not other.asked
         assert not any("variables" in each.path or "/8/" in each.path for each in move.host.asked)
+        assert not (await move.records()).get(WEB, {}).get("public")
+
+
+async def test_a_gitlab_project_stays_private_if_a_job_hides_its_artifacts(tmp_path, capsys, monkeypatch):
+    async with migration(tmp_path, capsys, monkeypatch, "gitlab") as move:
+        hub, answer = GitHub(move, "v1", id=7, anonymous=True, visibility="public"), move.host.otherwise
+        move.host.otherwise = lambda it: (
+            (403, {}, {}) if "/jobs/" in it.path and "Authorization" not in it.headers else answer(it)
+        )
+        link = {"name": "log", "url": f"{move.host.url}/acme/web/-/jobs/9/artifacts/raw/log"}
+        notes = f'<img src="/-/project/7/uploads/{SECRET}/a.png"> See {move.host.url}/acme/web/uploads/{SECRET}/b.pdf.'
+        notes += f" ![Of another project](/-/project/8/uploads/{SECRET}/c.png)"
+        hub.releases.append({"tag_name": "v1", "description": notes, "assets": {"links": [link]}})
+        for path in ("/jobs/9/artifacts/log", f"/uploads/{SECRET}/a.png", f"/uploads/{SECRET}/b.pdf"):
+            move.answer("web", path, b"content")
+        await move.run()
+        assert (await hub.files()).keys() == {"v1/log", "v1/a.png", "v1/b.pdf"}
         assert not (await move.records()).get(WEB, {}).get("public")
 
 

@@ -52,6 +52,10 @@ class Interrupted(Exception):
     """A request has failed in a way that a repetition may cure."""
 
 
+class ListTooLong(CommandError):
+    """The source refuses a later page. GitHub lists only a repository's newest 1,000 or 10,000 releases."""
+
+
 @dataclass(frozen=True, slots=True)
 class Response:
     url: str
@@ -119,7 +123,8 @@ class SourceApi:
                 raise CommandError(f"the list at {first.url} has not ended after {len(seen):,} pages")
             seen.add(url)
             page = self.get(url)
-        raise CommandError(f"{page.url} returned {page.reason}")
+        kind = ListTooLong if page.status == 422 and page is not first else CommandError
+        raise kind(f"{page.url} returned {page.reason}")
 
     def begin_clone(self, clone_url: str, user: str) -> Response:
         """Sends the first request of a clone with the token, and returns the beginning of the answer."""
@@ -128,6 +133,9 @@ class SourceApi:
 
     def allows_anonymous_clone(self, clone_url: str) -> bool:
         return self._advertisement(clone_url, {"Git-Protocol": "version=2"}).is_advertisement
+
+    def refuses_guests(self, url: str) -> bool:
+        return self.patiently(lambda: _get(url, {}, REFS_BYTES_MAX)).status in (401, 403)
 
     def _advertisement(self, clone_url: str, headers: Mapping[str, str]) -> Response:
         return self.patiently(lambda: _get(f"{clone_url}/info/refs?service=git-upload-pack", headers, REFS_BYTES_MAX))

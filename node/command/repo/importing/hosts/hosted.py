@@ -72,6 +72,11 @@ class HostedRepository(Struct, frozen=True):
         return not self.private and self.visibility in (None, "public")
 
     @property
+    def is_internal(self) -> bool:
+        """Whether every account may read the code. GitLab can restrict the code of an internal project to its members."""
+        return self.visibility == "internal" and self.repository_access_level != "private"
+
+    @property
     def is_code_off(self) -> bool:
         return self.has_code is False or self.repository_access_level == "disabled"
 

@@ -82,7 +82,7 @@ class Mover:
             move.notes.append("it is now private, because its source requires a sign-in")
         if self._with_settings and releases.restricted and move.hosted.visibility != "private":
             move.notes.append("it is private, because the source shows its releases or their files only to members")
-        elif self._with_settings and move.hosted.visibility == "internal":
+        elif self._with_settings and move.hosted.is_internal:
             if was != "internal":
                 move.notes.append(f"to make it internal like its source: gitquorum repo edit {move.name} --internal")
         elif self._with_settings and job.public is None and was != "public":
@@ -111,7 +111,7 @@ class Mover:
             parent = move.wiki_of
             is_hidden = parent and parent.report and visibility_of(self._url, parent.name) != "public"
             return None if is_hidden or (exists and self._wanted.update) else True
-        if was == move.hosted.visibility == "internal" and not restricted:
+        if was == "internal" and move.hosted.is_internal and not restricted:
             return None
         if was != "private" and not self._wanted.update:
             raise CommandError(f"the existing repository is {was}, but its source is private; use --update to make it private")

@@ -51,7 +51,7 @@ def explain(url: str, host: Host, api: SourceApi, move: Move, *, restricts: bool
     elif path != move.hosted.path:
         reason = "the wiki was deleted or switched off at the source"
     else:
-        move.fail("it exists at the source, but the list lacks it; run the command again", "differs")
+        move.fail(f"it exists at the source, but the list lacks it; run the command again, or add {move.exclusion}", "differs")
         return
     move.notes.append(f"{reason}; this copy is no longer updated, and you can delete it: gitquorum repo delete {move.name}")
     if restricts:

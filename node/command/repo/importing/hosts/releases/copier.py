@@ -65,6 +65,9 @@ class Copier:
         move, self._cluster = self._move, ClusterReleases(self._url, self._move.name)
         move.notes += releases.notes
         move.left_behind |= releases.left_behind
+        if releases.truncated:
+            remedy = f"to reach the others, delete copied ones there and use --update without --prune, or add {move.exclusion}"
+            self._errors.append(f"the source lists only the newest {len(releases.all):,}; {remedy}")
         if releases.all and not (move.report and move.report.refs):
             move.notes.append(f"left out: {counted(len(releases.all), 'release')}, because an empty repository can have none")
             move.left_behind["releases"] = len(releases.all)
@@ -173,8 +176,8 @@ class Copier:
             self._checksums[file.url, file.version] = sha256 = download.run()
         except FileLost as error:
             if not self._job.missing_files:
-                raise CommandError(f"{error}; to continue without it, add --missing-files") from error
-            self._leave_out(file, f"{what}, which the source has lost")
+                raise CommandError(f"{error}; to leave the file behind, add --missing-files") from error
+            self._leave_out(file, f"{what}, which the source does not send")
             return
         if not download.path.stat().st_size:
             self._leave_out(file, f"{what}, which is empty")
@@ -196,13 +199,13 @@ class Copier:
         return asset.imported is not None and asset.imported.version == file.version
 
     def _lacking(self, releases: Releases) -> list[Stored | Asset]:
-        """Returns what ``--prune`` deletes. Drafts stay if the source hides them from the token."""
+        """Returns what ``--prune`` deletes. Drafts stay unless the source lists one, because nothing else proves that the
+        token may see them: ``permissions`` describes the account, and a token may have fewer rights."""
         if not releases.listed:
             return []
         pairs, extra = paired(releases.all, self._cluster.read())
-        permissions = self._move.hosted.permissions
-        hides_drafts = not self._api.token or (permissions is not None and permissions.push is False)
-        found: list[Stored | Asset] = [each for each in extra if not (each.draft and each.imported and hides_drafts)]
+        shows_drafts = any(each.text.draft for each in releases.all)
+        found: list[Stored | Asset] = [each for each in extra if shows_drafts or not each.draft]
         for release, old in pairs:
             names = {file.name for file in release.files}
             found += (asset for asset in (old.assets if old else ()) if asset.name not in names)

@@ -19,7 +19,7 @@ ERROR_BYTES_MAX = 4096
 
 
 class FileLost(CommandError):
-    """The source lists the file, but does not have it."""
+    """The source lists the file, but has lost it, or does not send it through its API."""
 
 
 class Download:

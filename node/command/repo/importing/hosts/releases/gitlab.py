@@ -19,7 +19,8 @@ from node.command.repo.importing.hosts.hosted import HostedRepository
 from node.command.repo.importing.hosts.listing import Host
 from node.command.repo.importing.hosts.releases.model import File, Release, Text, fingerprint, ms_of
 
-_UPLOAD_IN_NOTES = re.compile(r"\]\((/uploads/[0-9a-f]{32}/[^\s/)]+)")
+_UPLOAD_IN_NOTES = re.compile(r"""(?<![^\s("'<])([^\s()"'<>]*)(/uploads/[0-9a-f]{32}/[^\s/)"'<>]*[^\s/)"'<>.,:;!?])""")
+"""A link in Markdown or HTML, or a bare URL. The first group is empty if the link is relative to the project."""
 
 
 class _User(Struct):
@@ -72,8 +73,8 @@ def releases(api: SourceApi, host: Host, hosted: HostedRepository, first: Respon
                 files.append(file)
             else:
                 links.append((link.name, link.url))
-        for path in _UPLOAD_IN_NOTES.findall(each.description or ""):
-            file = project.file_at(f"{host.web}/{hosted.path}{path}", "")
+        for root, path in _UPLOAD_IN_NOTES.findall(each.description or ""):
+            file = project.upload_at(root, path)
             files += [file] if file and all(other.url != file.url for other in files) else []
         yield Release(
             fingerprint(each.tag_name),
@@ -94,6 +95,11 @@ class _Project:
         roots = f"{path}|-/project/{hosted.id}|api/v4/projects/(?:{hosted.id}|{encoded})"
         self._own = re.compile(f"{re.escape(self._web.path)}/(?:{roots})/(.+)", re.IGNORECASE)
         self._packages: dict[tuple[str, str], dict[str, _PackageFile]] = {}
+        self._closed_jobs: dict[str, bool] = {}
+
+    def upload_at(self, root: str, path: str) -> File | None:
+        root = root or f"{self._web.path}/{self._hosted.path}"
+        return self.file_at(f"//{self._web.netloc}{root}{path}" if root.startswith("/") else root + path, "")
 
     def file_at(self, url: str, title: str) -> File | None:
         """Returns the file that a link names, or ``None`` if it is no file of this project."""
@@ -105,7 +111,6 @@ class _Project:
             return None
         if {"", ".", ".."}.intersection(parts := re.split(r"[/\\]", unquote(found[1]))):
             return None
-        closed_jobs = self._hosted.builds_access_level == "private" or self._hosted.public_jobs is False
         match parts:
             case ["uploads", _, _]:
                 return self._file(parts, title)
@@ -114,10 +119,19 @@ class _Project:
                 closed = self._hosted.package_registry_access_level == "private"
                 return self._file(parts, title, restricted=closed, stored=stored, changes=True)
             case ["-", "jobs", job, "artifacts", "raw" | "file", *path] | ["jobs", job, "artifacts", *path] if job.isdecimal():
-                return self._file(["jobs", job, "artifacts", *path], title, restricted=closed_jobs)
+                return self._file(["jobs", job, "artifacts", *path], title, restricted=self._is_closed(job))
             case ["-", "jobs", job, "artifacts", "download"] if job.isdecimal() and link.query in ("", "file_type=archive"):
-                return self._file(["jobs", job, "artifacts"], title, restricted=closed_jobs)
+                return self._file(["jobs", job, "artifacts"], title, restricted=self._is_closed(job))
         return None
+
+    def _is_closed(self, job: str) -> bool:
+        """A job of a public project can restrict its own artifacts (``artifacts:access``), and no field shows that."""
+        if self._hosted.builds_access_level == "private" or self._hosted.public_jobs is False:
+            return True
+        if job not in self._closed_jobs:
+            url = f"{self._url}/jobs/{quote(job)}/artifacts"
+            self._closed_jobs[job] = self._hosted.may_be_public and self._api.refuses_guests(url)
+        return self._closed_jobs[job]
 
     def _file(
         self,

@@ -60,6 +60,8 @@ class Releases:
     """The oldest release comes first."""
     listed: bool = True
     """Whether the source has listed its releases. Otherwise, the absence of a release means nothing."""
+    truncated: bool = False
+    """Whether the source has older releases that it refuses to list."""
     restricted: bool = False
     """Whether the source shows the releases or their files to fewer people than the code."""
     notes: list[str] = field(default_factory=list)

@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 from msgspec import Struct
 
-from node.command.repo.importing.hosts.api import Response, SourceApi
+from node.command.repo.importing.hosts.api import ListTooLong, Response, SourceApi
 from node.command.repo.importing.hosts.hosted import HostedRepository
 from node.command.repo.importing.hosts.listing import GITEA, GITLAB, Host
 from node.command.repo.importing.hosts.releases import gitlab
@@ -81,7 +81,12 @@ def read_releases(api: SourceApi, host: Host, hosted: HostedRepository, *, skip_
 
 
 def _releases(api: SourceApi, host: Host, hosted: HostedRepository, first: Response, found: Releases) -> Iterator[Release]:
-    listed, latest_id = list(api.items(first, _Release, "releases")), None
+    listed, latest_id = list[_Release](), None
+    try:
+        for each in api.items(first, _Release, "releases"):
+            listed.append(each)
+    except ListTooLong:
+        found.truncated = True
     if any(not (each.draft or each.prerelease) for each in listed):
         if (latest := api.get(f"{host.api_url(hosted.path)}/releases/latest")).status not in (200, 404):
             raise latest.refusal()
