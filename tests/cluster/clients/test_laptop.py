@@ -19,6 +19,7 @@ def test_a_signed_in_laptop_keeps_working_after_a_node_moves(tmp_path, monkeypat
     laptop, ca = tmp_path / "Ada's laptop", tmp_path / "cert.pem"
     laptop.mkdir()
     environment = {"PATH": os.environ["PATH"], "HOME": str(laptop), "GIT_TERMINAL_PROMPT": "0", "GIT_CONFIG_NOSYSTEM": "1"}
+    environment["GITQUORUM_SYSTEM_ROOT"] = str(laptop)
 
     def run(*command, code=0, stdin=b"", **more):
         done = subprocess.run(command, input=stdin, capture_output=True, cwd=laptop, env=environment | more, check=False)

@@ -35,7 +35,7 @@ ELSEWHERE = "http://git.example.org"
 @pytest.fixture(autouse=True)
 def nobody(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Simulates a user without any git configuration or token."""
-    for name in [name for name in os.environ if name.startswith("GIT")]:
+    for name in [name for name in os.environ if name.startswith("GIT") and name != "GITQUORUM_SYSTEM_ROOT"]:
         monkeypatch.delenv(name)
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("GIT_CONFIG_NOSYSTEM", "1")
