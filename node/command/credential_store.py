@@ -30,10 +30,13 @@ Address = tuple[str, str]
 
 
 class CredentialStore:
-    """Finds the current user's credentials. The search includes the ``home`` folder. This class is thread-safe."""
+    """Finds the current user's credentials. The search includes the ``home`` folder. This class is thread-safe.
 
-    def __init__(self, home: Home) -> None:
-        self._home = home
+    With ``prefers_token``, ``GITQUORUM_TOKEN`` takes precedence over a node's key.
+    """
+
+    def __init__(self, home: Home, *, prefers_token: bool = False) -> None:
+        self._home, self._prefers_token = home, prefers_token
         self._lock = threading.Lock()
         self._signed: dict[str, tuple[float, str]] = {}
         """Caches a pair (signing time, operator's secret) for each node."""
@@ -50,7 +53,7 @@ class CredentialStore:
             return self.own(entry) if (entry := self._peers[url]) else ""
         cluster = self._cluster()
         node = self._node_at(cluster, url) if cluster else None
-        if cluster is None or node is None:
+        if cluster is None or node is None or (self._prefers_token and os.environ.get(TOKEN_VARIABLE)):
             return self.own(url)
         if self._home.exists and processes.running(node) is None:
             return ""  # the node is down, so anything listening on its port is another process

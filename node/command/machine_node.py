@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from node.command.local.home import Cluster, Home
+from node.command.remote import store
 
 NODE_FOLDER = "/srv/gitquorum"
 """The path of a node's folder on its machine."""
@@ -18,6 +19,9 @@ ROOT_VARIABLE = "GITQUORUM_SYSTEM_ROOT"
 
 NOT_BY_DEFAULT = frozenset({"up", "down", "env", "init", "kill", "start", "broker", "link", "drill", "setup"})
 """Commands that create, stop or disturb a cluster. They use the machine's node only if its folder is named."""
+NEED_THE_NODE = frozenset({"node", "ca", "ssh", "rejoin", "logs", "audit", "renew-certificate"})
+"""Commands that need a node's key or files. All others leave a login or a token in force, so that a script that has signed in
+does not become the operator."""
 
 
 class MachineNode(Home):
@@ -44,9 +48,7 @@ class MachineNode(Home):
 
     @property
     def other_login(self) -> str:
-        """The URL of the user's latest login, if that is for another cluster. Such a login takes precedence over this node."""
-        from node.command.remote import store
-
+        """The URL of the user's latest login, if that is for another cluster. No command prefers this node to such a login."""
         return login.urls[0] if (login := store.find()) and not any(map(self.has_node, login.urls)) else ""
 
 
@@ -58,7 +60,10 @@ def choose_home(home: Home, command: str | None, *, named: bool) -> Home:
         return machine if same and machine.is_readable else home
     if command in NOT_BY_DEFAULT or any(os.path.lexists(f"{home.folder}{suffix}") for suffix in ("", "-compose")):
         return home
-    return machine if machine.is_readable and not machine.other_login else home
+    if not machine.is_readable:
+        return home
+    uses_login = machine.other_login if command in NEED_THE_NODE else store.find()
+    return home if uses_login else machine
 
 
 def system_path(path: str) -> Path:

@@ -7,13 +7,15 @@ import typer
 from node.command.client import acting_with
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
+from node.command.machine_node import NEED_THE_NODE, MachineNode
 from node.command.options import Settings
 from node.command.remote import trust
 
 
 def use_folder(context: typer.Context, home: Home, *, named: bool) -> None:
     """Makes the command use the folder's credentials and certificate authority."""
-    context.obj = Settings(home, CredentialStore(home), named)
+    prefers_token = isinstance(home, MachineNode) and not named and context.invoked_subcommand not in NEED_THE_NODE
+    context.obj = Settings(home, CredentialStore(home, prefers_token=prefers_token), named)
     context.with_resource(acting_with(context.obj.wallet))
     if os.path.isfile(home.folder / "ca.pem"):
         from node.command.local import authority

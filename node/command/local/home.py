@@ -149,7 +149,7 @@ class NoCluster(CommandError):
 
     def __init__(self, folder: Path, advice: str = "this command needs a node's files, so run it on a node's machine") -> None:
         super().__init__(
-            f"no cluster in {folder}; {advice}. For a local cluster, name its folder with --directory, or start one with: "
+            f"no cluster in {folder}; {advice}. To use another folder, add --directory. For a local cluster, start one with: "
             "gitquorum up",
             Exit.NOT_FOUND,
         )

@@ -12,6 +12,7 @@ from node.command.cluster.copies import copies_of
 from node.command.cluster.nodes import survey
 from node.command.local import authority
 from node.command.local.home import ClusterNode
+from node.command.machine_node import NODE_FOLDER
 from node.command.output import Output
 from node.command.remote.trust import fingerprint_of
 from node.command.setup.folder import Record
@@ -83,5 +84,6 @@ def _text(result: dict[str, Any]) -> str:
     if result["ssh_url"]:
         lines.append(f"After gitquorum key add, you can also use {result['ssh_url']}")
     if not result["token"]:
-        lines.append(f"If the token is lost, make another one here: gitquorum token create spare --user {admin} --may all")
+        create = f"gitquorum -C {NODE_FOLDER} token create spare --user {admin} --may all"  # a saved login may have expired
+        lines.append(f"If the token is lost, make another one here: {create}")
     return "\n".join(lines)

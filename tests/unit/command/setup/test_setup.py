@@ -3,11 +3,12 @@
 import os
 import socket
 import time
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 
 import pytest
 
+from node.command import own_folder
 from node.command.deploy.machines import init_machines
 from node.command.doctor import disks
 from node.command.output import Exit, Output
@@ -184,6 +185,18 @@ def test_a_folder_from_init_is_refused_but_commands_find_it(machine) -> None:
     assert machine.run("token", "operator").code == Exit.OK
 
 
+def test_a_script_with_a_token_does_not_become_the_operator(machine, monkeypatch) -> None:
+    def secret(*words):
+        sent = []
+        monkeypatch.setattr(own_folder, "acting_with", lambda wallet: nullcontext(sent.append(wallet.secret(machine.url))))
+        machine.run(*words, "--help", GITQUORUM_TOKEN="gqt_limited")
+        return sent[0]
+
+    assert found(machine).code == Exit.OK
+    assert secret("repo", "delete") == "gqt_limited"
+    assert {secret("node", "add"), secret("-C", str(machine.folder), "repo", "delete")}.isdisjoint(("", "gqt_limited"))
+
+
 def test_commands_use_the_machines_node_only_if_nothing_else_is_chosen(machine, monkeypatch) -> None:
     def code(*words, **environment):
         return machine.run(*words, "token", "operator", **environment).code
@@ -196,7 +209,7 @@ def test_commands_use_the_machines_node_only_if_nothing_else_is_chosen(machine, 
     (logins := machine.home / ".config/gitquorum/logins.json").parent.mkdir(parents=True)
     for url, expected in (("https://127.0.0.9", Exit.NOT_FOUND), (machine.url, Exit.OK)):
         logins.write_text(f'[{{"urls": ["{url}"]}}]')
-        assert code() == expected
+        assert (code(), machine.run("node", "reset", "node-1").code) == (Exit.NOT_FOUND, expected)
     logins.unlink()
 
     assert "no cluster in" in refusal(machine, lambda: machine.run("down", "--purge", "--yes"), Exit.OK)
