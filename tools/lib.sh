@@ -28,6 +28,11 @@ install() {
     DEBIAN_FRONTEND=noninteractive apt-get -q -y -o DPkg::Lock::Timeout=300 -o Dpkg::Use-Pty=0 \
         install --no-install-recommends "$@" </dev/null
 }
+# An interrupted installation leaves a journal, and apt-get then refuses to run until dpkg has finished that work.
+if [ -n "$(ls /var/lib/dpkg/updates)" ]; then
+    DEBIAN_FRONTEND=noninteractive dpkg --configure -a </dev/null
+    install --fix-broken --no-remove
+fi
 install "$@" || { apt-get -q -o DPkg::Lock::Timeout=300 update </dev/null && install "$@"; }
 ROOT
     then
