@@ -187,7 +187,10 @@ def _check(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
     new_url = node not in nodes.nodes or nodes.nodes[node].url != record.url
     for name, other in _without(nodes.nodes, node).items():
         if new_url and other.url == record.url:
-            raise NodeChangeRefused(f"{record.url} is already the address of {name}")
+            raise NodeChangeRefused(
+                f"{record.url} is already the address of {name}: use another host name or port. If {name} is lost, its address "
+                f"is free again after: gitquorum node drain {name} --watch && gitquorum node remove {name}"
+            )
         if keys.intersection((*other.public_keys, *other.retired_keys)):
             raise NodeChangeRefused(f"this key belongs to {name}; make a new one with: gitquorum node-key FILE")
 

@@ -94,7 +94,7 @@ def _replace(cluster: Availability, needed: Sequence[str]) -> Check:
     fix = f"{_bring_back(cluster, needed)}; if lost for good, "
     if not all(name in cluster.by_id and is_lost(cluster.by_id[name]) for name in needed):
         if cluster.has_majority:
-            fix += "invite a new machine with gitquorum node add NAME --url URL, and run the printed command there"
+            fix += "invite a machine with gitquorum node add NEW_NAME --url NEW_URL, and run the printed command there"
         else:
             fix += "start a new machine under the old name, with the saved keys or with a new one"
         fix += f" (docs/run/recovery.md), and {AGAIN}"
