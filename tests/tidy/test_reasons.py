@@ -23,7 +23,7 @@ ADAPTERS = {
     ),
     "the format of a file, a Git commit or a line of output": (
         "node/access/ssh_keys.py node/command/local/replace.py node/storage/journal/startup/recovery.py "
-        "node/service/metadata/trees.py node/command/repo/importing/repository.py"
+        "node/service/metadata/trees.py node/command/repo/importing/repository.py node/command/remote/trust.py"
     ),
 }
 MESSAGE = re.compile(r"(\w+_)?(reason|detail|problem|said|stderr|errors|complaint|verdict)")

@@ -19,9 +19,11 @@ from tests.support.cluster.harness import UP_TIMEOUT_S, free_port_range
 from tests.support.transcript import Shell
 from tests.support.waiting import wait
 
+PAGES = [page for page in ROOT.glob("docs/run/*.md") if page.name != "deploy.md"]
+"""``tests/containers/test_hosts.py`` follows the deployment page."""
 SECTIONS = {
     section.partition("\n")[0]: [line for block in blocks for line in block.splitlines()]
-    for section in re.split(r"\n#{2,3} ", "".join(page.read_text() for page in ROOT.glob("docs/run/*.md")))
+    for section in re.split(r"\n#{2,3} ", "".join(page.read_text() for page in PAGES))
     if (blocks := re.findall(r"^```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL))
 }
 

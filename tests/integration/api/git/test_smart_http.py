@@ -241,7 +241,7 @@ async def test_an_invalid_request_is_refused_with_a_problem_document(
     problem = json.loads(answer.body)
     assert problem["status"] == status
     assert problem["detail"]
-    assert set(service.calls) <= {"check", "read"}
+    assert set(service.calls) <= {"check", "expect", "read"}
 
 
 @pytest.mark.parametrize("lonely", [False, True], ids=["others are slow", "no majority"])
