@@ -118,11 +118,12 @@ async def test_only_pruning_overwrites_what_was_made_or_edited_here(tmp_path, ca
         assert (move.found["web"]["problem"].split()[-3:], await hub.version()) == (["v1", "v1/app", "v2"], version)
 
         assert await move.run("--update --prune") == {"web": "updated"}
-        assert {tag: each["body"] for tag, each in (await hub.here()).items()} == dict.fromkeys(("v1", "v2", "hidden"), "Notes")
+        bodies = {tag: each["body"] for tag, each in (await hub.here()).items()}
+        assert bodies == {"v1": "Notes", "v2": "Notes", "hidden": "Notes", "ours": "Made here"}
         assert await hub.files() == {"v1/app": b"them", "v2/app": b"two"}
         hub.release(4, "shown", draft=True)
         await move.run("--update --prune")
-        assert (await hub.here()).keys() == {"v1", "v2", "shown"}
+        assert (await hub.here()).keys() == {"v1", "v2", "shown", "ours"}
 
 
 async def test_a_file_that_cannot_be_copied_is_an_error_and_nothing_is_lost(tmp_path, capsys, monkeypatch):

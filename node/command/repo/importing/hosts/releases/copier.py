@@ -2,8 +2,9 @@
 
 The cluster records the origin of each imported release and file. An update therefore follows the source wherever nothing was
 changed here, and downloads only files that have changed. As with refs, only ``--prune`` overwrites what was made or edited
-here, and deletes what the source lacks. Deletions come last, and only after a run without errors. Each write is complete by
-itself, so a rerun continues an interrupted run.
+here, and deletes imported releases and files that the source lacks. It deletes none that were made here, because unlike a ref
+they cannot be restored. Deletions come last, and only after a run without errors. Each write is complete by itself, so a rerun
+continues an interrupted run.
 
 Below cluster level 4 no origin is recorded. Every release then counts as made here, and has the date and author of its import.
 """
@@ -209,7 +210,7 @@ class Copier:
         for release, old in pairs:
             names = {file.name for file in release.files}
             found += (asset for asset in (old.assets if old else ()) if asset.name not in names)
-        return found
+        return [each for each in found if each.imported]
 
 
 def _tally(count: int, differing: list[str], only_here: list[str]) -> dict[str, Any]:
