@@ -57,9 +57,11 @@ def renew(home: OwnedHome, output: Output) -> None:
         raise CommandError(f"{file} was not issued by the cluster's CA: ask its issuer to renew it")
     hosts = sorted({own_host, urlsplit(config.client_url).hostname or "", *config.host_names})
     _issue(hosts, file, key)
-    validity = Validity.of(file)
-    if (found := validity.finding(datetime.now(UTC))) and found.refused:
-        raise CommandError(f"clients will refuse the new certificate too, because {found.detail}: {found.fix}")
+    validity, now = Validity.of(file), datetime.now(UTC)
+    if (found := validity.finding(now)) and found.refused:
+        if validity.ends_at <= now:
+            raise CommandError(f"clients will refuse the new certificate too, because {found.detail}: {found.fix}")
+        output.warning(f"this machine's clock seems to be behind, because {found.detail}")
     expires = validity.ends_at.date().isoformat()
     output.result({"hosts": hosts, "expires": expires}, f"new certificate for {', '.join(hosts)}, valid until {expires}")
 

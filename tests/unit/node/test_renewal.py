@@ -178,3 +178,16 @@ def test_the_command_promises_no_more_time_than_the_ca_has(tmp_path, monkeypatch
     code, said = main(["-C", str(folder), "renew-certificate"]), " ".join("".join(capsys.readouterr()).split())
     assert (code == 0) == (days > 1)
     assert (f"valid until {ends_at:%Y-%m-%d}" if code == 0 else "ca rotate --now") in said
+
+
+def test_the_command_only_warns_if_the_clock_is_before_the_start_of_the_ca(tmp_path, monkeypatch, capsys):
+    class Behind(datetime):
+        @classmethod
+        def now(cls, tz=None):
+            return datetime.now(tz) - timedelta(days=830)
+
+    monkeypatch.chdir(tmp_path)
+    assert main(["init", "--url", "https://127.0.0.1:3001"]) == 0
+    monkeypatch.setattr(authority, "datetime", Behind)
+    assert main(["-C", str(next(tmp_path.glob("127.0.0.1*"))), "renew-certificate"]) == 0
+    assert "clock seems to be behind" in " ".join(capsys.readouterr().err.split())
