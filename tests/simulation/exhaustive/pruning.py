@@ -82,7 +82,8 @@ def _over(message: object, receiver: Local) -> bool:
     if isinstance(message, Returned):
         return all(each.pending.txn != message.txn for each in coordinator._delegations._delegated)
     if isinstance(message, Promise):
-        return message.ballot != coordinator._ballot or coordinator.state is not State.CLAIMING
+        settles = message.accepted is not None and coordinator.state in (State.LEARNING, State.OWNING)  # a late promise, in C13
+        return message.ballot != coordinator._ballot or not (coordinator.state is State.CLAIMING or settles)
     if isinstance(message, Vote):
         return coordinator._proposal is None or coordinator._proposal.ballot != message.ballot
     if isinstance(message, Refused):
