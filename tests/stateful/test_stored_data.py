@@ -1,4 +1,4 @@
-"""Runs the property test for about a minute. ``make test-stateful`` runs it for longer, with other seeds."""
+"""Runs the property test for about 200 steps. ``make test-stateful`` runs it for longer, with other seeds."""
 
 import subprocess
 import sys

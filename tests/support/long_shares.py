@@ -8,18 +8,21 @@ from pathlib import Path
 from statistics import mean
 
 SECONDS_FILE = Path(__file__).with_name("long_seconds.txt")
-SHARE_S = 360
-"""The most that the tests of a share may take together, in seconds of one worker. A costlier test is a share of its own."""
+SHARE_S = 240
+"""The most that the tests of a share may take together, in seconds of one worker. A longer test is in no share."""
 UNMEASURED_S = 60
 WORKERS = 4
-"""A test that is marked ``alone`` keeps this many workers waiting."""
+"""A test that is marked ``alone`` keeps this many workers waiting, so it may need a share of its own."""
 
 
 def shares(items, seconds):
     """Returns the tests in shares. Neighbors stay together, because they often use the same cluster."""
     found, room_s = [], 0
     for item in sorted(items, key=lambda item: item.nodeid):
-        cost_s = seconds.get(function_of(item.nodeid), UNMEASURED_S) * (WORKERS if item.get_closest_marker("alone") else 1)
+        duration_s = seconds.get(function_of(item.nodeid), UNMEASURED_S)
+        if duration_s > SHARE_S:
+            continue
+        cost_s = duration_s * (WORKERS if item.get_closest_marker("alone") else 1)
         if cost_s > room_s or not found:
             found.append([])
             room_s = SHARE_S

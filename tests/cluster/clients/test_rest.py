@@ -364,6 +364,7 @@ def test_the_health_endpoint_reports_lost_and_recovered_peers(rabbitmq: Cluster)
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_the_doctor_command_suggests_a_working_fix_for_a_dead_broker(own_rabbitmq: Cluster) -> None:
     own_rabbitmq.broker_kill()
     own_rabbitmq.kill(2)

@@ -45,6 +45,7 @@ def test_the_first_node_can_be_removed_after_other_nodes_are_added(tmp_path, wor
         work.git("push", cluster.url(2, name), "HEAD:refs/heads/main")
 
 
+@pytest.mark.long
 def test_an_invited_machine_can_join_over_mutual_tls_and_change_its_address(tmp_path, capsys, monkeypatch):
     monkeypatch.setenv("GITQUORUM_ACCESS", "tokens")
     port = free_port_range(3)

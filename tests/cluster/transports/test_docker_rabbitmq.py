@@ -37,6 +37,7 @@ def ports_of(container: Container) -> set[str]:
 
 @pytest.mark.slow
 @pytest.mark.timeout(3 * START_TIMEOUT_S)
+@pytest.mark.long
 def test_a_killed_container_keeps_its_ports_users_and_durable_messages(container: Container) -> None:
     amqp, management = free_ports(2)
     defined = definitions([ONE], {ONE: "secret", OPERATOR: "look"}, 10)
