@@ -128,6 +128,16 @@ class Journal(Protocol):
         ...
 
     @property
+    def write_delay_s(self) -> float:
+        """How long a durable write takes now: the smoothed time of recent syncs, or the age of the running one if that is
+        longer. An idle journal keeps its last value."""
+        ...
+
+    async def measure_write_delay(self) -> None:
+        """Updates ``write_delay_s``. Waits for the running sync or, if there is none, for a write that changes nothing."""
+        ...
+
+    @property
     def failed(self) -> str:
         """Why the journal refuses all writes until the next restart. Empty while the journal accepts writes."""
         ...

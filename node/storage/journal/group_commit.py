@@ -53,6 +53,8 @@ RETRY_S = 1.0
 ALONE_S_MAX = 900.0
 PROGRESS_OPS = 20_000
 """An ``alone`` job checks whether it should stop each time SQLite has run this many VM instructions."""
+NEWEST_WEIGHT = 0.5
+"""The weight of the newest sync in the smoothed sync time."""
 
 
 @dataclass(slots=True)
@@ -92,6 +94,8 @@ class GroupCommit:
         reason if written data was lost, otherwise "". ``copy_back`` runs after the callers are notified."""
         self.commits = 0
         self.sync_seconds = Histogram()
+        self._smoothed_sync_s = 0.0
+        self._busy_since: float | None = None
         self.failure: str | None = None
         self.gone = ""
         self._connection = connection
@@ -114,6 +118,17 @@ class GroupCommit:
         self._closing = self._closed = False
         self._thread = Thread(target=self._serve, name="journal-writer", daemon=True)
         self._thread.start()
+
+    @property
+    def busy_s(self) -> float:
+        """The age of the running transaction, including its checkpoint. It is 0 while the thread is idle."""
+        since = self._busy_since
+        return 0.0 if since is None else time.monotonic() - since
+
+    @property
+    def write_delay_s(self) -> float:
+        """The smoothed time of recent syncs, or the age of the running transaction if that is longer."""
+        return max(self._smoothed_sync_s, self.busy_s)
 
     def submit(self, work: Work[T], size_bytes: int = 0, *, later: bool = False) -> "asyncio.Future[T]":
         """Queues a write. The future completes when the write is durable or fails. ``later`` writes bypass the queue limit.
@@ -188,7 +203,10 @@ class GroupCommit:
 
     def _serve(self) -> None:
         while not self._closing or self._writes:
-            self._transaction(self._gather())
+            writes = self._gather()
+            self._busy_since = time.monotonic()
+            self._transaction(writes)
+            self._busy_since = None
         self._transaction(self._gather())
 
     def _gather(self) -> Sequence[_Write]:
@@ -287,6 +305,7 @@ class GroupCommit:
         if connection.total_changes != changes:
             self.commits += 1
             self.sync_seconds.add(synced_s)
+            self._smoothed_sync_s += NEWEST_WEIGHT * (synced_s - self._smoothed_sync_s)
             self._committed(connection)
         return results
 

@@ -55,7 +55,7 @@ from node.storage.journal.startup.file_check import abandon, after_close
 from node.storage.journal.startup.members import check_members
 from node.storage.journal.startup.recovery import check_access, open_checked
 from node.storage.journal.tables import departures, skipped, unrestored
-from node.storage.journal.tables.epochs import SqliteEpochs
+from node.storage.journal.tables.epochs import SqliteEpochs, rewrite_unchanged
 from node.storage.journal.tables.followed import SqliteFollowed
 from node.storage.journal.tables.named_files import count_removals
 from node.storage.journal.tables.received_list import ReceivedList
@@ -206,6 +206,13 @@ class SqliteJournal:
     def sync_seconds(self) -> Histogram:
         """A histogram of the time that transactions took to become durable."""
         return self._writer.sync_seconds
+
+    @property
+    def write_delay_s(self) -> float:
+        return self._writer.write_delay_s
+
+    async def measure_write_delay(self) -> None:
+        await self._writer.submit((lambda db: None) if self._writer.busy_s else rewrite_unchanged)
 
     @property
     def failed(self) -> str:

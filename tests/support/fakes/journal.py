@@ -47,6 +47,7 @@ class _Write:
     future: "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]"
     repository: RepoId
     later: bool
+    queued_at: float
 
 
 class MemoryJournal:
@@ -77,11 +78,21 @@ class MemoryJournal:
         self._queue: list[_Write] = []
         self.write_s = 0.0
         """How long a write takes."""
+        self._last_write_s = 0.0
         self.linger_s = LINGER_S
 
     @property
     def sequence(self) -> int:
         return self._sequence
+
+    @property
+    def write_delay_s(self) -> float:
+        ages = (write.future.get_loop().time() - write.queued_at for write in self._queue if not write.later)
+        return max(self._last_write_s, next(ages, 0.0))
+
+    async def measure_write_delay(self) -> None:
+        await asyncio.sleep(write_s := self.write_s)
+        self._last_write_s = write_s
 
     @property
     def failed(self) -> str:
@@ -130,9 +141,10 @@ class MemoryJournal:
         packs: Sequence[InlinePack] = (),
         later: bool = False,
     ) -> "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]":
-        write = _Write(partial(self._write, op, at_ms, certificate, packs), asyncio.Future(), op.repository, later)
+        loop = asyncio.get_running_loop()
+        write = _Write(partial(self._write, op, at_ms, certificate, packs), asyncio.Future(), op.repository, later, loop.time())
         self._queue.append(write)
-        asyncio.get_running_loop().call_later(self.linger_s if later else self.write_s, self._work_off, write)
+        loop.call_later(self.linger_s if later else self.write_s, self._work_off, write)
         return write.future
 
     def _work_off(self, last: _Write | None = None) -> None:
@@ -147,6 +159,8 @@ class MemoryJournal:
             if last in staying:
                 asyncio.get_running_loop().call_later(RETRY_S, self._work_off, last)
         for write in writes:
+            if not write.later:
+                self._last_write_s = min(self.write_s, write.future.get_loop().time() - write.queued_at)
             try:
                 if self.failure is not None:
                     raise self.failure

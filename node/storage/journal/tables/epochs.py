@@ -254,6 +254,12 @@ class SqliteEpochs:
         self.member_record = replace(record, founders=merge_founders(self.member_record.founders, record.founders))
 
 
+def rewrite_unchanged(db: sqlite3.Connection) -> None:
+    """Causes a write and a sync, but changes nothing. It takes two steps, because SQLite skips a write of the same value."""
+    db.execute("UPDATE life SET writes = writes + 1")
+    db.execute("UPDATE life SET writes = writes - 1")
+
+
 def read_epoch(db: sqlite3.Connection, journal: str) -> JournalEpoch:
     (incarnation,) = db.execute("SELECT incarnation FROM identity").fetchone()
     boot, boot_id, writes, writes_at_boot = db.execute("SELECT boot, nonce, writes, began FROM life").fetchone()

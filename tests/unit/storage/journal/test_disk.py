@@ -23,6 +23,7 @@ from node.protocol.recovery.epochs import MemberState
 from node.storage.journal import schema as journal_schema
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.startup import file_check as journal_whole
+from node.storage.journal.tables.epochs import read_epoch
 from node.storage.journal.tables.rows import row_sum
 from tests.support.in_process.insides import connection, copy_back_next, damage, look, within, writer
 from tests.support.values.journal import (
@@ -90,6 +91,28 @@ async def submitted() -> None:
 
 
 # ---------------------------------------------------------------- group commit
+
+
+async def test_the_write_delay_grows_while_a_transaction_runs(journal: SqliteJournal) -> None:
+    gate = await closed_gate(journal)
+    await asyncio.sleep(0.05)
+    assert journal.write_delay_s >= 0.05
+    measuring = asyncio.ensure_future(journal.measure_write_delay())
+    await submitted()
+    gate.open()
+    await measuring
+    assert journal.commits == 0  # the running transaction was the measurement
+
+
+async def test_an_idle_journal_measures_its_delay_with_a_write_that_changes_nothing(
+    journal: SqliteJournal, tmp_path: Path
+) -> None:
+    log = tmp_path / f"{FILE}-wal"
+    size, epoch = log.stat().st_size, journal.epochs.epoch
+    await journal.measure_write_delay()
+    assert log.stat().st_size > size
+    assert journal.write_delay_s > 0
+    assert await within(journal, lambda db: read_epoch(db, epoch.journal)) == epoch
 
 
 async def test_writes_that_are_queued_together_share_one_transaction(journal: SqliteJournal) -> None:
