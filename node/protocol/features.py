@@ -51,6 +51,8 @@ class Feature(Enum):
     OWNER_RENAMES = 4, "renaming accounts and groups"
     WRITERS_CREATE = 4, "letting a group's writers create repositories"
 
+    KEEPALIVES = 5, "waiting for voters that are slow but working"
+
     def __init__(self, level: int, description: str) -> None:
         self.level, self.description = level, description
 

@@ -26,7 +26,7 @@ _NODE = {
     "problem": "",
 }
 
-_MEMBER = {"node_id": "node-1", "version": "0.5.0", "level": 3, "prepared_level": 3, "supported_level": 4, "obstacle": ""}
+_MEMBER = {"node_id": "node-1", "version": "0.6.0", "level": 4, "prepared_level": 4, "supported_level": 5, "obstacle": ""}
 
 
 class ListedNode(BaseModel):
@@ -106,7 +106,7 @@ class UpgradeMember(BaseModel):
 class UpgradeStatus(BaseModel):
     """The cluster level, and whether it can be raised."""
 
-    model_config = example({"state": "ready", "level": 3, "supported_level": 4, "members": [_MEMBER]})
+    model_config = example({"state": "ready", "level": 4, "supported_level": 5, "members": [_MEMBER]})
     state: Literal["blocked", "ready", "finalizing", "finalized"] = Field(
         description="blocked: a member has an obstacle. ready: the level can be raised. finalizing: the nodes are raising it, "
         "and finish by themselves once all of them are running. finalized: the cluster is at the supported level."

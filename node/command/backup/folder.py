@@ -12,8 +12,9 @@
 Everything in ``files`` is named by its SHA-256, and gets that name only when it is complete and synced. The backup's own file
 is renamed last, so an interrupted backup is never listed, and the next one reuses its files.
 
-Each backup has its own format version, which equals its cluster's level. An older program refuses a folder's newer backups, but
-can still restore the earlier ones. It ignores fields that it does not know, so an optional field needs no new format.
+Each backup has its own format version, which equals its cluster's level up to ``FORMAT_MAX``. An older program refuses a
+folder's newer backups, but can still restore the earlier ones. It ignores fields that it does not know, so an optional field
+needs no new format.
 """
 
 import errno
@@ -34,7 +35,7 @@ from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.catalog.repositories import is_long_list
 from node.command.disk_map import DiskMap
 from node.command.output import CommandError, Exit
-from node.protocol.levels import HIGHEST, LOWEST
+from node.protocol.levels import LOWEST
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Position, RepoId
 from node.protocol.model.lfs import LargeFile
@@ -46,6 +47,8 @@ from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
 _JOURNAL = Path(FOLDER_NAME, FILE_NAME)
 
 MARKER = "gitquorum-backups-1"
+FORMAT_MAX = 4
+"""The highest level that changed what a backup contains."""
 
 _FILE = re.compile(r"files/[0-9a-f]{2}/[0-9a-f]{64}\.(pack|idx|snapshot|lfs|table)")
 
@@ -147,6 +150,11 @@ class _Sealed(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     format: int = LOWEST
 
 
+def format_at(level: int) -> int:
+    """Returns the format of the backups of a cluster at this level."""
+    return min(level, FORMAT_MAX)
+
+
 def file_of(digest: str, kind: str) -> str:
     return f"files/{digest[:2]}/{digest}.{kind}"
 
@@ -212,7 +220,7 @@ class Folder:
         try:
             with self._reading(file):
                 sealed = msgspec.json.decode((self.path / file).read_bytes(), type=_Sealed)
-            if sealed.format > HIGHEST:
+            if sealed.format > FORMAT_MAX:
                 raise NewerFormat(file, f"has format {sealed.format}, which needs a newer version of gitquorum")
             if sha256(sealed.backup).hexdigest() == sealed.sha256:
                 backup = msgspec.json.decode(sealed.backup, type=Backup)
@@ -280,7 +288,7 @@ class Folder:
         with suppress(PermissionError):  # an unreadable parent needs no sync: this command did not create the folder
             fsync(self.path.resolve().parent)
         number, content = max(self.numbers(), default=0) + 1, msgspec.json.encode(backup)
-        self._write([msgspec.json.encode(_Sealed(sha256(content).hexdigest(), msgspec.Raw(content), level))])
+        self._write([msgspec.json.encode(_Sealed(sha256(content).hexdigest(), msgspec.Raw(content), format_at(level)))])
         self._partial.replace(self.path / backup_file(number))
         fsync(self.path / "backups")
         return number

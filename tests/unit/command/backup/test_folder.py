@@ -154,13 +154,16 @@ def test_the_parent_of_the_folder_need_not_be_readable(tmp_path: Path, monkeypat
         assert folder.numbers() == [1]
 
 
-def test_the_backup_format_matches_the_cluster_level(tmp_path):
+def test_the_backup_format_follows_the_cluster_level_up_to_4(tmp_path, monkeypatch):
     backup = Backup("now", SIGNERS, {}, {}, ())
     with writing(tmp_path) as folder:
-        for level in (1, 2, 99):
+        for level in (1, 2, 5):
             folder.add(backup, level)
+        with monkeypatch.context() as newer:
+            newer.setattr("node.command.backup.folder.FORMAT_MAX", 99)
+            folder.add(backup, 99)
         files = sorted(tmp_path.glob("backups/*"))
-        assert [msgspec.json.decode(file.read_bytes()).get("format") for file in files] == [None, 2, 99]
-        assert folder.backup(1) == folder.backup(2) == backup
+        assert [msgspec.json.decode(file.read_bytes()).get("format") for file in files] == [None, 2, 4, 99]
+        assert folder.backup(1) == folder.backup(2) == folder.backup(3) == backup
         with pytest.raises(Damaged, match="format 99, which needs a newer version"):
-            folder.backup(3)
+            folder.backup(4)

@@ -92,8 +92,10 @@ def test_a_damaged_last_backup_must_be_given_up_first(tmp_path):
     assert prune(tmp_path, 1, Recorder(), give_up=[3])["kept"] == [2]
 
 
-def test_a_backup_in_a_newer_format_is_not_removed_as_if_it_were_damaged(tmp_path):
-    fill(tmp_path, {}, level=99)
+def test_a_backup_in_a_newer_format_is_not_removed_as_if_it_were_damaged(tmp_path, monkeypatch):
+    with monkeypatch.context() as newer:
+        newer.setattr("node.command.backup.folder.FORMAT_MAX", 99)
+        fill(tmp_path, {}, level=99)
     fill(tmp_path, {}, {})
     with pytest.raises(CommandError, match="needs a newer version"):
         prune(tmp_path, 1, Recorder())
