@@ -35,17 +35,18 @@ class Inspector:
         self._reads = reads
 
     async def replicas(self, name: RepositoryName) -> Sequence[ReplicaView]:
-        """Returns the state of every voter's copy, compared with the highest committed version that any voter reports."""
-        replica = await self._replicas.get(name.key)
-        own = replica.status()
-        peers = [node for node in replica.register.voters.nodes if node != self._config.me]
+        """Returns the state of every voter's copy, compared with the highest committed version that any voter reports. The
+        voters are read once, because a handover may commit while they are queried."""
         async with self._reads.limiter.turn(name.key):
+            replica = await self._replicas.get(name.key)
+            own, voters = replica.status(), replica.register.voters.nodes
+            peers = [node for node in voters if node != self._config.me]
             answers = await asyncio.gather(*(self._status_of(peer, name.key) for peer in peers))
         statuses: dict[NodeId, Status | None] = {self._config.me: own, **dict(zip(peers, answers, strict=True))}
         known = [status.committed for status in statuses.values() if status is not None]
         top = max(known, key=lambda position: position.version)
         views = []
-        for node in replica.register.voters.nodes:
+        for node in voters:
             status = statuses[node]
             if status is None:
                 views.append(ReplicaView(node, "offline", None))

@@ -1,5 +1,7 @@
 """Tests lookup, listing and readiness in clusters where each repository is stored on only some of the nodes."""
 
+import asyncio
+
 import pytest
 
 from node.access.records import ACCESS_REPOSITORY
@@ -12,6 +14,7 @@ from node.service.cluster import nodes
 from node.service.read import directory
 from node.service.routing import Elsewhere, RoutedRequest, require_local
 from node.service.write.command import Command
+from tests.support.in_process.moves import Placed
 from tests.support.in_process.runtime import MAIN, NAME, A, B, InProcessCluster, oid, push_to, simulated
 
 SEVEN = tuple(f"node-{number}" for number in range(1, 8))
@@ -114,3 +117,21 @@ async def test_a_node_removal_resumes_where_it_stopped_only_if_retried_promptly(
                 await cluster[A].service.nodes.remove("operator", B)
         await cluster[A].service.nodes.remove("operator", B)
         assert B in cluster[A].runtime.cluster.nodes.current.having("removed")
+
+
+@simulated
+async def test_the_replicas_are_listed_although_a_handover_commits_meanwhile(monkeypatch):
+    async with Placed() as cluster:
+        inspector, before = cluster[cluster.first].service.inspector, cluster.voters().nodes
+        status_of, asked = inspector._status_of, asyncio.Event()
+
+        async def late(*question):
+            asked.set()
+            await cluster.moved()
+            return await status_of(*question)
+
+        monkeypatch.setattr(inspector, "_status_of", late)
+        listing = asyncio.create_task(inspector.replicas(NAME))
+        await asked.wait()
+        await cluster.begin_move()
+        assert tuple(each.node for each in await listing) == before != cluster.voters().nodes
