@@ -13,6 +13,7 @@ import structlog
 from node.access.departure.removed import cleanups, is_removed, removed_names
 from node.access.records import RecordRefused
 from node.access.rules import Credential
+from node.common.backoff import Backoff
 from node.peers.peers import Peers
 from node.ports.errors import ListUnreadable, NodeError
 from node.protocol.model.ids import NodeId
@@ -21,6 +22,8 @@ from node.service.admin.access_edits import AccessEdits
 from node.service.departures.patches import STEP_RECORDS_MAX, write_in_steps
 
 FIRST_PASS_S, PASS_EVERY_S = 300.0, 86_400.0
+RETRY = Backoff(5.0, PASS_EVERY_S)
+"""After a failed write, the node that made it runs a pass of its own this soon."""
 WAITING_MAX = 10_000
 """Further names are left to the daily pass."""
 
@@ -33,6 +36,7 @@ class Cleanup:
     def __init__(self, access: Access, edits: AccessEdits, peers: Peers) -> None:
         self._access, self._edits, self._peers = access, edits, peers
         self._waiting = asyncio.Queue[str](WAITING_MAX)
+        self._unfinished = False
 
     def on_removal(self, name: str) -> None:
         with suppress(asyncio.QueueFull):
@@ -41,25 +45,30 @@ class Cleanup:
     async def run(self) -> None:
         """Runs until it is cancelled."""
         clock, peers = self._peers.clock, self._peers
-        pass_at = clock.now() + FIRST_PASS_S
+        pass_at, pause_s = clock.now() + FIRST_PASS_S, RETRY.first_s
         while not self._access.open:
             try:
                 async with asyncio.timeout(pass_at - clock.now()):
                     name = await self._waiting.get()
             except TimeoutError:
                 pass_at = clock.now() + PASS_EVERY_S
-                if peers.nodes.me == min({peers.nodes.me, *peers.others - peers.silent}):
+                if self._unfinished or peers.nodes.me == min({peers.nodes.me, *peers.others - peers.silent}):
                     await self._clean_all()
             else:
                 await self._access.try_refresh()
                 await self._clean(name)
+            if self._unfinished:
+                pass_at, pause_s = min(pass_at, clock.now() + pause_s), RETRY.after(pause_s)
+            else:
+                pause_s = RETRY.first_s
 
     async def _clean_all(self) -> None:
-        name = ""
+        name, self._unfinished = "", False
         with suppress(ListUnreadable):
             while self._access.known and (name := next(removed_names(self._access.snapshot, name), "")):
                 await self._clean(name)
                 await asyncio.sleep(0)
+        self._unfinished |= not self._access.known
 
     async def _clean(self, removed: str) -> None:
         with suppress(ListUnreadable):  # the damage is reported where it is found
@@ -76,6 +85,7 @@ class Cleanup:
                 await write_in_steps(self._edits, _ACTOR, {record: fields for record, fields in page if fields}, snapshot)
             except (NodeError, RecordRefused) as error:
                 log.info("removed name not cleaned up", name=name, reason=str(error))
+                self._unfinished |= isinstance(error, NodeError)
             if len(page) < STEP_RECORDS_MAX or not self._access.known:
                 return
             after = page[-1][0]

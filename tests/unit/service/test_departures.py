@@ -10,6 +10,7 @@ from node.access.rules import Credential
 from node.ports.errors import Busy
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
+from node.service.departures import cleanup
 from node.service.departures.cleanup import FIRST_PASS_S
 from node.service.departures.departures import Departure
 from node.service.departures.patches import trash_patched, write_in_steps
@@ -108,6 +109,22 @@ async def test_the_daily_pass_cleans_up_if_the_node_that_removed_a_name_crashes(
         assert (access.snapshot.record("bob"), access.snapshot.groups_of("bob")) == (Removed(), ["acme", "qa"])
         await asyncio.sleep(FIRST_PASS_S)
         assert (access.snapshot.groups_of("bob"), access.snapshot.named(WEB.key).grants) == ([], {})
+
+
+@simulated
+async def test_an_aborted_cleanup_is_repeated_within_seconds(monkeypatch):
+    async with company(grants={"bob": "write"}) as cluster:
+        failures = [Busy("the write was aborted")] * 2
+
+        async def write(*arguments):
+            if failures:
+                raise failures.pop()
+            await write_in_steps(*arguments)
+
+        monkeypatch.setattr(cleanup, "write_in_steps", write)
+        assert (await cluster[B].service.edits.edit(OPERATOR, {"bob": None})).kind is OutcomeKind.COMMITTED
+        await cluster.settle(30)
+        assert (failures, cluster[A].service.access.snapshot.groups_of("bob")) == ([], [])
 
 
 @simulated
