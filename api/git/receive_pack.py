@@ -7,7 +7,6 @@ for updates whose compare-and-swap failed, and has no quarantine.
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import aclosing, suppress
-from functools import partial
 from http import HTTPStatus
 from time import monotonic
 
@@ -41,8 +40,8 @@ from node.protocol.model.ids import TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX
 from node.service.read.reads import Consistency
-from node.service.write.command import Command, PushRequest
-from node.service.write.repeats import Arrival, digest_of_client, key_of
+from node.service.write.command import Arrival, Command, PushRequest
+from node.service.write.repeats import digest_of_client, key_of
 
 SKIP_BYTES_MAX = 256 * 1024
 SKIP_S = 2.0
@@ -209,9 +208,10 @@ async def _push(
             progress=band.progress,
             say=band.send_message,
             key=arrival.key,
+            arrival=arrival,
             txn=exchange.txn,
         )
-        outcome = await service.writes.repeats.once(arrival, partial(service.pushes.push, push, by))
+        outcome = await service.pushes.push(push, by)
     except PackRefused as error:
         return (PackRefused(f"{error}; {USE_IMPORT}") if isinstance(error, PackTooLarge) else error), {}
     except (DiskRefused, PreReceiveFailed) as error:

@@ -37,8 +37,9 @@ from node.service.write.command import Command, PushRequest
 from node.service.write.protection import ProtectionVerdict
 from node.service.write.push import Pushes
 from node.service.write.pusher import Pusher
+from node.service.write.request import WriteRequest, always
 from node.service.write.revalidation import Revalidation
-from node.service.write.writes import Writes, always
+from node.service.write.writes import Writes
 
 FILES_AT_ONCE, FILES_PER_CHANGE = 4, 64
 
@@ -194,7 +195,11 @@ class Carrier:
         name = RepositoryName.parse(target.repository)
         request = Request(self._env.entropy.txn_id(), SYSTEM, self._env.config.me, self._env.clock.wall_ms(), **parts)
         alone = INLINE_TOTAL_BYTES_MAX + 1 if request.packs else 0
-        _require(await self._writes.submit(kind, name, request, always, inline_bytes=alone, after=target.deleted_at_version))
+        _require(
+            await self._writes.submit(
+                WriteRequest(kind, name, request, always, inline_bytes=alone, after=target.deleted_at_version)
+            )
+        )
 
 
 def _lacking(push: Push, source: Register, target: Register) -> tuple[set[Oid], set[Oid]]:

@@ -11,6 +11,7 @@ from node.protocol.model.change import Change, ChangeKind, Request
 from node.protocol.model.ids import Digest, NodeId, Position, RefName, TxnId
 from node.protocol.model.register import Register
 from node.protocol.recovery.incarnations import Incarnations
+from node.protocol.timing import Timing
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +100,13 @@ class Submitted:
     """Whether this node may delegate the request to the owner of the round (C9)."""
     in_round: int | None = None
     """The only round in which this request may be proposed. Set only if another voter delegated it to this node (C10)."""
+
+    @classmethod
+    def timed(cls, kind: ChangeKind, request: Request, timing: Timing, now: float, *, waited_s: float = 0.0) -> "Submitted":
+        """Starts the deadline of a request. The ``waited_s`` that it has already waited count towards its limit."""
+        deadline_at = now + timing.of(request).prepare_s
+        patient_until = max(deadline_at, now - waited_s + timing.limit_s)
+        return cls(kind=kind, request=request, deadline_at=deadline_at, patient_until=patient_until)
 
 
 @dataclass(frozen=True, slots=True)

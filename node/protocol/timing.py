@@ -11,6 +11,8 @@ class Timing:
 
     prepare_s: float = 2.0
     """The time allowed for a request to reach a quorum, from its submission to its decision."""
+    limit_s: float = 60.0
+    """The longest that a request waits in all, even while there is progress."""
     abort_s: float = 0.6
     """The extra time allowed for aborting a change. After that, the client receives the outcome ``unknown``."""
     hold_s: float = 0.3

@@ -48,7 +48,8 @@ from node.replica.transfer.moves import Transfers
 from node.service.access.authorizer import Access
 from node.service.admin.lists import ListWriter
 from node.service.read.reads import Consistency, Reads
-from node.service.write.writes import Writes, always
+from node.service.write.request import WriteRequest, always
+from node.service.write.writes import Writes
 
 REFS_SHOWN = 20
 NAMESAKES_SHOWN = 8
@@ -171,7 +172,7 @@ class RecoveryService:
         if accept_loss and not self._survey.successors(stored.id):
             label = Label(self._catalog.version, Event("erased", listing.name, listing.name).text)  # webhooks ignore this label
             request = Request(self._env.entropy.txn_id(), actor, self._env.config.me, self._env.clock.wall_ms(), label=label)
-            outcome = await self._writes.submit(ChangeKind.LABEL, name, request, always)
+            outcome = await self._writes.submit(WriteRequest(ChangeKind.LABEL, name, request, always))
             if outcome.kind is not OutcomeKind.COMMITTED:
                 raise ReadUnavailable(f"pushes to the repository could not be stopped: {outcome.reason}; try again")
         await self._reads.read(name, Consistency.LINEARIZABLE)

@@ -27,7 +27,8 @@ from node.replica.parts import ClusterView, Environment
 from node.replica.replicas import Replicas
 from node.service.admin.lists import ListWriter
 from node.service.repositories.fork import portions
-from node.service.write.writes import Writes, always
+from node.service.write.request import WriteRequest, always
+from node.service.write.writes import Writes
 
 
 class Successors:
@@ -70,7 +71,7 @@ class Successors:
         async def submit(kind: ChangeKind, **parts: Any) -> None:
             txn, at_ms = self._env.entropy.txn_id(), self._env.clock.wall_ms()
             request = Request(txn, actor, self._env.config.me, at_ms, parent=old.repository, **parts)
-            outcome = await self._writes.submit(kind, RepositoryName.parse(new_id), request, always, atomic=True)
+            outcome = await self._writes.submit(WriteRequest(kind, RepositoryName.parse(new_id), request, always, atomic=True))
             if outcome.kind is not OutcomeKind.COMMITTED:
                 raise ReadUnavailable(f"could not finish copying the repository: {outcome.reason}; try again")
 

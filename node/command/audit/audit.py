@@ -36,7 +36,7 @@ from node.command.recovery.journals import copied
 from node.common.platform.encryption import encrypted
 from node.common.text.access_records import words
 from node.config import Config
-from node.maintenance.housekeeping.gc_roots import STORED_PREFIX
+from node.maintenance.housekeeping.gc_roots import root_of
 from node.ports.errors import StorageError
 from node.protocol.model.change import Change, ChangeKind, Request
 from node.protocol.model.ids import ZERO_OID, Oid
@@ -209,7 +209,7 @@ def _of_request(change: Change, request: Request) -> Iterator[Line]:
     elif request.head is not None:
         yield {**common, "what": "HEAD", "change": request.head}
     elif request.packs and not request.updates:
-        what = request.key if request.key and request.key.startswith(STORED_PREFIX) else "objects"
+        what = f"object {root}" if (root := root_of(request)) else "objects"
         yield {**common, "what": what, "change": "stored without a ref"}
     for update in request.updates:
         old, new = ("none" if oid == ZERO_OID else oid for oid in (update.old, update.new))

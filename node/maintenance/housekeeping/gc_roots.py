@@ -5,7 +5,7 @@ Roots depend only on history, so all nodes find the same roots. Functions raise 
 """
 
 import asyncio
-from collections.abc import Sequence
+from dataclasses import replace
 
 from node.peers.clocks import TIMEOUT_S
 from node.peers.peers import Peers
@@ -13,7 +13,7 @@ from node.ports.errors import StorageError, TransportError
 from node.ports.journal import Journal
 from node.protocol.features import Feature
 from node.protocol.messages import History, HistoryEntry, HistoryPage
-from node.protocol.model.change import PackRef
+from node.protocol.model.change import Request
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
@@ -22,8 +22,8 @@ from node.replica.parts import Environment
 HISTORY_PAGE = 128
 ROOTS_MAX = 2_000_000
 """Limits the number of roots, because all are held in memory."""
-STORED_PREFIX = "object "
-"""The idempotency key prefix for pushes that store an object without a ref. Clients' keys never contain a space."""
+_ROOT_PREFIX = "object "
+"""Marks a root in ``Request.key``. Clients' keys never contain a space."""
 
 
 async def oldest_kept(env: Environment, journal: Journal, peers: Peers, register: Register) -> int:
@@ -83,10 +83,20 @@ async def kept_by_mark(journal: Journal, register: Register) -> int:
     return (await _page(journal, register, register.marked - 1, 1))[0].change.requests[0].keeps_from
 
 
-def root_key(stored: Oid | None, packs: Sequence[PackRef], level: int) -> str | None:
-    """Returns the ``Request.key`` that makes an object without a ref a root. The request needs a pack, because voters check the
-    sweep mark only for requests with packs or updates. At a lower cluster level, older nodes would not find the root."""
-    return STORED_PREFIX + stored if stored and packs and Feature.STORED_OBJECTS.allowed_at(level) else None
+def with_root(request: Request, root: Oid | None, level: int) -> Request:
+    """Encodes an object without a ref as a root. History has no field for it, so it takes the place of the idempotency key,
+    which such a request lacks. Only this function and ``root_of`` know that format.
+
+    The request needs a pack, because voters check the sweep mark only for requests with packs or updates. At a lower cluster
+    level, older nodes would not find the root."""
+    if root and request.packs and Feature.STORED_OBJECTS.allowed_at(level):
+        return replace(request, key=_ROOT_PREFIX + root)
+    return request
+
+
+def root_of(request: Request) -> Oid | None:
+    """Decodes what ``with_root`` has stored."""
+    return Oid(request.key.removeprefix(_ROOT_PREFIX)) if request.key and request.key.startswith(_ROOT_PREFIX) else None
 
 
 async def roots_of(journal: Journal, register: Register, first: int, last: int) -> set[Oid]:
@@ -98,8 +108,7 @@ async def roots_of(journal: Journal, register: Register, first: int, last: int) 
         for entry in await _page(journal, register, first, min(HISTORY_PAGE, register.position.version - first)):
             first += 1
             if first <= last:
-                keys = (request.key or "" for request in entry.change.requests)
-                roots.update(Oid(key.removeprefix(STORED_PREFIX)) for key in keys if key.startswith(STORED_PREFIX))
+                roots.update(filter(None, map(root_of, entry.change.requests)))
             for update in (update for request in entry.change.requests for update in request.updates):
                 if first <= last:
                     roots.add(update.old)

@@ -164,9 +164,8 @@ class PackReplacement:
         if kind is ChangeKind.UPDATE:
             request = replace(request, dropped=register.dropped)
         replica = await self._replicas.get(register.repository)
-        deadline_at = self._env.clock.now() + config.prepare_timeout_s
-        patient_until, after = deadline_at + config.prepare_timeout_s, register.deleted_at_version
-        outcome = await replica.submit(Submitted(kind, request, deadline_at, patient_until=patient_until, after=after))
+        submitted = Submitted.timed(kind, request, config.timing, self._env.clock.now())
+        outcome = await replica.submit(replace(submitted, after=register.deleted_at_version))
         if outcome.kind is not OutcomeKind.COMMITTED:
             raise NotReplaced(f"{outcome.kind.value}: {outcome.reason}")
 

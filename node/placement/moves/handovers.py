@@ -69,9 +69,7 @@ class Handovers:
             await self._copy_to(node, repository, new, urgent)
         request = Request(self._env.entropy.txn_id(), SYSTEM, config.me, self._env.clock.wall_ms(), handover=Handover(old, new))
         replica = await self._replicas.get(repository)
-        deadline_at = self._env.clock.now() + config.prepare_timeout_s
-        patient_until = deadline_at + config.prepare_timeout_s
-        outcome = await replica.submit(Submitted(ChangeKind.HANDOVER, request, deadline_at, patient_until=patient_until))
+        outcome = await replica.submit(Submitted.timed(ChangeKind.HANDOVER, request, config.timing, self._env.clock.now()))
         if outcome.kind is not OutcomeKind.COMMITTED:
             raise NotMoved(outcome.reason)
         self._activity.transfers.handovers += 1

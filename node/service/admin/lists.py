@@ -39,7 +39,8 @@ from node.service.read.reads import Consistency, Reads
 from node.service.write.command import Command, PushRequest
 from node.service.write.push import Pushes, as_stream
 from node.service.write.pusher import Pusher
-from node.service.write.writes import Admit, Writes, always
+from node.service.write.request import Admit, WriteRequest, always
+from node.service.write.writes import Writes
 
 TRIES = 20
 PAGE = 1000
@@ -105,7 +106,7 @@ class ListWriter:
         if oids and all(self._is_stored(oid, old) for oid in oids.values()):  # no pack is needed, so git is not run
             updates = tuple(RefUpdate(RefName(each.ref), each.old, each.new) for each in commands)
             request = Request(self._env.entropy.txn_id(), actor, self._env.config.me, self._env.clock.wall_ms(), updates)
-            return await self._writes.submit(ChangeKind.UPDATE, ACCESS_REPOSITORY, request, admit, atomic=True)
+            return await self._writes.submit(WriteRequest(ChangeKind.UPDATE, ACCESS_REPOSITORY, request, admit, atomic=True))
         if not old:
             await self._writes.make(ACCESS_REPOSITORY, actor, admit)  # REJECTED only means that the register already exists
         return await self._pushes.run(

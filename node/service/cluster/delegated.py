@@ -59,20 +59,15 @@ class DelegatedWrites:
         return Delegated(outcome, version=replica.register.position.version)
 
     def _submitted(self, message: Delegate) -> Submitted:
-        request, config = message.request, self._env.config
-        deadline_at = self._env.clock.now() + config.timing.of(request).prepare_s
-        return Submitted(
-            message.kind,
-            request,
-            deadline_at,
-            message.atomic,
-            message.name,
-            sum(len(pack.pack) + len(pack.index) for pack in self._storage.store.inline(request.packs)),
-            deadline_at + config.prepare_timeout_s,
-            message.after,
-            message.judged_head,
-            message.list_version,
-            message.tries,
+        return replace(
+            Submitted.timed(message.kind, message.request, self._env.config.timing, self._env.clock.now()),
+            atomic=message.atomic,
+            name=message.name,
+            inline_bytes=sum(len(pack.pack) + len(pack.index) for pack in self._storage.store.inline(message.request.packs)),
+            after=message.after,
+            judged_head=message.judged_head,
+            list_version=message.list_version,
+            tries=message.tries,
         )
 
     async def _coordinate(self, sender: NodeId, message: Delegate) -> Delegated:

@@ -26,6 +26,7 @@ from node.service.disk import Disk
 from node.service.lfs import in_bucket
 from node.service.lfs.relatives import Relatives
 from node.service.write.quotas import QuotaService
+from node.service.write.request import WriteRequest
 from node.service.write.writes import Writes
 
 UPLOADS_MAX, UPLOADS_EACH_MAX, UPLOADS_WAITING_MAX = 32, 16, 128
@@ -114,7 +115,9 @@ class LargeFileService:
         who, txn = await admit(), self._env.entropy.txn_id()
         with await self._quotas.reserve(register.repository, added_bytes), self._storage.store.files.kept(adds):
             request = Request(txn, who.name, self._env.config.me, self._env.clock.wall_ms(), lfs=update)
-            outcome = await self._writes.submit(ChangeKind.UPLOAD, name, request, admit, after=register.deleted_at_version)
+            outcome = await self._writes.submit(
+                WriteRequest(ChangeKind.UPLOAD, name, request, admit, after=register.deleted_at_version)
+            )
         if outcome.kind is not OutcomeKind.COMMITTED or outcome.position is None:
             return register
         return replace(register, files=register.files.changed(update.files_after(outcome.position.version)))
@@ -168,7 +171,9 @@ class LargeFileService:
             except NoQuorum as error:
                 return Outcome(OutcomeKind.ABORTED, txn, self._env.config.write_quorum, reason=str(error), sent=False)
             request = Request(txn, who.name, self._env.config.me, self._env.clock.wall_ms(), lfs=LfsUpdate(adds=(file,)))
-            return await self._writes.submit(ChangeKind.UPLOAD, name, request, admit, after=register.deleted_at_version)
+            return await self._writes.submit(
+                WriteRequest(ChangeKind.UPLOAD, name, request, admit, after=register.deleted_at_version)
+            )
 
     async def upload_unhashed(
         self, register: Register, size_bytes: int, pieces: AsyncIterator[bytes], *, by: Credential, account: str

@@ -11,6 +11,7 @@ from node.protocol.model.names import RepositoryName
 from node.replica.parts import Environment
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
+from node.service.write.request import WriteRequest
 from node.service.write.writes import Writes
 
 
@@ -27,7 +28,7 @@ class LockService:
         who, txn, at_ms = await admit(), self._env.entropy.txn_id(), self._env.clock.wall_ms()
         lock = Lock(txn, path, holder_of_locks(who), at_ms)
         request = Request(txn, who.name, self._env.config.me, at_ms, lfs=LfsUpdate(locks=lock))
-        outcome = await self._writes.submit(ChangeKind.LOCK, name, request, admit)
+        outcome = await self._writes.submit(WriteRequest(ChangeKind.LOCK, name, request, admit))
         if outcome.kind is OutcomeKind.REJECTED:
             return outcome, (await self._reads.read(name, Consistency.LINEARIZABLE)).locks.get(path)
         return outcome, lock
@@ -43,7 +44,7 @@ class LockService:
         await admit()
         txn, at_ms = self._env.entropy.txn_id(), self._env.clock.wall_ms()
         request = Request(txn, who.name, self._env.config.me, at_ms, lfs=LfsUpdate(unlocks=lock))
-        return await self._writes.submit(ChangeKind.LOCK, name, request, admit)
+        return await self._writes.submit(WriteRequest(ChangeKind.LOCK, name, request, admit))
 
     def holder_of(self, lock: Lock) -> str:
         """Returns the name to show for a lock's holder, whose account may have been renamed."""

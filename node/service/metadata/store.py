@@ -38,6 +38,7 @@ from node.service.read.contents import RepositoryContents
 from node.service.read.reads import Consistency, Reads
 from node.service.write.command import Command
 from node.service.write.quotas import QuotaService
+from node.service.write.request import WriteRequest
 from node.service.write.writes import Writes
 
 BATCH_MAX, WAITING_MAX = 64, 512
@@ -238,7 +239,7 @@ class MetadataStore:
                 return Outcome(OutcomeKind.ABORTED, txn, self._env.config.write_quorum, reason=problem, sent=False)
         after, atomic = register.deleted_at_version, any(update.ref == TREE_LEVEL_REF for update in updates)
         return await self._writes.submit(
-            ChangeKind.UPDATE, name, request, admit, atomic=atomic, inline_bytes=inline_bytes, after=after
+            WriteRequest(ChangeKind.UPDATE, name, request, admit, atomic=atomic, inline_bytes=inline_bytes, after=after)
         )
 
 

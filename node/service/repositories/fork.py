@@ -39,6 +39,7 @@ from node.service.repositories.names import NameService
 from node.service.routing import require_local
 from node.service.write.protection import require_lift
 from node.service.write.quotas import QuotaService, stored_bytes
+from node.service.write.request import WriteRequest
 from node.service.write.writes import Writes
 
 TRIES = 3
@@ -231,7 +232,9 @@ class _Filling:
         parts |= {"marked": fork.marked, "dropped": fork.dropped, "parent": self._parent.repository}
         request = Request(txn, actor, self._env.config.me, at_ms, **parts)
         outcome = await self._forks.writes.submit(
-            kind, self._name, request, self._admit, atomic=True, inline_bytes=_ALONE, after=fork.deleted_at_version
+            WriteRequest(
+                kind, self._name, request, self._admit, atomic=True, inline_bytes=_ALONE, after=fork.deleted_at_version
+            )
         )
         if outcome.kind is not OutcomeKind.COMMITTED:
             raise _NotCommitted(outcome)

@@ -25,7 +25,7 @@ from node.replica.parts import Environment
 from node.service.access.authorizer import Access
 from node.service.admin.lists import ListWriter
 from node.service.repositories.transitions import Transitions
-from node.service.write.writes import Admit
+from node.service.write.request import Admit
 
 WORK_S = 5.0
 """A request starts no further write after this time."""

@@ -19,7 +19,8 @@ from node.replica.replicas import Replicas
 from node.replica.transfer.moves import Transfers
 from node.service.read.reads import Consistency, Reads
 from node.service.repositories.snapshot_reports import LISTED, Copy, CopyPage, Signers
-from node.service.write.writes import Writes, always
+from node.service.write.request import WriteRequest, always
+from node.service.write.writes import Writes
 
 QUERY_TIMEOUT_S = 2.0
 COPIES_PAGE = 1000
@@ -129,7 +130,9 @@ class NodeSnapshots:
             return register
 
         request = Request(self._env.entropy.txn_id(), SYSTEM, self._env.config.me, self._env.clock.wall_ms())
-        outcome = await self._writes.submit(ChangeKind.UPDATE, RepositoryName.parse(register.name), request, always)
+        outcome = await self._writes.submit(
+            WriteRequest(ChangeKind.UPDATE, RepositoryName.parse(register.name), request, always)
+        )
         if outcome.kind is not OutcomeKind.COMMITTED:
             raise ReadUnavailable(f"cannot prepare the repository for its first backup since the upgrade: {outcome.reason}")
         return await self.present(register.repository)

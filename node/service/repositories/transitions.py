@@ -31,7 +31,8 @@ from node.protocol.model.register import preferred
 from node.protocol.model.times import AGREE_MS, UNDECIDED, Now
 from node.replica.parts import ClusterView, Environment
 from node.service.admin.lists import TRIES, ListWriter
-from node.service.write.writes import Admit, Writes, always
+from node.service.write.request import Admit, WriteRequest, always
+from node.service.write.writes import Writes
 
 ROUND_S = 5.0
 """The interval between checks. A transition that is pending at two consecutive checks counts as abandoned."""
@@ -111,7 +112,7 @@ class Transitions:
     ) -> Outcome | None:
         """Submits a label or a deletion. The coordinator uses the list version in ``listed`` to reject duplicate labels."""
         outcome = await self._writes.submit(
-            kind, RepositoryName.parse(repository), request, always, list_version=list_version, after=after
+            WriteRequest(kind, RepositoryName.parse(repository), request, always, list_version=list_version, after=after)
         )
         if outcome.kind in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
             raise ReadUnavailable(outcome.reason)

@@ -43,6 +43,12 @@ class ClientPushes:
         self._access, self._protector, self._pushes = access, protector, pushes
 
     async def push(self, request: PushRequest, by: Credential) -> Outcome:
+        """Runs a push, unless it repeats one that was committed (D2)."""
+        if request.arrival is None:
+            return await self._push(request, by)
+        return await self._writes.repeats.once(request.arrival, partial(self._push, request, by))
+
+    async def _push(self, request: PushRequest, by: Credential) -> Outcome:
         name = request.name
         who = await self._access.require(by, Right.WRITE, name.key)
         client = ClientPusher(self._access, self._protector, request, by, who)

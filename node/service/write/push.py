@@ -18,12 +18,11 @@ The right to push is checked three times: before anything is read from the clien
 prolong; and when the push reaches the front of the queue.
 """
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Sequence, Set
 from dataclasses import dataclass, replace
 from functools import partial
 
 from node.access.records import ACCESS_REPOSITORY
-from node.maintenance.housekeeping.gc_roots import root_key
 from node.maintenance.repair.read_repair import ReadRepair
 from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, NodeError, PackRefused, QuotaExceeded
 from node.ports.objects import EMPTY_PACK, Quarantine
@@ -35,7 +34,6 @@ from node.protocol.model.change import ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import Digest, RefName, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
-from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register, other_format
 from node.protocol.repack import size_of
 from node.replica.host import ReplicaHost
@@ -49,11 +47,10 @@ from node.service.write.command import PushRequest, Refusals
 from node.service.write.lfs_pointers import Adopter, lacking_files, looks_like_a_move, refusal, warning
 from node.service.write.pusher import Pusher
 from node.service.write.quotas import QuotaService
+from node.service.write.request import WriteRequest
 from node.service.write.revalidation import Revalidation
 from node.service.write.writes import Writes
 
-MARKS_MAX = 3
-"""The maximum number of times that a push is submitted. It is resubmitted if a new sweep starts while it is queued."""
 BUFFERED_BYTES_MAX = 64 * 1024
 """A pack of up to this size is buffered in full before git reads it, and the upload occupies no push slot. A larger pack is
 streamed to git. This limit does not decide whether a pack is sent to peers inline: the size of git's output does (O1)."""
@@ -67,7 +64,6 @@ class _Push:
     pusher: Pusher
     revalidation: Revalidation
     txn: TxnId
-    """A resubmission gets a new ID, unless a forwarding node has chosen this one."""
     updates: Sequence[RefUpdate]
     """The ref updates that have passed all checks so far."""
     refusals: Refusals
@@ -85,6 +81,8 @@ class _Push:
     """Whether the repository has ever stored a large file. If so, LFS pointers must be checked (L4)."""
     unswept: bool = False
     """Whether git may have validated the pack against objects that a sweep will remove."""
+    lacking: Set[Digest] = frozenset()
+    """The large files that the push points to, and that the repository lacks."""
 
     def checked_against(self, register: Register) -> None:
         self.marked, self.dropped = register.marked, register.dropped
@@ -248,28 +246,39 @@ class Pushes:
             return await self._decide(push, quarantine)
 
     async def _decide(self, push: _Push, quarantine: Quarantine) -> Outcome:
-        """Submits the push, and resubmits it if a sweep began while it was queued."""
-        for attempt in range(MARKS_MAX):
-            if push.unswept:
-                await self._complete(push, quarantine)
-            if (lacking := await self._lacking_files(push, quarantine)) and push.has_files:
-                lacks = refusal(lacking) + push.revalidation.lag_note
-                refusals = push.refusals | {update.ref: lacks for update in push.updates}
-                return _rejected(push.txn, refusals, "" if push.updates else lacks)
-            outcome = await self._submit(push, quarantine, again=attempt > 0)
-            if lacking and outcome.kind in (OutcomeKind.COMMITTED, OutcomeKind.UNKNOWN):
-                push.request.say(warning(lacking, push.request.name))
-            if outcome.kind is not OutcomeKind.REJECTED or outcome.code is not Reason.GC_BEGAN or attempt == MARKS_MAX - 1:
-                break
-            if push.request.txn:
-                await self._writes.reopen(push.txn)
-            push.unswept, push.txn = True, push.request.txn or self._env.entropy.txn_id()
-            push.watch = Stopwatch("judge", self._env.clock.now())
+        """Submits the updates that have passed the checks, and adds the earlier refusals to their outcome."""
+        prepared = await self._prepare(push, quarantine)
+        outcome = prepared if isinstance(prepared, Outcome) else await self._submit(push, prepared)
+        if push.lacking and outcome.kind in (OutcomeKind.COMMITTED, OutcomeKind.UNKNOWN):
+            push.request.say(warning(push.lacking, push.request.name))
         if push.refusals:
             outcome = replace(outcome, rejections=(*push.refusals.items(), *outcome.rejections))
             if outcome.kind is OutcomeKind.COMMITTED:  # a repeat of this push takes the reasons from the record (D2)
                 await self._writes.amend(outcome.txn, outcome)
         return outcome
+
+    async def _prepare(self, push: _Push, quarantine: Quarantine) -> WriteRequest | Outcome:
+        """Takes the steps that a sweep makes outdated, and stages the pack. Returns the write to submit, or a refusal."""
+        if push.unswept:
+            await self._complete(push, quarantine)
+        push.lacking = await self._lacking_files(push, quarantine)
+        if push.lacking and push.has_files:
+            lacks = refusal(push.lacking) + push.revalidation.lag_note
+            return _rejected(push.txn, {update.ref: lacks for update in push.updates}, "" if push.updates else lacks)
+        write = self._write_request(push, quarantine)
+        push.watch.enter("stage", self._env.clock.now())
+        try:
+            refused = await self._stage(push, quarantine, write)
+        except Busy:
+            raise
+        except NodeError as error:
+            return self._aborted(push, str(error))
+        push.watch.enter("queue", self._env.clock.now())
+        return refused or write
+
+    async def _prepare_again(self, push: _Push, quarantine: Quarantine, txn: TxnId) -> WriteRequest | Outcome:
+        push.unswept, push.txn, push.watch = True, txn, Stopwatch("judge", self._env.clock.now())
+        return await self._prepare(push, quarantine)
 
     async def _lacking_files(self, push: _Push, quarantine: Quarantine) -> set[Digest]:
         """Returns the push's large files that are neither in this repository nor in a related one the client may read (L4)."""
@@ -298,9 +307,7 @@ class Pushes:
             raise PackRefused(f"{error} (the repository is being swept: fetch, and push again)") from error
         push.checked_against(register)
 
-    async def _submit(self, push: _Push, quarantine: Quarantine, *, again: bool) -> Outcome:
-        name, atomic, watch = push.request.name, push.request.atomic, push.watch
-        level = self._storage.journal.levels.current.active
+    def _write_request(self, push: _Push, quarantine: Quarantine) -> WriteRequest:
         request = Request(
             push.txn,
             push.pusher.actor,
@@ -308,44 +315,51 @@ class Pushes:
             self._env.clock.wall_ms(),
             tuple(push.updates),
             packs=quarantine.packs,
-            key=root_key(push.request.stores, quarantine.packs, level) or push.request.key,
+            key=push.request.key,
             marked=push.marked,
             dropped=push.dropped,
             access_version=push.pusher.access_version,
         )
-        watch.enter("stage", self._env.clock.now())
+        return WriteRequest(
+            ChangeKind.UPDATE,
+            push.request.name,
+            request,
+            push.pusher.admit,
+            atomic=push.request.atomic,
+            inline_bytes=sum(len(pack.pack) + len(pack.index) for pack in quarantine.inline),
+            after=push.deleted_at_version,
+            judged_head=push.head,
+            root=push.request.stores,
+            keeps_txn=push.request.txn is not None,
+            revalidate=partial(self._prepare_again, push, quarantine),
+            watch=push.watch,
+        )
+
+    async def _stage(self, push: _Push, quarantine: Quarantine, write: WriteRequest) -> Outcome | None:
+        """Stages the packs on this node, and the large ones on a quorum (O3). Returns a refusal, or ``None``."""
         small = {pack.sha256: pack for pack in quarantine.inline}
-        large = tuple(pack for pack in request.packs if pack.sha256 not in small)
-        problem = ""
+        large = tuple(pack for pack in quarantine.packs if pack.sha256 not in small)
+        if large and (stale := await self._writes.stale(write)):
+            return stale
+        await quarantine.promote()
+        inline = [(pack, small[pack.sha256]) for pack in quarantine.packs if pack not in large]
+        await self._storage.store.stage_inline(inline, own=True)
+        if large:
+            register = (await self._replicas.get(write.name.key)).register
+            if problem := await self._distributor.on_peers(register, large, push.request.progress):
+                return self._aborted(push, problem)
+        return None
+
+    async def _submit(self, push: _Push, write: WriteRequest) -> Outcome:
         try:
-            if large and (stale := await self._writes.stale(name, request, atomic, watch)):
-                return stale
-            await quarantine.promote()
-            inline = [(pack, small[pack.sha256]) for pack in request.packs if pack not in large]
-            await self._storage.store.stage_inline(inline, own=True)
-            if large:
-                register = (await self._replicas.get(name.key)).register
-                problem = await self._distributor.on_peers(register, large, push.request.progress)
-            if not problem:
-                size = sum(len(pack.pack) + len(pack.index) for pack in small.values())
-                watch.enter("queue", self._env.clock.now())
-                return await self._writes.submit(
-                    ChangeKind.UPDATE,
-                    name,
-                    request,
-                    push.pusher.admit,
-                    atomic=atomic,
-                    inline_bytes=size,
-                    after=push.deleted_at_version,
-                    judged_head=push.head,
-                    watch=watch,
-                    again=again,
-                )
-        except (Busy, AccessRefused):
+            return await self._writes.submit(write)
+        except (Busy, AccessRefused, PackRefused):
             raise
         except NodeError as error:
-            problem = str(error)
-        return Outcome(OutcomeKind.ABORTED, request.txn, self._env.config.write_quorum, reason=problem, sent=False)
+            return self._aborted(push, str(error))
+
+    def _aborted(self, push: _Push, reason: str) -> Outcome:
+        return Outcome(OutcomeKind.ABORTED, push.txn, self._env.config.write_quorum, reason=reason, sent=False)
 
 
 class _Arriving(AsyncIterator[bytes]):

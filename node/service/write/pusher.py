@@ -14,8 +14,8 @@ from node.service.write.bad_refs import select
 from node.service.write.command import Command, PushRequest, Refusals
 from node.service.write.lfs_pointers import OPTION
 from node.service.write.protection import ProtectionVerdict, Protector
+from node.service.write.request import Admit
 from node.service.write.revalidation import Revalidation
-from node.service.write.writes import Admit
 
 
 class Pusher:

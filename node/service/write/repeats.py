@@ -35,7 +35,7 @@ from node.replica.parts import ClusterView, Environment
 from node.replica.replicas import Replicas
 from node.service.read.reads import Consistency, Reads
 from node.service.write.bad_refs import select
-from node.service.write.command import Command
+from node.service.write.command import Arrival, Command
 
 KEY_PREFIX = "push "
 """The prefix of a push's idempotency key. Clients' keys never contain a space."""
@@ -52,24 +52,6 @@ NEW_NAME_MS = 600_000
 REFUSED_BEFORE = "it was refused when this push first arrived; push again to see the reason"
 
 AsCommitted = Callable[[RepositoryName, HistoryEntry, TxnId], Awaitable[Outcome]]
-
-
-@dataclass(frozen=True, slots=True)
-class Arrival:
-    """A push as it arrived over HTTP."""
-
-    name: RepositoryName
-    commands: Sequence[Command]
-    client: str
-    """See ``digest_of_client``."""
-    key: str
-    """See ``key_of``."""
-    first: bool
-    """Whether the request is known not to be a repeat (D1)."""
-    from_git: bool
-    """Whether the client reads the refs before each push, and may send a request again without telling its user."""
-    proxied: bool = False
-    """Whether the request came through a proxy. No such request is ``first``, although nearly all of them are new."""
 
 
 def digest_of_client(by: Credential) -> str:

@@ -1,7 +1,6 @@
 """Creates, changes and deletes repositories for clients. Each change goes to the coordinator, which decides the outcome."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -12,7 +11,7 @@ from node.catalog.repositories import folder_of
 from node.common.batcher import Batcher
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.maintenance.housekeeping.garbage_collection import obstacle_to_sweep
-from node.maintenance.housekeeping.gc_roots import oldest_kept
+from node.maintenance.housekeeping.gc_roots import oldest_kept, with_root
 from node.maintenance.repair.read_repair import ReadRepair
 from node.ports.errors import AccessRefused, Busy, HistorySkipped, NodeError, ReadRefused, RepositoryAbsent, StorageError
 from node.protocol.consensus.batch import Pending, form
@@ -37,20 +36,15 @@ from node.replica.transactions.times import Stopwatch
 from node.service.access.authorizer import Access
 from node.service.disk import Disk
 from node.service.read.reads import Consistency, Reads
-from node.service.routing import current
 from node.service.write.repeats import Repeats
+from node.service.write.request import Admit, WriteRequest, always
 
-Admit = Callable[[], Awaitable[object]]
-"""Raises ``AccessRefused`` unless this change is allowed now."""
-
+SUBMISSIONS_MAX = 3
+"""How often a request is submitted if the repository is renamed or swept each time that the request is queued."""
 LOAD_S = 0.1
 """How long a request for refs waits for the replica to be loaded, in order to prepare for the push."""
 STALE_POLL_S = 1.0
 """How long to wait for a majority to confirm that a large push is based on outdated refs."""
-
-
-async def always() -> None:
-    """Admits every write, regardless of the repository's name or state. Used for the node's own writes."""
 
 
 class Writes:
@@ -119,7 +113,9 @@ class Writes:
         txn, me, tip = self._env.entropy.txn_id(), self._env.config.me, seen.refs[head].oid
         unmoved, at_ms = (RefUpdate(head, tip, tip),), self._env.clock.wall_ms()
         request = Request(txn, actor, me, at_ms, unmoved, head=head, marked=seen.marked, dropped=seen.dropped)
-        return await self.submit(ChangeKind.UPDATE, name, request, admit, atomic=True, after=seen.deleted_at_version)
+        return await self.submit(
+            WriteRequest(ChangeKind.UPDATE, name, request, admit, atomic=True, after=seen.deleted_at_version)
+        )
 
     async def mark(self, name: RepositoryName, *, by: Credential, now: bool) -> Outcome:
         """Submits the marker change that starts garbage collection on the nodes (K3). If ``now`` is true, the collection keeps
@@ -140,7 +136,7 @@ class Writes:
                 await self._cluster.peers.transport.renew_copies(empty=True)
             at_ms = self._env.clock.wall_ms()
             request = Request(txn, actor, self._env.config.me, at_ms, marked=register.marked, keeps_from=keeps_from)
-            return await self.submit(ChangeKind.MARK, name, request, admit, after=register.deleted_at_version)
+            return await self.submit(WriteRequest(ChangeKind.MARK, name, request, admit, after=register.deleted_at_version))
         except (Busy, AccessRefused):
             raise
         except NodeError as error:
@@ -189,7 +185,7 @@ class Writes:
                 parent=parent,
                 object_format=object_format or UNSET,
             )
-            outcome = await self.submit(kind, name, request, admit, after=after)
+            outcome = await self.submit(WriteRequest(kind, name, request, admit, after=after))
             if key is not None and outcome.kind is OutcomeKind.REJECTED:
                 return await self.done_before(kind, name, key) or outcome
         except (Busy, AccessRefused):
@@ -243,10 +239,6 @@ class Writes:
         with suppress(StorageError):
             await self._transactions.end_again(txn, outcome)
 
-    async def reopen(self, txn: TxnId) -> None:
-        """Withdraws a rejection from the record of a request that will be submitted again under the same ID (C6)."""
-        await self.amend(txn, Outcome(OutcomeKind.UNKNOWN, txn, reason="it was to be checked again", sent=False))
-
     def check(self, name: RepositoryName) -> None:
         """Raises ``Busy`` if the queue of writes is full. It is called when a client lists refs before a push."""
         self.limiter.check(name.key)
@@ -259,72 +251,98 @@ class Writes:
             if replica.register.exists and replica.votes and not self._disk.refuses(name.key, ChangeKind.UPDATE):
                 replica.expect_push()
 
-    async def submit(
-        self,
-        kind: ChangeKind,
-        name: RepositoryName,
-        request: Request,
-        admit: Admit,
-        *,
-        atomic: bool = False,
-        inline_bytes: int = 0,
-        after: int | None = None,
-        judged_head: RefName | None = None,
-        watch: Stopwatch | None = None,
-        list_version: int | None = None,
-        again: bool = False,
-    ) -> Outcome:
-        """Submits a change once a write slot is free. Calls ``admit`` after the wait, since the client may have lost access.
-        ``watch`` times a push, and must be in its ``queue`` phase. ``again`` means that the request was submitted before.
-        A ``NodeError`` means that nothing was submitted."""
-        config, catalog = self._env.config, self._cluster.catalog
-        watch = watch or Stopwatch("queue", self._env.clock.now())
-        await self._read_repair.wait_in_service(name.key)
-        replica = await self._replicas.get(name.key)
-        register = replica.register
-        if kind is ChangeKind.CREATE:
-            check_name_level(name.key, self._storage.journal.levels.current.active)
-        if config.me not in register.voters.nodes and not self._cluster.nodes.from_list:
-            return Outcome(OutcomeKind.ABORTED, request.txn, reason="this node is not a voter of this repository", sent=False)
-        if problem := self._disk.refuses(name.key, kind):
-            return Outcome(OutcomeKind.ABORTED, request.txn, config.write_quorum, reason=problem, sent=False)
-        created = folder_of(name) if kind is ChangeKind.CREATE else ""
-        async with self.limiter.turn(name.key, client_of(request.actor)):
-            batch = await self._batcher.join()
-            try:
-                for stale in (False, True):  # retry once if the request was authorized against an outdated list (N5)
-                    if stale:
-                        if (routed := current()) and routed.via:  # a forwarded request must keep its transaction ID
-                            await self.reopen(request.txn)
-                        else:
-                            request = replace(request, txn=self._env.entropy.txn_id())
-                        await catalog.refresh()
-                    if admit is not always:
-                        list_version = await catalog.confirm(name, register.labeled) if catalog.enabled else catalog.version
-                    await admit()
-                    # The deadline starts here: a queued request has not been sent to any voter.
-                    deadline_at = self._env.clock.now() + config.timing.of(request).prepare_s
-                    # Limit the wait: the request occupies a slot that others need, and its authorization grows stale.
-                    patient_until = deadline_at + config.prepare_timeout_s
-                    replica = await self._replicas.get(name.key)  # the earlier replica may have closed during the wait
-                    details = atomic, created, inline_bytes, patient_until, after, judged_head
-                    submitted = Submitted(kind, request, deadline_at, *details, list_version=list_version)
-                    # Never delegate a retry. It may reuse the ID, so a late reply to the first attempt could be misattributed.
-                    if not (stale or again) and may_delegate(self._storage, name.key, submitted):
-                        submitted = replace(submitted, may_delegate=True)
-                    outcome = await replica.submit(submitted, watch)
-                    if outcome.code is not Reason.RELABELED or admit is always:
-                        break
-            except RepositoryAbsent:
-                return Outcome(OutcomeKind.REJECTED, request.txn, reason=Reason.REPOSITORY_ABSENT.sentence(), sent=False)
-            finally:
-                self._batcher.ended(batch)
+    async def submit(self, write: WriteRequest) -> Outcome:
+        """Submits a write, and returns its outcome. A ``NodeError`` means that nothing was written.
+
+        This is the only place that resubmits. It does so if the coordinator has rejected the request because its checks are
+        outdated: by a new name or state of the repository (N5), or by a sweep (K3). All submissions share one time limit."""
+        began_at = self._env.clock.now()
+        outcome = await self._submit_once(write, began_at, first=True)
+        for _ in range(SUBMISSIONS_MAX - 1):
+            if outcome.code is Reason.RELABELED and write.admit is not always:
+                write = await self._with_next_txn(write, outcome)
+                await self._cluster.catalog.refresh()
+            elif outcome.code is Reason.GC_BEGAN and outcome.kind is OutcomeKind.REJECTED and (revalidate := write.revalidate):
+                write = await self._with_next_txn(write, outcome)
+                if isinstance(revalidated := await revalidate(write.request.txn), Outcome):
+                    return revalidated
+                write = replace(revalidated, tries=write.tries)
+            else:
+                break
+            outcome = await self._submit_once(write, began_at, first=False)
         return replace(outcome, reason=self._cluster.peers.explain(outcome.reason)) if outcome.reason else outcome
 
-    async def stale(self, name: RepositoryName, request: Request, atomic: bool, watch: Stopwatch) -> Outcome | None:
+    async def _with_next_txn(self, write: WriteRequest, rejection: Outcome) -> WriteRequest:
+        """Gives a resubmission a new ID, unless a client may look up the present one. In that case the rejection is removed
+        from the record, and the request continues with its rejected attempt, which was never proposed (C6)."""
+        txn, write = write.request.txn, replace(write, watch=None)
+        if not write.keeps_txn:
+            return replace(write, request=replace(write.request, txn=self._env.entropy.txn_id()))
+        await self.amend(txn, Outcome(OutcomeKind.UNKNOWN, txn, reason="it was to be checked again", sent=False))
+        return replace(write, tries=int(rejection.txn.partition(".")[2] or 1))
+
+    async def _submit_once(self, write: WriteRequest, began_at: float, *, first: bool) -> Outcome:
+        """Waits for a write slot, checks the client's rights, which may have changed meanwhile, and asks the coordinator."""
+        name, txn, clock = write.name, write.request.txn, self._env.clock
+        watch = write.watch or Stopwatch("queue", clock.now())
+        if problem := await self._refusal(write):
+            return problem
+        async with self.limiter.turn(name.key, client_of(write.request.actor)):
+            batch = await self._batcher.join()
+            try:
+                list_version = await self._admit(write)
+                replica = await self._replicas.get(name.key)
+                submitted = self._submitted(write, list_version, began_at)
+                # A resubmission may reuse the ID, so a late reply to an earlier delegation could be taken for its own.
+                if first and may_delegate(self._storage, name.key, submitted):
+                    submitted = replace(submitted, may_delegate=True)
+                return await replica.submit(submitted, watch)
+            except RepositoryAbsent:
+                return Outcome(OutcomeKind.REJECTED, txn, reason=Reason.REPOSITORY_ABSENT.sentence(), sent=False)
+            finally:
+                self._batcher.ended(batch)
+
+    async def _refusal(self, write: WriteRequest) -> Outcome | None:
+        """Returns the outcome of a write that this node cannot take now."""
+        config, repository, txn = self._env.config, write.name.key, write.request.txn
+        await self._read_repair.wait_in_service(repository)
+        voters = (await self._replicas.get(repository)).voters
+        if write.kind is ChangeKind.CREATE:
+            check_name_level(repository, self._storage.journal.levels.current.active)
+        if config.me not in voters.nodes and not self._cluster.nodes.from_list:
+            return Outcome(OutcomeKind.ABORTED, txn, reason="this node is not a voter of this repository", sent=False)
+        if problem := self._disk.refuses(repository, write.kind):
+            return Outcome(OutcomeKind.ABORTED, txn, config.write_quorum, reason=problem, sent=False)
+        return None
+
+    async def _admit(self, write: WriteRequest) -> int | None:
+        """Confirms the name and the client's rights. Returns the version of the list of repositories that was used (N5)."""
+        if write.admit is always:
+            return write.list_version
+        catalog, label = self._cluster.catalog, (await self._replicas.get(write.name.key)).register.labeled
+        list_version = await catalog.confirm(write.name, label) if catalog.enabled else catalog.version
+        await write.admit()
+        return list_version
+
+    def _submitted(self, write: WriteRequest, list_version: int | None, began_at: float) -> Submitted:
+        """Starts the deadline. A request that waits for a slot has none, because it has not been sent to any voter."""
+        request, now = with_root(write.request, write.root, self._storage.journal.levels.current.active), self._env.clock.now()
+        return replace(
+            Submitted.timed(write.kind, request, self._env.config.timing, now, waited_s=now - began_at),
+            atomic=write.atomic,
+            name=folder_of(write.name) if write.kind is ChangeKind.CREATE else "",
+            inline_bytes=write.inline_bytes,
+            after=write.after,
+            judged_head=write.judged_head,
+            list_version=list_version,
+            tries=write.tries,
+        )
+
+    async def stale(self, write: WriteRequest) -> Outcome | None:
         """Returns a rejection if a large push conflicts with the committed state, and ``None`` otherwise. A rejected pack is
         not copied to any node. This node may be behind, so a majority has to confirm the conflict."""
-        pending = Pending.of(Submitted(ChangeKind.UPDATE, request, self._env.clock.now(), atomic))
+        name, request = write.name, write.request
+        pending = Pending.of(self._submitted(write, None, self._env.clock.now()))
         if form((await self._replicas.get(name.key)).register, [pending]).included:
             return None
         try:
@@ -337,6 +355,6 @@ class Writes:
             return None
         (_, reason), *_ = batch.rejected
         outcome = refusal(OutcomeKind.REJECTED, pending, reason, register.voters, self._env.config.write_quorum)
-        self._transactions.begin(name.key, ChangeKind.UPDATE, request, watch)
+        self._transactions.begin(name.key, ChangeKind.UPDATE, request, write.watch)
         self._transactions.end(request.txn, outcome)
         return outcome

@@ -185,9 +185,6 @@ class FakeService:
     async def exists(self, name):
         return name.key in self.registers
 
-    async def once(self, arrival, push):
-        return await push()
-
     async def committed(self, arrival):
         return None
 

@@ -11,6 +11,7 @@ from node.protocol.model.ids import TxnId, as_forwarded
 from node.protocol.model.reasons import Reason
 from node.service.routing import RoutedRequest
 from node.service.write.command import Command
+from node.service.write.writes import SUBMISSIONS_MAX
 from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, push_to, simulated
 from tests.support.waiting import until
 from tests.unit.replica.test_records import record_of, vanish
@@ -69,3 +70,23 @@ async def test_a_push_that_is_checked_again_is_neither_reported_as_rejected_nor_
         monkeypatch.setattr(replica, "submit", rejecting_once)
         outcome = await forwarded_push(cluster)
         assert (outcome.kind, outcome.txn, attempts, seen) == (COMMITTED, TXN, [True, False], [UNKNOWN])
+
+
+@pytest.mark.parametrize("forwarded", [False, True])
+@simulated
+async def test_renames_and_sweeps_share_one_limit_on_submissions_and_time_and_one_rule_for_the_id(forwarded, monkeypatch):
+    async def rejecting(submitted, watch):
+        attempts.append(submitted)
+        await asyncio.sleep(5)
+        reason = Reason.GC_BEGAN if len(attempts) % 2 else Reason.RELABELED
+        return Outcome(OutcomeKind.REJECTED, f"{submitted.request.txn}.{submitted.tries + 1}", reason=reason.sentence())
+
+    async with InProcessCluster() as cluster:
+        await cluster.create(A)
+        attempts, began_at = [], cluster[A].clock.now()
+        monkeypatch.setattr(await cluster[A].replica(), "submit", rejecting)
+        outcome = await (forwarded_push(cluster) if forwarded else cluster.push(A, 1))
+        assert (outcome.code, len(attempts)) == (Reason.GC_BEGAN, SUBMISSIONS_MAX)
+        assert len({each.request.txn for each in attempts}) == (1 if forwarded else SUBMISSIONS_MAX)
+        assert [each.tries for each in attempts] == ([1, 2, 3] if forwarded else [1, 1, 1]), "an aborted ID is not used again"
+        assert [each.patient_until for each in attempts] == pytest.approx([began_at + 60] * SUBMISSIONS_MAX, abs=0.1)

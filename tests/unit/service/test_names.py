@@ -293,11 +293,11 @@ async def test_a_delayed_deletion_does_not_delete_a_recreated_repository(monkeyp
     async with with_web() as (cluster, client):
         submit, held, go = client.service.writes.submit, asyncio.Event(), asyncio.Event()
 
-        async def late(kind, *arguments, **options):
-            if kind is ChangeKind.DELETE:
+        async def late(write):
+            if write.kind is ChangeKind.DELETE:
                 held.set()
                 await go.wait()
-            return await submit(kind, *arguments, **options)
+            return await submit(write)
 
         monkeypatch.setattr(client.service.writes, "submit", late)
         deleting = asyncio.create_task(client.delete(WEB, permanent=True))

@@ -15,7 +15,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import preferred
 from node.service.lfs import in_bucket
 from node.service.write.command import Command
-from node.service.write.writes import always
+from node.service.write.request import WriteRequest, always
 from tests.support.in_process.runtime import OPERATOR, A, InProcessCluster, oid, push_to, simulated, stream
 from tests.support.values.access import user
 from tests.support.values.lfs import file_of
@@ -186,7 +186,9 @@ async def test_the_bucket_sweep_keeps_a_file_that_moves_between_repositories(mon
             await cluster.make(name)
             service, found = await cluster.at(name)
             request = Request(cluster[A].runtime.env.entropy.txn_id(), "ada", A, 1, lfs=LfsUpdate(adds=(file,)))
-            assert (await service.writes.submit(ChangeKind.UPLOAD, found, request, always)).kind is OutcomeKind.COMMITTED
+            assert (
+                await service.writes.submit(WriteRequest(ChangeKind.UPLOAD, found, request, always))
+            ).kind is OutcomeKind.COMMITTED
             for previous in holder:
                 await cluster.trash(previous)
                 await service.names.purge(previous, by=ADA)

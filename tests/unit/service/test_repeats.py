@@ -15,8 +15,8 @@ from node.protocol.messages import Abort, Commit, Prepare, Vote
 from node.replica import advertisements
 from node.service.read.reads import Consistency
 from node.service.write import repeats
-from node.service.write.command import Command
-from node.service.write.repeats import Arrival, digest_of_client, key_of
+from node.service.write.command import Arrival, Command
+from node.service.write.repeats import digest_of_client, key_of
 from tests.support.in_process.names import Client, committed
 from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, push_to, simulated
 from tests.support.waiting import until

@@ -1,0 +1,43 @@
+"""A write as ``Writes.submit`` takes it: the request for history, and the conditions under which it may be committed."""
+
+from collections.abc import Awaitable, Callable
+from dataclasses import KW_ONLY, dataclass
+
+from node.protocol.consensus.outcome import Outcome
+from node.protocol.model.change import ChangeKind, Request
+from node.protocol.model.ids import Oid, RefName, TxnId
+from node.protocol.model.names import RepositoryName
+from node.replica.transactions.times import Stopwatch
+
+Admit = Callable[[], Awaitable[object]]
+"""Raises ``AccessRefused`` unless this change is allowed now."""
+
+
+@dataclass(frozen=True, slots=True)
+class WriteRequest:
+    """A validated write, whose objects are staged. ``Submitted`` explains the fields that have no description here."""
+
+    kind: ChangeKind
+    name: RepositoryName
+    request: Request
+    admit: Admit
+    _: KW_ONLY
+    atomic: bool = False
+    inline_bytes: int = 0
+    after: int | None = None
+    judged_head: RefName | None = None
+    tries: int = 1
+    list_version: int | None = None
+    """Only for the node's own writes. A client's write gets the version that confirms the repository's name (N5)."""
+    root: Oid | None = None
+    """An object of the request's pack that garbage collection keeps although no ref reaches it (K3)."""
+    keeps_txn: bool = False
+    """Whether a forwarding node has chosen the transaction ID, and may report it to the client (C6)."""
+    revalidate: "Callable[[TxnId], Awaitable[WriteRequest | Outcome]] | None" = None
+    """Checks the objects again after a sweep has begun (K3). Returns the write to submit under the given ID, or a refusal."""
+    watch: Stopwatch | None = None
+    """Times a push, and must be in its ``queue`` phase."""
+
+
+async def always() -> None:
+    """Admits every write, regardless of the repository's name or state. Used for the node's own writes."""
