@@ -397,7 +397,9 @@ class Config(BaseSettings):
         description="Rate limit per account, repository token or address, with bursts of ten seconds' worth. Excess requests"
         " get 429. 0: no limit.",
     )
-    turn_wait_s: Positive = Field(default=5.0, description="How long a read or write may wait before it gets 503.")
+    turn_wait_s: Positive = Field(
+        default=5.0, description="How long a queued read or write waits if the queue stands still and most voters are silent."
+    )
     git_memory_bytes_max: int = Field(
         default=1536 * 1024**2,
         ge=64 * 1024**2,

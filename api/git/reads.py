@@ -1,6 +1,5 @@
 """Chooses the read consistency for each step of git's protocol. Each read records the repository version in ``GitExchange``."""
 
-import asyncio
 from contextlib import suppress
 
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, Freshness, freshness_of
@@ -11,10 +10,9 @@ from node.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReach
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.service.read.reads import Consistency
-from node.service.routing import current
 
 READ_TO_PUSH_S = 0.3
-"""How long a push waits to read the newest refs. It is short because the write itself also waits for unresponsive peers."""
+"""How long a push waits for silent peers when it reads the refs. It is short because the write also waits for them."""
 
 _FRESHNESS = (CONSISTENCY_HEADER.lower().encode(), MIN_VERSION_HEADER.lower().encode())
 
@@ -62,26 +60,17 @@ async def _newest_available(service: Service, exchange: GitExchange, name: Repos
     """Returns the newest refs that this node can get. Without a majority, the local refs are enough, because the
     coordinator rechecks the old values and reports any missing quorum for each ref.
 
-    The short timeout does not apply in two cases. If this node lacks the repository, a peer may have just created it. If this
-    node is catching up (after a restart, say), its stale refs would make the push fail."""
+    A slow read is awaited, because outdated refs would make the push fail. So are silent peers if this node lacks the
+    repository, because one of them may have just created it."""
     try:
-        async with asyncio.timeout(None) as deadline:
-            timer = asyncio.get_running_loop().call_later(READ_TO_PUSH_S, _expire_unless_behind, deadline, name)
-            try:
-                return await read(service, exchange, name, fresh)
-            finally:
-                timer.cancel()
+        async with service.reads.unless_silent(name, READ_TO_PUSH_S):
+            return await read(service, exchange, name, fresh)
     except VersionNotReached:
         raise
     except (ReadUnavailable, TimeoutError):
         with suppress(RepositoryAbsent):
             return await read(service, exchange, name, Freshness(Consistency.LOCAL, fresh.at_least))
     return await read(service, exchange, name, fresh)
-
-
-def _expire_unless_behind(deadline: asyncio.Timeout, name: RepositoryName) -> None:
-    if (request := current()) is None or not request.routing.lags(name.key):
-        deadline.reschedule(0)
 
 
 async def find(service: Service, exchange: GitExchange, name: RepositoryName) -> None:

@@ -1,8 +1,9 @@
 """Limits how many requests of one kind this node runs at once, in total and per repository. Further requests wait in a queue.
 
-The queue's length and waiting time are limited too. Excess requests get ``Busy`` at once, and may retry. One repository may use
-only a share of the running slots and of the queue, so a burst on one repository leaves room for the others. While a repository
-is at its limit, its waiting requests do not block other repositories.
+The queue's length is limited too. Excess requests get ``Busy`` at once, and may retry. A queued request waits for as long as
+the requests ahead of it keep ending, up to a limit. One repository may use only a share of the running slots and of the queue,
+so a burst on one repository leaves room for the others. While a repository is at its limit, its waiting requests do not block
+other repositories.
 
 A turn is the right to run one request. The client that now holds the fewest turns goes next. On a tie, the longest waiter
 wins. So a build farm can use all turns while it is alone, but another client does not wait behind the whole farm. A short
@@ -15,7 +16,7 @@ separately), and answers are sent after the turn. Uploads of large files are the
 import asyncio
 import math
 from collections import Counter, deque
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import TypeVar
@@ -23,6 +24,9 @@ from typing import TypeVar
 from node.common.counts import Load
 from node.ports.errors import Busy
 from node.protocol.model.ids import RepoId
+from node.protocol.timing import Timing
+
+LIMIT_S = Timing().limit_s
 
 Name = TypeVar("Name", bound=str)
 
@@ -38,17 +42,33 @@ class ConcurrencyLimiter:
     """Limits the concurrency of one kind of work. ``what`` names that work in refusals, such as "pushes" or "reads"."""
 
     def __init__(
-        self, what: str, *, at_once: int, at_once_each: int, waiting: int, wait_s: float, each: str = "repository"
+        self,
+        what: str,
+        *,
+        at_once: int,
+        at_once_each: int,
+        waiting: int,
+        wait_s: float,
+        limit_s: float = LIMIT_S,
+        advances: Callable[[RepoId], bool] = lambda key: False,
+        each: str = "repository",
     ) -> None:
         """A repository may run ``at_once_each`` requests at once, and may fill half of the queue. A client may fill half of the
-        node's queue, and half of a repository's queue. ``each`` names what is limited, if that is not a repository."""
+        node's queue, and half of a repository's queue. ``each`` names what is limited, if that is not a repository.
+
+        A request waits for ``wait_s`` while no request ahead of it ends, and for ``limit_s`` in all, if that is longer.
+        ``advances`` is asked before a request gives up, and may confirm that the work ahead of it is only slow."""
         self._each = each
         self._what = what
         self._at_once = at_once
         self._at_once_each = min(at_once, at_once_each)
         self._waiting_max = waiting
         self._waiting_each = max(1, waiting // 2)
-        self._wait_s = wait_s
+        self._wait_s, self._limit_s = wait_s, max(wait_s, limit_s)
+        self._advances = advances
+        self._ended_at = -math.inf
+        self._ended_at_by_key: dict[RepoId, float] = {}
+        """When a request last ended, for each repository that has waiting requests."""
         self._working = 0
         self._by_key: Counter[RepoId] = Counter()
         self._by_client: Counter[str] = Counter()
@@ -80,7 +100,7 @@ class ConcurrencyLimiter:
         """Wait for a turn, and hold it within the context. ``waited_s`` is how long the request has waited for earlier turns.
 
         Raises:
-            Busy: at once if the queue is full, or after waiting for ``wait_s``.
+            Busy: at once if the queue is full, or when the queue has stood still for ``wait_s``, or after ``limit_s``.
         """
         await self._acquire(key, client, waited_s)
         try:
@@ -108,19 +128,28 @@ class ConcurrencyLimiter:
         self._waiters.append(waiter)
         self._waiting_by_key[key] += 1
         self._waiting_by_client[client] += 1
+        now = asyncio.get_running_loop().time
+        began_at, advanced_at = now() - waited_s, now()
         try:
-            async with asyncio.timeout(self._wait_s - waited_s):
-                await waiter.turn
-        except TimeoutError:
-            self._abandon(waiter)
-            self._refuse(f"waited {self._wait_s:g} s behind other {self._what} on this node")
+            while True:
+                give_up_at = min(advanced_at + self._wait_s, began_at + self._limit_s)
+                await asyncio.wait([waiter.turn], timeout=give_up_at - now())
+                if waiter.turn.done():
+                    return
+                advanced_at, before = now() if self._advances(key) else self._last_end(key), advanced_at
+                if advanced_at <= before or give_up_at == began_at + self._limit_s:
+                    self._refuse(f"waited {now() - began_at:.0f} s behind other {self._what} on this node")
         except BaseException:
             self._abandon(waiter)
             raise
 
+    def _last_end(self, key: RepoId) -> float:
+        """When a request last ended that was in the way of this repository's requests."""
+        return self._ended_at_by_key.get(key, -math.inf) if self._by_key[key] >= self._at_once_each else self._ended_at
+
     def _abandon(self, waiter: _Waiter) -> None:
         """Removes a waiter that gave up. If that waiter was just granted a turn, the turn passes to the next waiter."""
-        if waiter.turn.done() and not waiter.turn.cancelled():
+        if waiter.turn.done():
             self._release(waiter.key, waiter.client)
         else:
             self._dequeue(waiter)
@@ -133,6 +162,10 @@ class ConcurrencyLimiter:
     def _release(self, key: RepoId, client: str) -> None:
         self._working -= 1
         _decrement(self._by_key, key)
+        if self._waiters:
+            self._ended_at = asyncio.get_running_loop().time()
+            if key in self._waiting_by_key:
+                self._ended_at_by_key[key] = self._ended_at
         while self._working < self._at_once and (waiter := self._next()) is not None:
             self._dequeue(waiter)
             self._enter(waiter.key, waiter.client)
@@ -145,7 +178,7 @@ class ConcurrencyLimiter:
         found, least = None, math.inf
         for waiter in self._waiters:
             holds = self._by_client[waiter.client]
-            if holds < least and self._free(waiter.key) and not waiter.turn.done():  # done() marks a cancelled waiter
+            if holds < least and self._free(waiter.key):
                 found, least = waiter, holds
                 if holds == fewest:
                     break
@@ -155,6 +188,8 @@ class ConcurrencyLimiter:
         self._waiters.remove(waiter)
         _decrement(self._waiting_by_key, waiter.key)
         _decrement(self._waiting_by_client, waiter.client)
+        if waiter.key not in self._waiting_by_key:
+            self._ended_at_by_key.pop(waiter.key, None)
 
     def _refuse(self, reason: str) -> None:
         self.refused += 1

@@ -6,6 +6,7 @@ more queries than necessary, and wait only briefly for a slow peer.
 """
 
 import asyncio
+import math
 from collections.abc import Iterable
 
 from node.common.tasks import cancel_all
@@ -45,6 +46,7 @@ class Majority:
         self._late: set[asyncio.Task[Status | None]] = set()
         self._turn = 0
         self._queries: dict[NodeId, SharedQueries] = {}
+        self._answered_at: dict[NodeId, float] = {}
 
     async def close(self) -> None:
         await cancel_all(self._late)
@@ -104,6 +106,12 @@ class Majority:
             raise VotersChanged
         return answers
 
+    def has_answered(self, voters: VoterSet, since: float) -> bool:
+        """Whether enough voters for a majority have answered a query since that time, about any repository."""
+        return (
+            sum(node == self._me or self._answered_at.get(node, -math.inf) > since for node in voters.nodes) >= voters.majority
+        )
+
     def _counts(self, voters: VoterSet, own: Status) -> bool:
         return not own.set_aside and self._me in voters.nodes
 
@@ -146,4 +154,5 @@ class Majority:
             return None
         if not isinstance(answer, Status) or answer.repository != own.repository:
             return None
+        self._answered_at[peer] = self._clock.now()
         return answer

@@ -369,6 +369,11 @@ class ReplicaHost:
         """Whether this replica knows of committed changes that are not yet visible to reads."""
         return self._catching_up.running or self.applied < self.register.position.version
 
+    @property
+    def may_be_outdated(self) -> bool:
+        """Whether this replica has a sign of a change that it does not show yet."""
+        return bool(self.lags or self.in_doubt or self._messaging.owed)
+
     def follow(self, later: Moved) -> None:
         """Catches up on the handovers that led to the voter set in ``later`` (P1)."""
         self.catch_up(later.committed.version, later.voters.others(self._env.config.me), later.committed)

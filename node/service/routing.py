@@ -140,10 +140,6 @@ class NodeRouting:
             return True
         return bool(self._disk.failed)
 
-    def lags(self, repository: RepoId) -> bool:
-        """Whether this node is still fetching committed changes of the repository, as after a restart."""
-        return (replica := self._replicas.peek(repository)) is not None and replica.lags
-
     def defers(self, repository: RepoId) -> bool:
         """Whether this node votes on the repository, and another live voter is ranked before it."""
         replica = self._replicas.peek(repository)

@@ -51,7 +51,9 @@ class Workers:
 
     def __init__(self, environment: Mapping[str, str], nice: int = NICE, limiter: ConcurrencyLimiter | None = None) -> None:
         self._nice = nice
-        self.limiter = limiter or ConcurrencyLimiter("pages", at_once=AT_ONCE, at_once_each=1, waiting=WAITING, wait_s=WAIT_S)
+        self.limiter = limiter or ConcurrencyLimiter(
+            "pages", at_once=AT_ONCE, at_once_each=1, waiting=WAITING, wait_s=WAIT_S, limit_s=WAIT_S
+        )
         self._environment = environment
         self._idle: dict[Process, asyncio.TimerHandle] = {}
         self._ending = Tasks()

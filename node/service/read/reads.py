@@ -1,8 +1,9 @@
 """Serves a client's reads of one repository, and limits how many reads run at once. ``replica/reads.py`` decides when a read
 may be served."""
 
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from enum import Enum
 
@@ -10,7 +11,7 @@ from node.catalog.repositories import Resolved
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.maintenance.repair.read_repair import ReadRepair
 from node.ports.errors import NodeError, ReadRefused, ReadUnavailable, RepositoryAbsent
-from node.protocol.model.ids import ORIGIN
+from node.protocol.model.ids import ORIGIN, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.replica.host import ReplicaHost
@@ -51,6 +52,7 @@ class Reads:
         self._replicas = replicas
         self._catalog = cluster.catalog
         self._locator = cluster.locator
+        self._majority, self._clock = cluster.majority, env.clock
         self._reader = Reader(env, cluster)
         self._read_repair = read_repair
         config = env.config
@@ -60,6 +62,7 @@ class Reads:
             at_once_each=config.repository_reads_max,
             waiting=config.reads_waiting_max,
             wait_s=config.turn_wait_s,
+            advances=self.has_majority,
         )
 
     async def read(
@@ -83,6 +86,34 @@ class Reads:
             ReadUnavailable: at once, if a read of this consistency would certainly be refused.
         """
         return await self._confirmed(name, consistency, lambda: self._check_exists(name, consistency, client))
+
+    def has_majority(self, repository: RepoId) -> bool:
+        """Whether a majority of the voters is reachable, as far as this node knows. Reads and writes give up by themselves if
+        it is silent, so those that still hold a slot are only slow."""
+        try:
+            if replica := self._replicas.peek(repository):
+                self._reader.check(replica)
+        except ReadUnavailable:
+            return False
+        return True
+
+    @asynccontextmanager
+    async def unless_silent(self, name: RepositoryName, silent_s: float) -> AsyncIterator[None]:
+        """Surrounds a linearizable read that a push can do without. Raises ``TimeoutError`` after ``silent_s``, unless a
+        majority has answered by then, or this node's copy may be outdated. Such a read is worth its usual wait."""
+        began_at = self._clock.now()
+
+        def expire() -> None:
+            replica = self._replicas.peek(name.key)
+            if replica and not (replica.may_be_outdated or self._majority.has_answered(replica.voters, began_at)):
+                deadline.reschedule(0)
+
+        async with asyncio.timeout(None) as deadline:
+            timer = asyncio.get_running_loop().call_later(silent_s, expire)
+            try:
+                yield
+            finally:
+                timer.cancel()
 
     async def _confirmed(
         self, name: RepositoryName, consistency: ReadConsistency, read: Callable[[], Awaitable[Register]], at_least: int = 0

@@ -41,8 +41,8 @@ KEY_PREFIX = "push "
 """The prefix of a push's idempotency key. Clients' keys never contain a space."""
 DIGEST_DIGITS = 24
 QUERY_TIMEOUT_S = 1.0
-PAUSE_S = 0.1
-"""The pause between two searches while an earlier copy may still commit."""
+PAUSE_S, PAUSE_MAX_S = 0.1, 1.0
+"""The pause between two searches while an earlier copy may still commit. It grows with the time waited."""
 SEARCHED_MAX = 4096
 """How many of the latest versions are searched for an earlier copy."""
 PAGE = 128
@@ -166,17 +166,22 @@ class Repeats:
         if arrival.first or (transient and not arrival.from_git):
             return None
         with suppress(NodeError, TimeoutError):
-            async with asyncio.timeout(self._config.read_timeout_s):
+            async with asyncio.timeout(self._config.timing.limit_s):
+                began_at = pending_at = self._clock.now()
                 while True:
                     # Ask before reading, so that the read sees a copy that has ended in between.
                     reports = await self._reports(arrival)
                     register = await self._read(arrival)
                     if earlier := await self._earlier(arrival, register):
                         return earlier
-                    pending = any(report and report.pending for report in reports)
-                    if not pending and (all(reports) or not _premature(arrival, failure, register)):
+                    now = self._clock.now()
+                    if any(report and report.pending for report in reports):
+                        pending_at = now
+                    elif all(reports) or not _premature(arrival, failure, register):
                         break
-                    await asyncio.sleep(PAUSE_S)
+                    elif now - pending_at >= self._config.read_timeout_s:
+                        raise TimeoutError  # only a silent voter can have the copy
+                    await asyncio.sleep(min(max(PAUSE_S, (now - began_at) / 8), PAUSE_MAX_S))
             if not (self._may_be_unseen(arrival, reports, transient) or _may_be_elsewhere(arrival, reports, register)):
                 return None
         if not arrival.from_git:

@@ -5,7 +5,6 @@ be damaged. In both cases git cannot find committed objects. The node repairs th
 again. A push that passes its checks the first time causes no request to a peer.
 """
 
-import asyncio
 from contextlib import suppress
 
 import structlog
@@ -18,13 +17,13 @@ from node.replica.host import ReplicaHost
 from node.service.read.reads import Consistency, Reads
 
 CATCH_UP_S = 1.0
-"""The total time that one push may wait for this node to catch up."""
+"""How long a push waits for silent peers when this node tries to catch up."""
 
 log = structlog.get_logger(__name__)
 
 
 class Revalidation:
-    """Lets this node catch up so that it can recheck one push. The total wait is limited to ``CATCH_UP_S``."""
+    """Lets this node catch up so that it can recheck one push. The push waits for silent peers only once."""
 
     def __init__(self, reads: Reads, read_repair: ReadRepair, name: RepositoryName, register: Register) -> None:
         """``register`` is this node's state of the repository at the start of the push."""
@@ -35,7 +34,7 @@ class Revalidation:
         self._register = register
         self._position = register.position
         self._repairs = read_repair.repair_number(name.key)
-        self._left_s = CATCH_UP_S
+        self._silent_s = CATCH_UP_S
         self._uncompared = ""
 
     @property
@@ -61,20 +60,19 @@ class Revalidation:
 
     async def moved(self) -> bool:
         """Catches up. Returns whether this node's version has advanced since the previous call, or since the push began."""
-        before, began_at = self._position, asyncio.get_running_loop().time()
+        before = self._position
         with suppress(RepositoryAbsent):  # the repository was deleted meanwhile, so the first refusal stands
             await self._catch_up()
-        self._left_s -= asyncio.get_running_loop().time() - began_at
         if self._position != before:
             log.info("caught up for a push", repository=str(self._name), before=str(before), now=str(self._position))
         return self._position != before
 
     async def _catch_up(self) -> None:
         try:
-            async with asyncio.timeout(max(self._left_s, 0.0)):
+            async with self._reads.unless_silent(self._name, self._silent_s):
                 self._position = (await self._reads.read(self._name, Consistency.LINEARIZABLE)).position
             self._uncompared = ""
         except (ReadUnavailable, Busy, TimeoutError) as error:
-            self._uncompared = str(error) or f"not within {CATCH_UP_S:g} s"
+            self._uncompared, self._silent_s = str(error) or f"not within {CATCH_UP_S:g} s", 0.0
             with suppress(ReadUnavailable):  # this node may have applied some changes before the failure
                 self._position = (await self._reads.read(self._name, Consistency.LOCAL)).position

@@ -44,7 +44,7 @@ SUBMISSIONS_MAX = 3
 LOAD_S = 0.1
 """How long a request for refs waits for the replica to be loaded, in order to prepare for the push."""
 STALE_POLL_S = 1.0
-"""How long to wait for a majority to confirm that a large push is based on outdated refs."""
+"""How long to wait for silent peers to confirm that a large push is based on outdated refs."""
 
 
 class Writes:
@@ -79,6 +79,7 @@ class Writes:
             at_once_each=config.repository_writes_max,
             waiting=config.writes_waiting_max,
             wait_s=config.turn_wait_s,
+            advances=reads.has_majority,
         )
 
     async def create(
@@ -287,7 +288,7 @@ class Writes:
         watch = write.watch or Stopwatch("queue", clock.now())
         if problem := await self._refusal(write):
             return problem
-        async with self.limiter.turn(name.key, client_of(write.request.actor)):
+        async with self.limiter.turn(name.key, client_of(write.request.actor), clock.now() - began_at):
             batch = await self._batcher.join()
             try:
                 list_version = await self._admit(write)
@@ -346,7 +347,7 @@ class Writes:
         if form((await self._replicas.get(name.key)).register, [pending]).included:
             return None
         try:
-            async with asyncio.timeout(STALE_POLL_S):
+            async with self._reads.unless_silent(name, STALE_POLL_S):
                 register = await self._reads.read(name, Consistency.LINEARIZABLE)
         except (ReadRefused, Busy, TimeoutError):
             return None

@@ -158,3 +158,36 @@ async def test_one_client_can_fill_only_half_of_the_queue() -> None:
     others = [asyncio.create_task(ask(ONE, f"client {number}")) for number in range(4)]
     await asyncio.gather(*others, *farm, return_exceptions=True)
     assert len(done) == 13, "everybody else got a place and a turn"
+
+
+# ---------------------------------------------------------------- slow work
+
+
+@simulated
+async def test_a_request_waits_while_the_queue_advances_but_not_beyond_the_limit() -> None:
+    through, done = limiter(at_once=1, each=1, waiting=100), list[str]()
+    began_at = LoopClock().now()
+    results = await asyncio.gather(*(work(through, ONE, 4.5, done) for _ in range(20)), return_exceptions=True)
+    assert len(done) == 14, "these get their turn within 60 s"
+    assert all("waited 60 s" in str(error) for error in results[14:])
+    assert LoopClock().now() - began_at == pytest.approx(14 * 4.5)
+
+
+@simulated
+async def test_the_progress_of_another_repository_does_not_keep_a_request_waiting() -> None:
+    through, done = limiter(at_once=2, each=1, waiting=100), list[str]()
+    others = [asyncio.create_task(work(through, key, takes_s, done)) for key, takes_s in [(ONE, 30), *[(TWO, 1)] * 20]]
+    await asyncio.sleep(0)
+    with pytest.raises(Busy, match="waited 5 s"):
+        await work(through, ONE, 1, done)
+    await asyncio.gather(*others)
+
+
+@simulated
+async def test_a_request_waits_behind_slow_work_for_as_long_as_that_work_is_known_to_advance() -> None:
+    until_at, done = LoopClock().now() + 12, list[str]()
+    through = ConcurrencyLimiter(
+        "pushes", at_once=1, at_once_each=1, waiting=8, wait_s=5, advances=lambda _: LoopClock().now() < until_at
+    )
+    first, second, third = await asyncio.gather(*(work(through, ONE, s, done) for s in (9, 30, 1)), return_exceptions=True)
+    assert (first, second, str(third)) == (None, None, "waited 15 s behind other pushes on this node; try again in a second")

@@ -41,8 +41,9 @@ from node.storage.git.receive.ref_targets import ObjectLookup
 from node.storage.git.refs import storable
 from node.storage.threads import Threads
 
-TURN_WAIT_S = 15.0
-"""How long a push waits for a slot before the client is told to retry."""
+TURN_WAIT_S = 45.0
+"""How long a push waits for a slot. A push that holds one and stalls loses it, so a long wait means only that the others are
+slow. A client that is still uploading gets no keepalives, and proxies time out after 60 idle seconds."""
 
 PACE_BYTES_PER_S = 32 * 1024
 PACE_GRACE_S = 5.0
