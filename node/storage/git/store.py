@@ -46,6 +46,8 @@ from node.storage.lfs.disk import DiskFiles
 from node.storage.threads import Threads
 
 THREADS_SPARE = 8
+SYNC_THREADS = 8
+"""Repositories are synced in threads of their own, so that a slow disk leaves the others free for pushes and fetches."""
 FREE_S = 1.0
 
 
@@ -62,6 +64,7 @@ class DiskObjects:
         self._closed = False
         self._usage, self._free_at = shutil.disk_usage(self._data_dir), time.monotonic()
         self._threads = Threads(limits.pushes_max + limits.fetches_max + THREADS_SPARE)
+        self._sync_threads = Threads(SYNC_THREADS)
         self._git = Git(self._data_dir / HOME, limits, self._threads)
         self._repositories = Repositories(self._data_dir)
         self._stage = DiskStage(self._data_dir / STAGE, self._threads, self._spare_bytes)
@@ -200,7 +203,7 @@ class DiskObjects:
         self._stage.release_up_to(register.repository, register.position.version)
 
     async def sync(self, name: str) -> str:
-        await self._threads.finish(self._repositories.writes.sync, name)
+        await self._sync_threads.finish(self._repositories.writes.sync, name)
         if self._repositories.added_enough_packs(name, NEW_PACKS):
             # A failure to start git does not fail the sync. It only leaves the repository slower.
             with suppress(StorageError):
@@ -246,4 +249,5 @@ class DiskObjects:
         await self._stage.close()
         await self._shared.validator.close()
         self.files.close()
+        self._sync_threads.close()
         self._threads.close()

@@ -47,7 +47,9 @@ Work = Callable[[sqlite3.Connection], T]
 WAITING_MAX = 10_000
 WAITING_BYTES_MAX = 256 * 1024**2
 LINGER_S = 0.25
-"""How long a low-priority write (a note or a ``later`` write) waits to join a transaction before it gets its own."""
+"""How long a low-priority write (a note, a commit or bookkeeping) waits to join a transaction before it gets its own."""
+LINGER_SYNCS, LINGER_S_MAX = 10, 3.0
+"""On a slow disk, it waits as long as this many syncs, up to a limit. So a vote seldom has to wait for its sync."""
 RETRY_S = 1.0
 """After a failed transaction, low-priority writes wait this long instead of ``LINGER_S``."""
 ALONE_S_MAX = 900.0
@@ -64,6 +66,7 @@ class _Write:
     future: "asyncio.Future[Any]"
     alone: bool
     later: bool
+    urgent: bool = True
 
 
 Result = tuple[_Write, Any, Exception | None]
@@ -83,7 +86,7 @@ class GroupCommit:
         committed: Callable[[sqlite3.Connection], None] = lambda connection: None,
         closing: Callable[[sqlite3.Connection], None] = lambda connection: None,
         moved: Callable[[], str] = lambda: "",
-        copy_back: Callable[[sqlite3.Connection], None] = lambda connection: None,
+        copy_back: Callable[[sqlite3.Connection, bool], None] = lambda connection, idle: None,
         *,
         waiting_max: int = WAITING_MAX,
         waiting_bytes_max: int = WAITING_BYTES_MAX,
@@ -91,7 +94,8 @@ class GroupCommit:
     ) -> None:
         """``keep`` writes the queued notes inside a transaction. ``committed`` runs in the writer thread once a transaction is
         durable, and may still make it fail. ``closing`` does a final write, unless the journal has failed. ``moved`` returns a
-        reason if written data was lost, otherwise "". ``copy_back`` runs after the callers are notified."""
+        reason if written data was lost, otherwise "". ``copy_back`` runs after the callers are notified, and is told whether
+        the journal is idle."""
         self.commits = 0
         self.sync_seconds = Histogram()
         self._smoothed_sync_s = 0.0
@@ -136,7 +140,13 @@ class GroupCommit:
         Raises:
             DiskRefused: the queue is full, or the journal has failed before; nothing was written.
         """
-        return self._queue(_Write(work, 0 if later else size_bytes, asyncio.Future(), alone=False, later=later))
+        return self._queue(
+            _Write(work, 0 if later else size_bytes, asyncio.Future(), alone=False, later=later, urgent=not later)
+        )
+
+    def submit_unhurried(self, work: Work[T]) -> "asyncio.Future[T]":
+        """Like ``submit``, but for bookkeeping that can wait to share the sync of another write."""
+        return self._queue(_Write(work, 0, asyncio.Future(), alone=False, later=False, urgent=False))
 
     def alone(self, work: Work[T]) -> "asyncio.Future[T]":
         """Like ``submit``, but ``work`` runs outside any transaction and may begin its own. Errors are fatal to the journal."""
@@ -149,6 +159,7 @@ class GroupCommit:
                 if len(self._writes) >= self._waiting_max or self._waiting_bytes + write.size_bytes > self._waiting_bytes_max:
                     raise DiskRefused("journal overloaded: too many writes are queued; try again later")
                 self._waiting_bytes += write.size_bytes
+            if write.urgent:
                 self._hurry()
             self._writes.append(write)
         return write.future
@@ -219,7 +230,7 @@ class GroupCommit:
                 woken = False
             if woken or self._writes or self._closing or self._deferred:
                 break
-        self._patience_s = self._linger_s
+        self._patience_s = max(self._linger_s, min(LINGER_SYNCS * self._smoothed_sync_s, LINGER_S_MAX))
         writes: list[_Write] = []
         with self._lock:
             self._due = self._due and not woken
@@ -251,7 +262,7 @@ class GroupCommit:
         else:
             self._deferred.written()
             self._notify(results)
-            self._tidy()
+            self._tidy(idle=not (self._due or any(write.urgent for write in writes)))
 
     def _alone(self, write: _Write) -> None:
         if self._closing:  # do not start: the job would durably record its start, and then be interrupted at once
@@ -271,12 +282,12 @@ class GroupCommit:
             self._fail((write,), _problem(error), fatal=True)
         else:
             self._notify([(write, value, None)])
-            self._tidy()
+            self._tidy(idle=True)
 
-    def _tidy(self) -> None:
+    def _tidy(self, *, idle: bool) -> None:
         """Checkpoints the log if needed. The writes are already durable, so on a full disk the log simply keeps growing."""
         try:
-            self._copy_back(self._connection)
+            self._copy_back(self._connection, idle)
         except sqlite3.Error as error:
             self._fail((), storage_error(error), fatal=is_fatal(error))
         except Exception as error:

@@ -130,8 +130,8 @@ class SqliteJournal:
         self._integrity = SqliteIntegrity(
             self._file, self._writer.submit, self._alone, self._wal_guard.erase, untouched=untouched
         )
-        self.followed = SqliteFollowed(self._writer.submit, self._query)
-        self.tree = SqliteTree(self._writer.submit, self._query)
+        self.followed = SqliteFollowed(self._writer.submit_unhurried, self._query)
+        self.tree = SqliteTree(self._writer.submit, self._writer.submit_unhurried, self._query)
 
     @classmethod
     def open(

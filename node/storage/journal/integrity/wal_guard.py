@@ -29,6 +29,8 @@ from node.storage.journal.startup import file_check
 
 CHECKPOINT_PAGES = 4000
 """The log is checkpointed after 16 MiB. With SQLite's default of 1,000 pages, more pushes would wait for the extra fsyncs."""
+BUSY_FACTOR = 4
+"""While votes are being written, the checkpoint waits for a pause, until the log is this many times as long."""
 RETRY_PAGES = 1000
 """If a reader has blocked a checkpoint, the checkpoint is retried after this many more pages."""
 
@@ -106,14 +108,15 @@ class WalGuard:
         at = _LOG_HEADER_BYTES + (frames - 1) * (page + _FRAME_HEADER_BYTES)
         return End(frames, at, salt, struct.pack(">II", *checksum))
 
-    def copy_back(self, connection: sqlite3.Connection) -> None:
+    def copy_back(self, connection: sqlite3.Connection, idle: bool) -> None:
         """Called after each transaction. Checkpoints if the log has grown by thousands of pages. Also checkpoints if another
         connection has restarted the log with ``PRAGMA wal_checkpoint``, because the database then needs a new stamp.
 
         Raises:
             StorageError: another program has overwritten the files. They are left as they are.
         """
-        if self._end.frames >= self._due or self._end.salt != self._salt:
+        due = self._due if idle else max(self._due, BUSY_FACTOR * CHECKPOINT_PAGES)
+        if self._end.frames >= due or self._end.salt != self._salt:
             self._copy_back(connection, erase=False)
 
     def erase(self, connection: sqlite3.Connection) -> bool:

@@ -22,20 +22,22 @@ from node.storage.journal.tables.rows import row_sum
 class SqliteTree:
     """Implements ``ports.Tree``."""
 
-    def __init__(self, submit: Submit, run: Run) -> None:
-        self._submit = submit
+    def __init__(self, submit: Submit, submit_unhurried: Submit, run: Run) -> None:
+        self._submit, self._submit_unhurried = submit, submit_unhurried
         self._run = run
-        self._damaged = self.per_peer = False
+        self._damaged = self._behind = self.per_peer = False
 
     async def roots(self) -> Mapping[str, str]:
         return dict(await self._run(lambda db: {peer: HashTree(cells=_Cells(db, peer)).hash() for peer in _peers(db)}))
 
     async def grow(self, limit: int) -> str | None:
-        anew = self._damaged
+        """A routine update shares the sync of another write. Further pages do not wait for one."""
+        anew, submit = self._damaged, self._submit if self._behind else self._submit_unhurried
         try:
-            root: str | None = await self._submit(lambda db: _grow(db, limit, anew=anew, per_peer=self.per_peer))
+            root: str | None = await submit(lambda db: _grow(db, limit, anew=anew, per_peer=self.per_peer))
         except ValueError as error:
             raise self._damage() from error
+        self._behind = root is None
         if anew:
             self._damaged = False
         return root
