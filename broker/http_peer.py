@@ -16,9 +16,9 @@ from aiohttp.connector import Connection
 from node.crypto.tls import expired_on
 from node.ports.errors import NoAnswer, PeerUnreachable
 
-CONNECTIONS = {"quick": 64, "bulk": 16, "stage-file": 48, "download": 16, "download-file": 48, "retry": 64}
+CONNECTIONS = {"quick": 64, "bulk": 16, "delegate": 64, "stage-file": 48, "download": 16, "download-file": 48, "retry": 64}
 """The size of each pool. ``retry`` never reuses a connection: if one idle connection was dead, the others may be too."""
-_POOLS = dict.fromkeys(("stage", "history", "make-copy", "delegate"), "bulk") | {"stage-file": "stage-file"}
+_POOLS = dict.fromkeys(("stage", "history", "make-copy"), "bulk") | {word: word for word in ("delegate", "stage-file")}
 CONNECT_TIMEOUT_S = 2.0
 IDLE_S = 12.0
 """The idle timeout of a connection. The server's timeout is 30 s, so the two sides seldom close it at the same time."""

@@ -67,6 +67,7 @@ TRANSPORT_REQUESTS = (
 )
 DIRECT_REPLIES = (
     Kind(m.Staged, "staged", 64 * _KIB),
+    Kind(m.KeepalivesSeen, "keepalives-seen", 16 * _KIB),
     Kind(m.Pong, "pong", 96 * _KIB),
     Kind(m.Status, "status", 16 * _KIB, from_newest_epoch=True),
     Kind(Locations, "locations", 4 * _MIB),
@@ -89,6 +90,7 @@ DIRECT_REPLIES = (
 DIRECT_REQUESTS = (
     Kind(m.Stage, "stage", 1 * _MIB, ("staged",)),
     Kind(m.StageFile, "stage-file", 16 * _KIB, ("staged",)),
+    Kind(m.Keepalives, "keepalives", 1 * _MIB, ("keepalives-seen",)),
     Kind(m.Ping, "ping", 96 * _KIB, ("pong",)),
     Kind(m.Query, "query", 16 * _KIB, ("status",)),
     Kind(Locate, "locate", 256 * _KIB, ("locations",)),

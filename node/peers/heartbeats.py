@@ -20,7 +20,7 @@ The rotation and the reports follow Das, Gupta and Motivala, "SWIM", 2002. A rep
 import asyncio
 import math
 from collections import deque
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Iterable
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -215,6 +215,14 @@ class Heartbeats:
 
     def round_trip_s(self, node: NodeId) -> float:
         return min(self._table[node].round_trips_s, default=math.inf)
+
+    def slowest_round_trip_s(self, nodes: Iterable[NodeId]) -> float:
+        """Returns the longest recent round trip to any of these peers that answer. It grows with distance and with CPU load."""
+        peers = (self._table[node] for node in nodes if node in self._table)
+        return max((each for peer in peers if peer.answers for each in peer.round_trips_s), default=0.0)
+
+    def answered_since(self, node: NodeId, since: float) -> bool:
+        return (peer := self._table.get(node)) is not None and peer.answers and (peer.last_seen_at or 0.0) > since
 
     def asked_at(self, node: NodeId) -> Instant:
         """Returns when the latest heartbeat was sent to ``node``. Within ``on_pong``, this is the heartbeat just answered."""

@@ -13,7 +13,7 @@ Rules M1–M6 govern this module. All its state may safely be lost in a crash.
 
 import asyncio
 from collections import Counter, OrderedDict
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -21,7 +21,7 @@ import structlog
 
 from node.peers.breaker import Breakers
 from node.peers.epochs import SeenEpochs
-from node.peers.heartbeats import Heartbeats
+from node.peers.heartbeats import OVERDUE_S, Heartbeats
 from node.peers.retry_budget import RetryBudget
 from node.peers.router import Router
 from node.ports.errors import PeerUnreachable
@@ -45,7 +45,7 @@ WAITING_MAX = 4096
 """The maximum number of outgoing requests awaiting a reply. Further requests are not sent."""
 OWED_MAX = 1024
 """The maximum number of incoming requests awaiting a reply from this node. Further requests are ignored."""
-OWED_S = 60.0
+OWED_S = 90.0
 """An incoming request is forgotten if this node has not answered it within this time."""
 DOUBT_S = 0.15
 """If a reply takes longer than this, the peer is pinged at once, instead of at the next heartbeat."""
@@ -74,6 +74,7 @@ class _Request:
     to: NodeId
     repository: RepoId
     sent_at: float
+    wait_s: float
     deadline_at: float
     doubted: bool = False
     failed: bool = False
@@ -135,14 +136,14 @@ class Outbox:
     # ------------------------------------------------------------ sending
 
     def send(self, to: NodeId, message: TransportRequest, wait_s: float) -> None:
-        """Sends a request. The reply is accepted only if it arrives within ``wait_s``."""
+        """Sends a request. The reply is accepted only if the peer is never silent for longer than ``wait_s``."""
         if len(self._waiting) >= WAITING_MAX or not self._breakers.admits(to):
             self.counters["refused"] += 1
             return
         self._budget.earn()
         self._breakers.began(to)
         tagged, now = TaggedMessage(self._epochs.next_id(), message), self._clock.now()
-        self._waiting[tagged.id] = _Request(to, message.repository, now, now + wait_s)
+        self._waiting[tagged.id] = _Request(to, message.repository, now, wait_s, now + wait_s)
         self._watch()
         self._heartbeats.watch(to)
         self._put(self._requests, to, tagged)
@@ -250,21 +251,31 @@ class Outbox:
                 self._breakers.ended(to)
         self._heartbeats.doubt(to, urgent=True)
 
+    def on_keepalives(self, sender: NodeId, repositories: Container[RepoId]) -> None:
+        """Keeps waiting for the replies of a peer that is still working on these repositories (C14)."""
+        now = self._clock.now()
+        for request in self._waiting.values():
+            if request.to == sender and request.repository in repositories:
+                request.deadline_at = now + request.wait_s
+                self._breakers.answered(sender, 0.0, now)
+
     def _watch(self) -> None:
         if self._timer is None and self._waiting:
-            self._timer = asyncio.get_running_loop().call_later(POLL_S, self._check_overdue)
+            self._timer = asyncio.get_running_loop().call_later(POLL_S, self._check_overdue, self._clock.now() + POLL_S)
 
-    def _check_overdue(self) -> None:
+    def _check_overdue(self, due_at: float) -> None:
         """Pings peers whose replies are late, and abandons requests that have timed out."""
         self._timer, now = None, self._clock.now()
         for number, request in list(self._waiting.items()):
+            if now - due_at > OVERDUE_S:  # this process was not running, so the reply may be waiting to be read
+                request.deadline_at += now - max(due_at, request.sent_at)
             if now >= request.deadline_at:
                 del self._waiting[number]
                 self._router.forget(request.to, number)
                 if request.failed:
                     continue
                 self._breakers.ended(request.to)
-                self._failed(request.to, f"no answer within {request.deadline_at - request.sent_at:.1f} s", request.sent_at)
+                self._failed(request.to, f"no answer within {request.wait_s:.1f} s", request.sent_at)
             elif request.doubted or now - request.sent_at < DOUBT_S:
                 continue
             request.doubted = True

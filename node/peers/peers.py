@@ -10,25 +10,26 @@ Two sets define which nodes to skip. This node does not wait for a ``suspected``
 
 import asyncio
 import re
-from collections.abc import AsyncGenerator, Callable, Collection, Iterator
+from collections.abc import AsyncGenerator, Callable, Collection, Coroutine, Iterator
 from contextlib import aclosing, contextmanager
 from dataclasses import replace
-from typing import overload
+from typing import Any, TypeVar, overload
 
 import structlog
 
-from node.common.tasks import Supervisor
+from node.common.tasks import Supervisor, cancel_all
 from node.config import Config
 from node.peers.breaker import SLOW_S, Breakers
 from node.peers.clocks import ClusterClock
 from node.peers.epochs import SeenEpochs
 from node.peers.heartbeats import Heartbeats, PeerState
 from node.peers.identity import ClusterIdentity
+from node.peers.keepalives import KeepaliveSender
 from node.peers.nodes import Nodes
 from node.peers.outbox import DOUBT_S, Outbox
 from node.peers.retry_budget import RetryBudget
 from node.peers.router import Router
-from node.ports.errors import PeerUnreachable, StorageError, TransportError
+from node.ports.errors import NoAnswer, PeerUnreachable, StorageError, TransportError
 from node.ports.journal import Journal
 from node.ports.system import Clock
 from node.ports.transport import Answers, Direct
@@ -77,6 +78,8 @@ from node.protocol.model.quorum import quorum
 from node.protocol.recovery.founding import cluster_id
 from node.protocol.use_queries import UseQuery, UseReport
 
+T = TypeVar("T")
+
 GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, StageFile, Transaction, PushQuery, Download)
 QUICK = (Ping, Query, Transaction)
 """Request types that are answered immediately by a healthy peer. Only these requests are used to detect slow peers."""
@@ -118,6 +121,7 @@ class Peers:
             on_change=self._changed,
         )
         self.outbox = Outbox(clock, router, epochs, self._breakers, budget, self.heartbeats)
+        self.keepalives = KeepaliveSender(direct)
 
     def subscribe_to_suspicion(self, changed: Callable[[frozenset[NodeId]], None]) -> None:
         """``changed`` is called with ``suspected`` whenever that set may have changed."""
@@ -299,6 +303,19 @@ class Peers:
                 await self.identity.keep_voucher(to, reply.voucher)
         return reply
 
+    async def while_alive(self, peer: NodeId, request: Coroutine[Any, Any, T], *, at_least_s: float) -> T:
+        """Waits for a request to ``peer``. After ``at_least_s``, raises ``NoAnswer`` once the peer misses its heartbeats."""
+        asking, wait_s = asyncio.create_task(request), at_least_s
+        try:
+            while not (await asyncio.wait([asking], timeout=wait_s))[0]:
+                if peer in self.heartbeats.unanswering:
+                    raise NoAnswer(f"{peer} stopped answering heartbeats")
+                self.heartbeats.watch(peer)
+                wait_s = self._config.heartbeat_s
+            return asking.result()
+        finally:
+            await cancel_all([asking])
+
     async def answers_ping(self, peer: NodeId, timeout_s: float) -> bool:
         try:
             await self.request(peer, self.heartbeats.ping(peer), timeout_s=timeout_s)
@@ -341,6 +358,7 @@ class Peers:
                 yield chunk
 
     async def stop(self) -> None:
+        await self.keepalives.stop()
         await self._direct.stop()
 
     def _check(self, to: NodeId) -> None:

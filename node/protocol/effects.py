@@ -65,6 +65,14 @@ class Reply:
 
 
 @dataclass(frozen=True, slots=True)
+class SendKeepalive:
+    """Tell these peers that this node is still working on ``ballot``. They receive ``events.Keepalive`` (C14)."""
+
+    to: tuple[NodeId, ...]
+    ballot: Ballot
+
+
+@dataclass(frozen=True, slots=True)
 class StageObjects:
     """Check the objects of ``change`` and make them durable in the stage; ``events.ObjectsStaged`` has the result."""
 
@@ -204,6 +212,7 @@ Effect = (
     | Decided
     | Send
     | Reply
+    | SendKeepalive
     | StageObjects
     | Apply
     | CheckHistory

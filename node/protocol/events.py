@@ -8,7 +8,7 @@ from node.protocol.consensus.set_aside import SetAside
 from node.protocol.messages import TransportReply, TransportRequest
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import Change, ChangeKind, Request
-from node.protocol.model.ids import Digest, NodeId, Position, RefName, TxnId
+from node.protocol.model.ids import Ballot, Digest, NodeId, Position, RefName, TxnId
 from node.protocol.model.register import Register
 from node.protocol.recovery.incarnations import Incarnations
 from node.protocol.timing import Timing
@@ -115,6 +115,33 @@ class Announced:
 
 
 @dataclass(frozen=True, slots=True)
+class Withdrawn:
+    """The client of a request has left. The request is refused if it is still queued."""
+
+    txn: TxnId
+
+
+@dataclass(frozen=True, slots=True)
+class Keepalive:
+    """``sender`` is still working on ``ballot``: as its coordinator if it owns the ballot, and otherwise as a voter (C14)."""
+
+    sender: NodeId
+    ballot: Ballot
+
+
+@dataclass(frozen=True, slots=True)
+class Delayed:
+    """An exchange with another voter now takes up to ``delay_s``, apart from the time for the disk."""
+
+    delay_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class Resumed:
+    """This process has not run for a while. It could hear nothing meanwhile, so that time is no evidence of silence (C14)."""
+
+
+@dataclass(frozen=True, slots=True)
 class Returned:
     """The reply from the node that attempt ``txn`` was delegated to. ``outcome`` is ``None`` if that node reported none."""
 
@@ -173,6 +200,10 @@ Event = (
     | ObjectsStaged
     | Submitted
     | Announced
+    | Withdrawn
+    | Keepalive
+    | Delayed
+    | Resumed
     | Returned
     | Ready
     | SettleNow

@@ -218,6 +218,21 @@ class Commit:
         check_repo_id(self.repository)
 
 
+KEEPALIVES_MAX = 1024
+
+
+@dataclass(frozen=True, slots=True)
+class Keepalives:
+    """Says that the sender is still working on these ballots, as their coordinator or as a voter (C14). It needs level 5."""
+
+    ballots: tuple[tuple[RepoId, Ballot], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class KeepalivesSeen:
+    """The reply to ``Keepalives``."""
+
+
 @dataclass(frozen=True, slots=True)
 class Stage:
     """Asks a voter to download objects before the change exists. It replies when they are durable (O3)."""
@@ -548,6 +563,8 @@ class Status:
     """The current voter set, so that a lagging node knows whom to query (P1). Sent only after a handover."""
     old_version: int | Unset = UNSET
     """The version that the voter found on its rolled-back disk. It is unset once the repository is restored (P6)."""
+    working: Literal[True] | Unset = UNSET
+    """Set if the voter knows that a slow round is making progress, so that a read should keep waiting for it (C14)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -832,6 +849,7 @@ DirectRequest = (
     | MakeCopy
     | CheckCopy
     | Delegate
+    | Keepalives
     | Ping
     | Query
     | Locate
@@ -855,6 +873,7 @@ DirectReply = (
     Staged
     | CopyState
     | Delegated
+    | KeepalivesSeen
     | Pong
     | Status
     | Locations

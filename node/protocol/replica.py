@@ -1,10 +1,11 @@
 """One repository on one node, as a single state machine: its voter, its coordinator, and the committed value that they share.
 
 The voter and the coordinator are the machine's two *halves*. Each event goes to the half that it is meant for, or to both, the
-voter first. Four rules hold both in real nodes and in simulations:
+voter first. Five rules hold both in real nodes and in simulations:
 
 - A decided change that this node has accepted takes effect at once (J1). History from peers takes effect when it is written.
 - The halves receive new history (``Committed``) before they receive the result of the write.
+- A keepalive that one half sends also reaches the other half (C14).
 - If either half raises an alarm, the voter and the coordinator are both set aside before they do anything else.
 - If a half raises an exception, its effects are lost and its state cannot be trusted. The replica is set aside. If that half
   raises a second exception, it receives no more events.
@@ -20,20 +21,24 @@ from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp, SnapshotO
 from node.protocol.consensus.coordinator import Coordinator
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.consensus.voter import Voter
-from node.protocol.effects import Alarm, Apply, Broke, CheckHistory, Effect, KeepAside, Wake, WriteLater
+from node.protocol.effects import Alarm, Apply, Broke, CheckHistory, Effect, KeepAside, SendKeepalive, Wake, WriteLater
 from node.protocol.events import (
     Announced,
     Committed,
     Decided,
+    Delayed,
     EndRounds,
     Event,
+    Keepalive,
     Ready,
     Received,
     Requested,
+    Resumed,
     Returned,
     SettleNow,
     Submitted,
     Tick,
+    Withdrawn,
     Written,
 )
 from node.protocol.model.certificate import Certificate
@@ -70,6 +75,8 @@ class Replica:
         self._out: list[Effect] = []
         self._decisions: list[Decided] = []
         """The decisions that the voter has reported. They take effect once the coordinator has handled the current event."""
+        self._keepalives: list[tuple[_Half, Keepalive]] = []
+        """The keepalives that one half has sent, each with the other half."""
         self._wakes_at = -math.inf
         """The time of the last wake-up requested from the host. The host sends the first tick without being asked."""
 
@@ -81,6 +88,8 @@ class Replica:
             case Requested():
                 self._deliver(voter, event, now)
             case Submitted() | Announced() | Returned() | Received() | SettleNow() | EndRounds() | Ready():
+                self._deliver(coordinator, event, now)
+            case Withdrawn() | Delayed() | Resumed():
                 self._deliver(coordinator, event, now)
             case Tick():
                 self._wakes_at = math.inf
@@ -102,6 +111,8 @@ class Replica:
                 self._deliver_to_both(event, now)
         while self._decisions:
             self._decided(self._decisions.pop(0), now)
+        while self._keepalives:
+            self._deliver(*self._keepalives.pop(0), now)
         wakes_at = min(voter.wakes_at, coordinator.wakes_at)
         if wakes_at != self._wakes_at and wakes_at != math.inf:
             self._wakes_at = wakes_at
@@ -161,6 +172,9 @@ class Replica:
                 self._alarm(SetAside(Cause.HISTORY, effect.reason), now)
             else:
                 self._out.append(effect)
+                if isinstance(effect, SendKeepalive):
+                    other = self._halves[half is self._halves[0]]
+                    self._keepalives.append((other, Keepalive(effect.ballot.node, effect.ballot)))
 
     def _alarm(self, aside: SetAside, now: float) -> None:
         self._out.append(KeepAside(aside))

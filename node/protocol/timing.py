@@ -10,9 +10,11 @@ class Timing:
     """Timeouts and delays, in seconds. Messages and documentation call ``prepare_s`` "the deadline"."""
 
     prepare_s: float = 2.0
-    """The time allowed for a request to reach a quorum, from its submission to its decision."""
+    """How long a quorum may be silent before a request is given up (C14)."""
     limit_s: float = 60.0
-    """The longest that a request waits in all, even while there is progress."""
+    """How long a request may wait in all, even if a quorum is working."""
+    keepalive_s: float = 0.1
+    """A node sends keepalives at this interval, once a claim or a proposal has taken this long (C14)."""
     abort_s: float = 0.6
     """The extra time allowed for aborting a change. After that, the client receives the outcome ``unknown``."""
     hold_s: float = 0.3
@@ -22,7 +24,7 @@ class Timing:
     busy_s: float = 1.0
     """After contention with another node, a node forwards its requests to the round's owner for this long (C9)."""
     recall_s: float = 0.3
-    """Delegated requests are recalled if the round's owner proposes nothing for this long (C11)."""
+    """Delegated requests are recalled if the round's owner is silent for this long (C11)."""
     wasted_claim_s: float = 10.0
     """After an early claim that served no request, a node makes none for this long (C13)."""
     doubt_jitter_s: float = 0.4

@@ -1,7 +1,7 @@
 """Writes committed changes to the repository on disk, in order. A change is *applied*, *written out*, then *synced* (V6).
 
     applied      Reads see the change's refs, which are served from memory. This happens at once.
-    written out  The change's files exist. Writes are batched for one second, or less if git needs the files (F2).
+    written out  The change's files exist. Writes are batched for a second or more, unless git needs the files (F2).
     synced       The change's files are durable. Until then, the journal keeps its small packs (F3).
 
 The journal is authoritative, and the repository on disk follows it. Only objects may be written before their commit is in the
@@ -24,6 +24,7 @@ import structlog
 
 from node.common.backoff import Backoff
 from node.common.tasks import Tasks
+from node.common.timeouts import timeout_without_progress
 from node.ports.errors import DiskFailed, DiskFull, NodeError, OutOfResources, PermissionDenied, StorageError
 from node.ports.journal import Loaded
 from node.protocol.consensus.acceptor import AcceptorRecord, WriteVerdict
@@ -32,6 +33,7 @@ from node.protocol.model.change import ADMINISTRATIVE, REPLACING, Change, Change
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 from node.protocol.model.table import SMALL_MAX
+from node.protocol.timing import Timing
 from node.replica.alarms import Alarms
 from node.replica.parts import Storage
 from node.replica.rewrite import ObjectsMissing, write_register
@@ -44,6 +46,8 @@ RUN_MAX = 128
 
 SYNC_DELAY_S = 1.0
 """The delay before changes are written out and synced."""
+SYNC_DELAY_SYNCS, SYNC_DELAY_S_MAX = 20, 10.0
+"""On a slow disk, the delay is as long as this many syncs, up to a limit. Most of the disk's time is then left for votes."""
 SYNC_RETRY = Backoff(SYNC_DELAY_S, 60.0)
 
 APPLY_TRIES = 5
@@ -106,7 +110,7 @@ class Applier:
         self._changed: asyncio.Event | None = None
         self._disk = asyncio.Lock()
         """Held while the repository on disk is changed, or compared with ``disk_register``."""
-        self._writing = False
+        self._writing = self._paused = False
         self._refusals = 0
         """The number of consecutive failures to write out a change."""
         self._denied = ""
@@ -160,7 +164,11 @@ class Applier:
     async def paused(self) -> AsyncIterator[Register | None]:
         """Pause writing within the context, and yield the value on disk, or ``None`` while there is a gap."""
         async with self._disk:
-            yield None if self._gap else self.disk_register
+            self._paused = True
+            try:
+                yield None if self._gap else self.disk_register
+            finally:
+                self._paused = False
 
     def set_aside(self) -> None:
         """Record that the replica is set aside, so that reads stop waiting for it."""
@@ -175,17 +183,21 @@ class Applier:
     async def wait(self, version: int, timeout_s: float) -> bool:
         """Whether ``version`` is applied within ``timeout_s``. Returns at once if the replica is set aside."""
         if self.applied < version:
-            await self._until(lambda: self.applied >= version or self._set_aside, timeout_s)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(timeout_s):
+                    await self._until(lambda: self.applied >= version or self._set_aside)
         return self.applied >= version
 
     async def write_out(self, version: int, timeout_s: float, *, patient: bool = False) -> bool:
-        """Write out the changes up to ``version`` now, for git (F2). Return whether that was done within ``timeout_s``. Only a
-        ``patient`` caller keeps waiting after a write has failed."""
+        """Write out the changes up to ``version`` now, for git (F2). Return whether that was done within ``timeout_s``, which
+        is extended while the disk is working on it. Only a ``patient`` caller keeps waiting after a write has failed."""
         if self._disk_version < version:
             self._want(version)
-            await self._until(
-                lambda: self._disk_version >= version or not self.busy or (self._refusals > 0 and not patient), timeout_s
-            )
+            with suppress(TimeoutError):
+                async with timeout_without_progress(timeout_s, Timing().limit_s, lambda: self._writing and not self._stuck):
+                    await self._until(
+                        lambda: self._disk_version >= version or not self.busy or (self._refusals > 0 and not patient)
+                    )
         return self._disk_version >= version
 
     def write_out_soon(self) -> None:
@@ -202,7 +214,7 @@ class Applier:
         because the changes are already decided (F1). Return the last version whose objects are on disk."""
         if self._waiting and self._objects < (version := self._waiting[-1][1].position.version):
             with suppress(TimeoutError):
-                async with asyncio.timeout(timeout_s if self._disk.locked() else None):
+                async with timeout_without_progress(timeout_s, Timing().limit_s, lambda: not self._stuck):
                     done = not (self._gap or self._refusals) and await self._write_small_packs()
                 if not done:
                     await self.write_out(version, timeout_s)
@@ -229,12 +241,15 @@ class Applier:
                 self._objects = changes[-1].position.version
         return True
 
-    async def _until(self, holds: Callable[[], bool], timeout_s: float) -> None:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                while not holds():
-                    self._changed = self._changed or asyncio.Event()
-                    await self._changed.wait()
+    async def _until(self, holds: Callable[[], bool]) -> None:
+        while not holds():
+            self._changed = self._changed or asyncio.Event()
+            await self._changed.wait()
+
+    @property
+    def _stuck(self) -> bool:
+        """Whether writing is held up by anything but the speed of the disk."""
+        return bool(self._refusals or self._gap or self._paused)
 
     def _show(self) -> None:
         """Update the value that reads see, and wake all waiters."""
@@ -422,7 +437,7 @@ class Applier:
     async def _sync_all(self) -> None:
         pause_s = SYNC_DELAY_S
         while True:
-            await asyncio.sleep(pause_s)
+            await asyncio.sleep(max(pause_s, min(SYNC_DELAY_SYNCS * self._storage.journal.write_delay_s, SYNC_DELAY_S_MAX)))
             if self._waiting:
                 await self.write_out(self._waiting[-1][1].position.version, SYNC_DELAY_S)
             if self._storage.journal.failed:

@@ -58,6 +58,9 @@ COMMIT_GRACE_S = 0.05
 CATCH_UP_PAUSE_S_MAX = 5.0
 """The longest pause between retries while no peer can supply the missing changes. A lagging replica never gives up."""
 
+FAILURES_TOLERATED = 3
+"""Reads stop waiting for a catch-up once this many attempts in a row have failed."""
+
 BUDGET_PAUSE_S = 1.0
 """The pause while the retry budget is exhausted. It is long because thousands of repositories may be catching up at once."""
 
@@ -121,6 +124,7 @@ class CatchingUp:
         self._holders: tuple[NodeId, ...] = ()
         self._known_committed: set[Position] = set()
         self._running = False
+        self._failures = 0
 
     def to(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None = None) -> None:
         """Catch up to ``version`` in the background. Pass ``known_committed`` only if it comes from a verified message."""
@@ -139,6 +143,11 @@ class CatchingUp:
         return self._running
 
     @property
+    def progresses(self) -> bool:
+        """Whether a catch-up is running, and its latest attempts have not all failed."""
+        return self._running and self._failures < FAILURES_TOLERATED
+
+    @property
     def _here(self) -> int:
         return self._replica.register.position.version
 
@@ -146,18 +155,17 @@ class CatchingUp:
         """Downloads changes and their objects from any peer, and commits them until the target is reached (R2)."""
         try:
             await asyncio.sleep(COMMIT_GRACE_S if self._target == self._here + 1 else 0)
-            failures = 0
             while self._here < self._target and self._replica.aside is None:
                 here = self._here
-                await self._once(anywhere=failures > 1 and self._cluster.nodes.from_list)
+                await self._once(anywhere=self._failures > 1 and self._cluster.nodes.from_list)
                 await self._applier.write_out(self._here - APPLY_BEHIND_MAX, APPLY_WAIT_S, patient=True)
-                failures = 0 if self._here > here else failures + 1
-                if failures:
-                    await asyncio.sleep(min(0.2 * failures, CATCH_UP_PAUSE_S_MAX))
+                self._failures = 0 if self._here > here else self._failures + 1
+                if self._failures:
+                    await asyncio.sleep(min(0.2 * self._failures, CATCH_UP_PAUSE_S_MAX))
                     while not self._cluster.peers.may_repeat():  # noqa: ASYNC110  (tokens come with time)
                         await asyncio.sleep(BUDGET_PAUSE_S)
         finally:
-            self._running = False
+            self._running, self._failures = False, 0
             self._holders = ()
             self._known_committed.clear()
 

@@ -7,7 +7,6 @@ voter is never sent to another. If that voter does not answer, the outcome is un
 A voter calls ``delegate_to_owner`` if the repository is busy (C9). It recalls the request if the owner does not answer.
 """
 
-import asyncio
 from dataclasses import replace
 
 from msgspec import structs
@@ -15,7 +14,7 @@ from msgspec import structs
 from node.access.records import ACCESS_REPOSITORY
 from node.config import Config
 from node.peers.peers import Peers
-from node.ports.errors import NoAnswer, TransportError
+from node.ports.errors import TransportError
 from node.ports.objects import ObjectStore
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.effects import DelegateToOwner
@@ -37,17 +36,18 @@ DELEGATION_UPDATES_MAX = 100
 
 
 def may_delegate(storage: Storage, repository: RepoId, submitted: Submitted) -> bool:
-    """Whether the request is a small push, which fits into one message together with its packs."""
-    request = submitted.request
+    """Whether the request is a push that may go to the owner of the round. Below level 5, it must fit into one message together
+    with its packs. From then on, the owner downloads large packs, which are already on a quorum (O3)."""
+    request, levels = submitted.request, storage.journal.levels.current
+    small = request.update_count <= DELEGATION_UPDATES_MAX and len(storage.store.inline(request.packs)) == len(request.packs)
     return (
         submitted.kind is ChangeKind.UPDATE
         and repository != ACCESS_REPOSITORY.key
-        and storage.journal.levels.current.allows(Feature.DELEGATED_PUSHES)
+        and levels.allows(Feature.DELEGATED_PUSHES)
         and request.head is None
         and not request.lfs
-        and request.update_count <= DELEGATION_UPDATES_MAX
         and submitted.inline_bytes <= INLINE_TOTAL_BYTES_MAX
-        and len(storage.store.inline(request.packs)) == len(request.packs)
+        and (small or levels.allows(Feature.LARGE_DELEGATIONS))
     )
 
 
@@ -57,7 +57,7 @@ async def delegate_to_owner(
     """Send the request to the owner of the round. The outcome in the reply may be ``None``."""
     message = structs.replace(_message(store, register, effect.submitted), in_round=effect.in_round)
     try:
-        return await peers.request(effect.owner, message, timeout_s=2 * config.prepare_timeout_s + config.abort_timeout_s)
+        return await _send(config, peers, effect.owner, message)
     except TransportError as error:
         return Delegated(None, str(error))
 
@@ -71,7 +71,8 @@ async def delegate_to_voter(
     voters, problems = register.voters, dict[NodeId, str]()
     while peer := _next(cluster, register, voters, problems):
         try:  # probe first: sending to a dead voter would turn a safe retry into an unknown outcome
-            status = await cluster.peers.request(peer, Query(repository), timeout_s=PROBE_S)
+            probe = cluster.peers.request(peer, Query(repository), timeout_s=config.read_timeout_s)
+            status = await cluster.peers.while_alive(peer, probe, at_least_s=PROBE_S)
         except TransportError as error:
             problems[peer] = str(error)
             continue
@@ -111,15 +112,8 @@ async def _send(config: Config, peers: Peers, peer: NodeId, message: Delegate) -
     """Send the request. After the normal timeout for a push, keep waiting only while the voter answers heartbeats."""
     timing = config.timing.of(message.request)
     usual_s = 2 * timing.prepare_s + timing.abort_s
-    asking = asyncio.create_task(peers.request(peer, message, timeout_s=STAGE_S + usual_s))
-    try:
-        while not (await asyncio.wait([asking], timeout=usual_s))[0]:
-            if peer in peers.heartbeats.unanswering:
-                raise NoAnswer("the voter stopped answering heartbeats")
-        return asking.result()
-    finally:
-        asking.cancel()
-        await asyncio.gather(asking, return_exceptions=True)
+    request = peers.request(peer, message, timeout_s=STAGE_S + timing.limit_s + usual_s)
+    return await peers.while_alive(peer, request, at_least_s=usual_s)
 
 
 def _next(cluster: ClusterView, register: Register, voters: VoterSet, tried: dict[NodeId, str]) -> NodeId | None:

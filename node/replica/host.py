@@ -21,6 +21,7 @@ import structlog
 from node.access.records import ACCESS_REPOSITORY
 from node.common.fault_points import FaultPoint
 from node.common.tasks import Tasks
+from node.peers.heartbeats import OVERDUE_S
 from node.peers.majority import VotersChanged
 from node.ports.errors import Busy, NodeError, NotAMember, ReadUnavailable
 from node.ports.journal import Loaded
@@ -44,6 +45,7 @@ from node.protocol.effects import (
     Reply,
     RoundsEnded,
     Send,
+    SendKeepalive,
     Settle,
     StageObjects,
     Wake,
@@ -53,16 +55,20 @@ from node.protocol.effects import (
 from node.protocol.events import (
     Announced,
     Decided,
+    Delayed,
     EndRounds,
     Enrolled,
     Event,
+    Keepalive,
     Received,
     Requested,
+    Resumed,
     Returned,
     SettleNow,
     Submitted,
     Suspected,
     Tick,
+    Withdrawn,
 )
 from node.protocol.messages import (
     Commit,
@@ -77,7 +83,7 @@ from node.protocol.messages import (
     refused,
 )
 from node.protocol.model.change import MAINTENANCE, ChangeKind
-from node.protocol.model.ids import NodeId, Oid, Position, RepoId, TxnId
+from node.protocol.model.ids import Ballot, NodeId, Oid, Position, RepoId, TxnId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.reads.staleness import Confirmation
@@ -99,7 +105,10 @@ from node.replica.waiting_clients import WaitingClients
 REASON_SHOWN_MAX = 500
 
 WRITE_OUT_S = 2.0
-"""How long to wait for files to be written out, if the caller can continue without them."""
+"""How long to wait for files to be written out, unless the disk is merely slow."""
+
+DELAY_S_MIN = 0.05
+"""The coordinator's usual waits allow for an exchange between voters that takes this long."""
 
 log = structlog.get_logger()
 
@@ -154,6 +163,7 @@ class ReplicaHost:
         """The tasks that write alarms to the journal. ``close`` waits for these tasks instead of cancelling them."""
         self._closed: SetAside | None = None
         self._settling = False
+        self._delay_s = 0.0
         self.packs = Packs(env.config, storage, cluster, activity.transfers, repository, lambda: self.peers)
         self._messaging = Messaging(env, storage, cluster.peers, activity.report, repository, self.packs, self._tasks)
         self._applier = Applier(storage, activity.alarms, self, loaded, self.packs, self._tasks)
@@ -225,6 +235,8 @@ class ReplicaHost:
     def status(self) -> Status:
         """Returns this node's answer to a reader's query (R5)."""
         status = self.voter.status(self.applied, str(self.aside or "")[:REASON_SHOWN_MAX])
+        if self.progresses:
+            status = replace(status, working=True)
         return replace(status, committed=self._departure.committed) if self._departure and not self.has_copy else status
 
     @contextmanager
@@ -280,6 +292,15 @@ class ReplicaHost:
             self._cluster.peers.epochs.learn(each for each in message.seen if each[0] != self._env.config.me)
         self.feed(Received(sender, message, self._cluster.peers.epochs.incarnations))
 
+    def keepalive(self, sender: NodeId, ballot: Ballot) -> None:
+        if sender in self.voters.nodes:
+            self.feed(Keepalive(sender, ballot))
+
+    @property
+    def progresses(self) -> bool:
+        """Whether a slow change or a catch-up is getting ahead, so that a read should keep waiting for it (C14)."""
+        return self._catching_up.progresses or self.coordinator.progresses(self._env.clock.now())
+
     def expect_push(self) -> None:
         """Claims a round (C13) and writes objects out for git (F2), while a client is still building its pack.
 
@@ -290,7 +311,7 @@ class ReplicaHost:
         self._applier.write_out_objects_soon(WRITE_OUT_S)
 
     async def submit(self, submitted: Submitted, watch: Stopwatch | None = None) -> Outcome:
-        """Submit a client's request, and return its outcome. This takes at most the deadline plus the time for an abort.
+        """Submit a client's request, and return its outcome. This takes at most its limit plus the time for an abort.
 
         Raises:
             NotAMember: this object is already closed, so nothing was submitted.
@@ -305,11 +326,27 @@ class ReplicaHost:
         try:
             from_peer = submitted.in_round is not None
             self._activity.transactions.begin(self.repository, submitted.kind, submitted.request, watch, from_peer=from_peer)
+            self._note_delay()
             self.feed(submitted)
         except BaseException:
             self._answers.forget(txn)
             raise
         return await answer
+
+    def _note_delay(self) -> None:
+        """Tells the coordinator how long its rivals may take to be heard: a request travels there, and a proposal back."""
+        delay_s = 2 * self._cluster.peers.heartbeats.slowest_round_trip_s(self.peers)
+        if (delay_s := delay_s if delay_s > DELAY_S_MIN else 0.0) != self._delay_s:
+            self._delay_s = delay_s
+            self.feed(Delayed(delay_s))
+
+    def withdraw(self, txn: TxnId) -> None:
+        """Refuses a request that is still queued. A request that was proposed or delegated runs to its outcome."""
+        self.feed(Withdrawn(txn))
+
+    def waits_for(self, txn: TxnId) -> str:
+        """Describes what a submitted request is waiting for, as in "the vote of node-2"."""
+        return self.coordinator.waits_for(txn) if self.votes else "the repository's voters"
 
     def set_aside(self, aside: SetAside) -> None:
         """Stop voting and serving reads. The caller must persist the reason, unless the next replay will fix the problem."""
@@ -464,7 +501,11 @@ class ReplicaHost:
             return
         if isinstance(event, Requested | Submitted) and not self._machine.can_handle(event):
             raise NodeError(f"this replica is set aside: {self.aside}")
-        for effect in self._machine.handle(event, self._env.clock.now()):
+        now = self._env.clock.now()
+        if now > self._timer_at + OVERDUE_S:
+            self._timer_at = now
+            self.feed(Resumed())
+        for effect in self._machine.handle(event, now):
             self._perform(effect)
         self._messaging.sent()
         while self._next:
@@ -488,6 +529,8 @@ class ReplicaHost:
                 self._decide(effect)
             case Send(to, message):
                 self._messaging.send(to, message)
+            case SendKeepalive():
+                self._messaging.keep_alive(effect)
             case Reply(number, Promise() as promise):
                 self._messaging.reply(number, self._messaging.with_epochs(promise, self.peers))
             case Reply(number, message):
@@ -567,7 +610,10 @@ class ReplicaHost:
             self._timer = asyncio.get_running_loop().call_later(max(0.0, at - self._env.clock.now()), self._on_timer)
 
     def _on_timer(self) -> None:
+        overdue = self._env.clock.now() > self._timer_at + OVERDUE_S
         self._timer, self._timer_at = None, math.inf
+        if overdue:
+            self.feed(Resumed())
         self.feed(Tick())
 
     def _decide(self, decision: Decide) -> None:

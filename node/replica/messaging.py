@@ -14,7 +14,7 @@ import structlog
 from node.common.tasks import Tasks
 from node.peers.peers import Peers
 from node.ports.errors import NodeError
-from node.protocol.effects import Decide
+from node.protocol.effects import Decide, SendKeepalive
 from node.protocol.features import Feature
 from node.protocol.messages import (
     Abort,
@@ -84,6 +84,10 @@ class Messaging:
             log.debug("not sent again, the retry budget is spent", peer=to, repository=self._repository)
             return
         self._peers.outbox.send(to, self._complete(message) if isinstance(message, Prepare) else message, message.deadline_s)
+
+    def keep_alive(self, effect: SendKeepalive) -> None:
+        if self._storage.journal.levels.current.allows(Feature.KEEPALIVES):
+            self._peers.keepalives.send(effect.to, self._repository, effect.ballot)
 
     def genuine(self, sender: NodeId, reply: TransportReply) -> bool:
         """Whether a reply may be counted. A yes vote needs a valid signature from its sender."""

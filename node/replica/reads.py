@@ -3,7 +3,8 @@
 A linearizable read queries a majority, then waits until this node has applied the highest version they report (R5). The query
 (``peers/majority.py``) is sent after the read arrived, even if several reads share it (M7). If the highest accepted record
 contains a change, the read waits for its commit. Meanwhile it repeats the query, because the change may end as "no change"; a
-later query is equally valid. If the doubt persists, the voters settle it themselves (R1).
+later query is equally valid. If the doubt persists, the voters settle it themselves (R1). The timeout counts only the
+time in which neither the change nor this node's catch-up makes progress (C14).
 
 A bounded read serves the applied value, if a linearizable read confirmed the copy recently enough
 (``protocol/reads/staleness.py``).
@@ -49,8 +50,7 @@ class Reader:
         self._nodes = cluster.nodes
         self._clock = env.clock
         self._timeout_s = env.config.read_timeout_s
-        self._doubt_s = env.config.prepare_timeout_s
-        """How long a read waits for the coordinator to resolve a change in doubt."""
+        self._timing = env.config.timing
 
     async def linearizable(self, replica: ReplicaHost, at_least: int = 0) -> Register:
         """Return the applied value once it includes version ``at_least`` and all changes acknowledged before this call.
@@ -111,6 +111,12 @@ class _Read:
         self._pause_s = RETRY.first_s
         self._timeout_s = reader._timeout_s
 
+    def _extend(self, working: bool = False) -> None:
+        """Restarts the timeout, up to the limit, if a voter or this node is making progress."""
+        if working or self._replica.progresses:
+            extended_s = min(self._waited_s + self._reader._timeout_s, self._reader._timing.limit_s)
+            self._timeout_s = max(self._timeout_s, extended_s)
+
     @property
     def _waited_s(self) -> float:
         return self._reader._clock.now() - self._began_at
@@ -127,7 +133,9 @@ class _Read:
             self._pause_s = RETRY.after(self._pause_s)
             if not self._reader._peers.may_repeat():
                 wait_s = min(self._left_s, max(wait_s, BUDGET_PAUSE_S))
-        return await self._replica.wait_applied(version, wait_s)
+        if not (applied := await self._replica.wait_applied(version, wait_s)):
+            self._extend()
+        return applied
 
     async def _follow(self, changed: VotersChanged) -> None:
         """Catch up to a handover that this node has missed, or pause so that a lagging voter can catch up (P1)."""
@@ -179,8 +187,9 @@ class _Linearizable(_Read):
             self._prefetch(wall, answers)
             if not replica.votes and reader._catalog.keeps_read_replica(replica.repository):
                 behind = replica.applied < wall.applied - wall.doubtful
-                self._timeout_s = max(reader._timeout_s, CATCH_UP_S * behind)
-            if wall.doubtful and self._waited_s > reader._doubt_s:
+                self._timeout_s = max(self._timeout_s, CATCH_UP_S) if behind else self._timeout_s
+            self._extend(working := any(status.working for status in answers.values()))
+            if wall.doubtful and not working and self._waited_s > reader._timing.of(replica.voter.record.in_doubt).prepare_s:
                 replica.settle(wall.applied - 1)
             if await self._applied(wall.applied, ask_again=wall.doubtful):
                 refuse_if_set_aside(replica)

@@ -27,6 +27,10 @@ class Fault(Enum):
     """All writes fail for some time, until there is free space again."""
     SLOW = "slow journal"
     """Writes take up to half a second to be fsynced."""
+    SLOW_DISK = "slow disk"
+    """Every sync of some or all nodes takes between 0.1 and 3 s, throughout the schedule."""
+    DISK_STALL = "stalled disk"
+    """Some or all disks complete no sync for several seconds."""
     WIPE = "wipe"
     """The whole disk is lost. The node comes back with a new journal, and must rejoin (R4)."""
     SNAPSHOT = "old snapshot restored"
@@ -141,6 +145,9 @@ class Profile:
     """How many of the nodes vote initially. If the tuple is empty, all nodes always vote."""
     handovers: tuple[int, ...] = ()
     labels: tuple[int, ...] = ()
+    slow_s: tuple[float, ...] = ()
+    """How long each sync of a slow disk takes."""
+    stalls: tuple[int, ...] = ()
     bounded: int = 0
     """How often a series of bounded reads goes to one node, usually a non-voter. One of its two clocks may fail meanwhile."""
 
@@ -273,4 +280,21 @@ PROFILES = (
         network_s=(0.02, 0.08, 0.2),
     ),
 )
-"""All profiles. A profile with weight 0 is used only when no other profile is allowed."""
+"""The profiles. One with weight 0 is used only when no other profile is allowed."""
+
+_NONE = (0,)
+SLOW = Profile(
+    "slow",
+    0,
+    faults_s=8.0,
+    pushes=(2, 6),
+    rivals=(0, 1, 2),
+    slow_s=(0.0, 0.1, 0.3, 1.5, 3.0),
+    stalls=(0, 0, 1, 2),
+    pauses=(0, 1, 2),
+    crashes=(0, 0, 0, 1),
+    network_s=(0.002, 0.02, 0.3),
+    **dict.fromkeys(("loss", "late", "unstaged", "lies", "aimed", "power", "disks", "clocks", "cuts", "broker"), _NONE),
+    **dict.fromkeys(("suspicions", "intruders", "targeted", "withheld"), _NONE),
+)
+"""Much is slow, and little fails, so almost no refusal is justified. One schedule in ten uses this profile."""

@@ -91,6 +91,11 @@ class RandomConditions(Conditions):
         self.full: set[NodeId] = set()
         self.failing: set[NodeId] = set()
         self.slow: set[NodeId] = set()
+        self.sync_s: dict[NodeId, float] = {}
+        """How long each sync takes on the nodes with a slow disk."""
+        self.stalled_until: dict[NodeId, float] = {}
+        """Until this time, a node's disk completes no sync."""
+        self.sim: Simulator
         self.withheld: set[NodeId] = set()
         """Nodes that temporarily cannot download objects from other nodes."""
         self.brokered = False
@@ -126,6 +131,7 @@ class RandomConditions(Conditions):
             fault, late_s = (Fault.DROP, 0.0) if delay_s < 0 else (None, delay_s * rng.random())
         if fault is not None:
             self.fired[fault] += 1
+            sim.refusals.silent(*pair)
             if sim.on_log is not None:
                 sim.log(sender.name, f"lost on the way to {to} ({fault.value}): {envelope}")
             return
@@ -150,11 +156,14 @@ class RandomConditions(Conditions):
         else:
             self._last_at[pair] = at
         self.late_until = max(self.late_until, at)
+        if at - sim.now > self._network_s:
+            sim.refusals.silent(*pair, lasts_s=at - sim.now)
         sim.after(at - sim.now, self._arrive, sim, sender, to, envelope, self._epoch[to])
 
     def _arrive(self, sim: Simulator, sender: Node, to: NodeId, envelope: Envelope, epoch: int) -> None:
         if epoch != self._epoch[to] and self.rng.random() < 0.8:
             fault = self._lost_as[to]
+            sim.refusals.silent(sender.name, to)
             self.fired[fault] += 1
             sim.log(sender.name, f"lost in the broker ({fault.value})")
             return
@@ -268,11 +277,15 @@ class RandomConditions(Conditions):
         for pair in ((one, other), (other, one)):
             if fault := self.cut.get(pair):
                 self.fired[fault] += 1
+                sim.refusals.silent(*pair)
                 return False
         return True
 
     def direct_delay(self) -> float:
         return 0.01 * self.rng.random()
+
+    def keepalive_delay(self) -> float:
+        return self.answer_delay()
 
     def answer_delay(self) -> float:
         return (0.01 if self.calm else self._network_s) * self.rng.random()
@@ -299,6 +312,7 @@ class RandomConditions(Conditions):
         if self.calm or (node not in self.withheld and (not self._unstaged or self.rng.random() >= self._unstaged)):
             return True
         self.fired[Fault.UNSTAGED] += 1
+        self.sim.refusals.unable(node)
         return False
 
     # ------------------------------------------------------------ disks
@@ -307,6 +321,12 @@ class RandomConditions(Conditions):
         rng = self.rng
         if self.calm:
             return 0.001 * rng.random(), 0.0
+        if (stalled_s := self.stalled_until.get(node, 0.0) - self.sim.now) > 0:
+            self.fired[Fault.DISK_STALL] += 1
+            return 0.0, stalled_s
+        if sync_s := self.sync_s.get(node):
+            self.fired[Fault.SLOW_DISK] += 1
+            return 0.0, sync_s * rng.uniform(1, 2)  # a write may have to wait for the sync before it
         if node in self.slow:
             self.fired[Fault.SLOW] += 1
             return self._write_s * rng.random(), 0.5 * rng.random()

@@ -24,10 +24,10 @@ from node.protocol.model.register import Register
 from node.protocol.reads.barrier import moved
 from node.protocol.recovery.epochs import MemberRecord, MemberState
 from node.protocol.timing import Timing
-from tests.simulation.faults import PROFILES, Fault, Profile
+from tests.simulation.faults import PROFILES, SLOW, Fault, Profile
 from tests.simulation.moves import Moves
 from tests.simulation.random_conditions import RandomConditions
-from tests.simulation.scenarios.cluster_node import PATIENCE_S, Node
+from tests.simulation.scenarios.cluster_node import Node
 from tests.simulation.scenarios.conditions import Occasion
 from tests.simulation.scenarios.disk import Disk, new_epoch
 from tests.simulation.scenarios.invariants import Broken
@@ -36,6 +36,9 @@ from tests.simulation.scenarios.values import FILES, REPOSITORY, creation, file,
 
 CALM_S = 20.0
 """Everything must settle within this time after the faults end."""
+
+LIMIT_S = 6.0
+"""How long a request may wait in all. Only the schedules with slow disks use the real limit, which is far longer."""
 
 HANDOVER_SEEDS = 10**9
 """Seeds from this value upward select only fault profiles that include handovers."""
@@ -60,6 +63,8 @@ class Schedule:
             profiles = tuple(profile for profile in PROFILES if profile.bounded)
         elif seed >= HANDOVER_SEEDS:
             profiles = tuple(profile for profile in PROFILES if profile.handovers)
+        elif delegations and profiles is PROFILES and seed % 10 == 7:
+            profiles = (SLOW,)
         self.profile = profile = rng.choices(profiles, tuple(profile.weight or len(profiles) == 1 for profile in profiles))[0]
         self.conditions = RandomConditions(rng, profile)
         size = rng.choice(profile.sizes)
@@ -69,7 +74,8 @@ class Schedule:
         history = [creation(first)] if rng.random() < 0.9 else []
         losses = rng.choice(profile.amnesia)
         timing = Timing(turn_s=0.0) if seed % 3 == 0 else Timing()  # turn_s=0 makes nodes preempt each other more often (C7)
-        self.sim = Simulator(
+        timing = timing if profile.slow_s else replace(timing, limit_s=LIMIT_S)
+        self.sim = self.conditions.sim = Simulator(
             size,
             self.conditions,
             timing=timing,
@@ -81,6 +87,7 @@ class Schedule:
         )
         self._crowd_rng = Random(f"crowds {seed}")
         self.sim.delegations = delegations and self._crowd_rng.random() < 0.7
+        self.sim.keepalives = bool(profile.slow_s) or (delegations and seed % 4 > 0)
         self._losses = losses
         self._snapshots: dict[NodeId, Disk] = {}
         self._names = self.sim.members.nodes
@@ -183,8 +190,21 @@ class Schedule:
                 self.sim.after(rng.uniform(0, profile.faults_s + 3.0), conditions.intrude, self.sim)
         if self.sim.delegations:
             self._plan_crowd()
+        if profile.slow_s:
+            self._plan_slow_disks()
         if self._announces:
             self._plan_announcements()
+
+    def _plan_slow_disks(self) -> None:
+        self.conditions.sync_s = dict.fromkeys(self._some(), self._rng.choice(self.profile.slow_s))
+        for _ in range(self._rng.choice(self.profile.stalls)):
+            self._at(self._stall_disks)
+
+    def _stall_disks(self) -> None:
+        self.conditions.stalled_until |= dict.fromkeys(self._some(), self.sim.now + self._rng.uniform(1.0, 8.0))
+
+    def _some(self) -> list[NodeId]:
+        return self._rng.sample(self._names, self._rng.choice((1, len(self._names) - 1, len(self._names))))
 
     def _plan_announcements(self) -> None:
         """Plans requests for refs, of which only some are followed by a push (C13)."""
@@ -322,6 +342,7 @@ class Schedule:
         if node.up:
             node.paused_until = self.sim.now + self._rng.choice((0.1, 1.0, 4.0)) * self._rng.random()
             self._strained.add(node.name)
+            self.sim.refusals.silent(node.name, lasts_s=node.paused_until - self.sim.now)
             self.conditions.fired[Fault.PAUSE] += 1
             self.sim.log(node.name, "PAUSED")
 
@@ -330,6 +351,7 @@ class Schedule:
         seconds = self._rng.choice((0.3, 3.0, 100.0)) * self._rng.random()
         self._strained.add(node.name)
         self.conditions.fired[Fault.CLOCK] += 1
+        self.sim.refusals.unable(node.name)
         self.sim.log(node.name, f"its clock leaps by {seconds:.3f} s")
         if node.up:
             node.jump(seconds)
@@ -392,7 +414,9 @@ class Schedule:
         if node.open and others:
             node.suspect(frozenset(self._rng.sample(others, self._rng.randint(0, len(others)))))
             self.conditions.fired[Fault.SUSPICION] += len(node.suspected)
-            self.sim.after(self._rng.uniform(0.1, 2.0), self._trust, node.name)
+            lasts_s = self._rng.uniform(0.1, 2.0)
+            self.sim.refusals.silent(node.name, *node.suspected, lasts_s=lasts_s)
+            self.sim.after(lasts_s, self._trust, node.name)
 
     def _trust(self, name: NodeId) -> None:
         if self.sim.nodes[name].open:
@@ -502,6 +526,7 @@ class Schedule:
             self._slept.add(name)
             self._strained.add(name)
             node.paused_until = self.sim.now + seconds
+            self.sim.refusals.silent(name, lasts_s=seconds)
             node.bounded.stood_still_s += seconds * node.rate
             self.conditions.fired[Fault.SUSPENDED] += 1
             self.sim.log(name, "SUSPENDED")
@@ -605,12 +630,15 @@ class Schedule:
         timing = self.sim.timing
         for txn, at in self.sim.invariants.answered_at.items():
             name, _, submitted_at = self._submitted[txn]
-            moved_at = (when for when in self.sim.nodes[name].moved_at if submitted_at < when < at)
-            longest_s = max(later - earlier for earlier, later in pairwise((submitted_at, *moved_at, at)))
+            active_at = sorted(when for when in self.sim.nodes[name].active_at if submitted_at < when < at)
+            longest_s = max(later - earlier for earlier, later in pairwise((submitted_at, *active_at, at)))
             if name not in self._strained and longest_s > timing.prepare_s + timing.abort_s + 0.2:
-                raise Broken(f"{txn} waited {longest_s:.3f} s for its first answer, and nothing was decided meanwhile")
-            if name not in self._strained and at - submitted_at > timing.prepare_s + PATIENCE_S + timing.abort_s + 0.2:
+                raise Broken(f"{txn} waited {longest_s:.3f} s for its first answer, and nothing happened meanwhile")
+            if name not in self._strained and at - submitted_at > timing.limit_s + timing.abort_s + 0.2:
                 raise Broken(f"{txn} waited {at - submitted_at:.3f} s for its first answer")
+            from_client = txn in self.sim.invariants.judged  # a handover is repeated by the rebalancer
+            if self.sim.keepalives and from_client and txn not in self.sim.invariants.skipped:
+                self.sim.refusals.check(txn, name, submitted_at, at, self.sim.invariants.outcomes[txn][0])
 
     def _check_alive(self, names: list[NodeId]) -> None:
         """Checks that every node can write, and sometimes also that a read sees the write."""

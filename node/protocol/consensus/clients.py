@@ -24,7 +24,7 @@ from node.protocol.events import Committed
 from node.protocol.messages import Vote
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import Change, ChangeKind
-from node.protocol.model.ids import NodeId
+from node.protocol.model.ids import NodeId, TxnId
 from node.protocol.model.register import Register
 from node.protocol.timing import Timing
 
@@ -131,6 +131,15 @@ class Clients:
         taken, self._queue = _split(self._queue, wanted)
         return taken
 
+    def withdraw(self, txn: TxnId) -> list[Answer]:
+        """Refuses a queued request whose client has left."""
+        taken = self.take(lambda each: each.submitted.request.txn == txn)
+        return [self.refuse(pending, "the request was withdrawn; nothing was sent") for pending in taken]
+
+    def proposes(self, txn: TxnId) -> bool:
+        """Whether the request is part of the change in doubt."""
+        return self.doubt is not None and any(each.submitted.request.txn == txn for each in self.doubt.pendings)
+
     def retry(self, pending: Pending) -> list[Answer]:
         """Queues a retry of a request that was delegated but not committed."""
         return self.add(pending) + self.fail_fast()
@@ -189,13 +198,15 @@ class Clients:
         return [self._answer(OutcomeKind.UNKNOWN, each, doubt.proposal, reason) for each in doubt.pendings if not each.answered]
 
     def grant_time(self, pendings: list[Pending], now: float) -> None:
-        """Extends the requests' deadlines, but not beyond each client's own limit. A change was just decided, which shows that
-        the quorum works and that these requests are only waiting for their turn (C1)."""
+        """Extends the requests' deadlines, but not beyond each client's own limit. A quorum was working at ``now`` (C14)."""
         for pending in pendings:
             submitted = pending.submitted
             deadline_at = min(now + self._timing.of(submitted.request).prepare_s, submitted.patient_until)
             if deadline_at > submitted.deadline_at:
                 pending.submitted = replace(submitted, deadline_at=deadline_at)
+
+    def on_working(self, now: float) -> None:
+        self.grant_time(self._queue + self.doubt.pendings if self.doubt else self._queue, now)
 
     def on_yes(self, sender: NodeId, vote: Vote) -> None:
         """Records a further yes vote, so that the answer for an already decided change can name that voter."""

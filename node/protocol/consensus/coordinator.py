@@ -1,10 +1,10 @@
-"""The coordinator drives one repository's changes to a decision on this node (C1–C13, P1–P3, and the settling part of R1).
+"""The coordinator drives one repository's changes to a decision on this node (C1–C15, P1–P3, and the settling part of R1).
 
 One change is in flight at a time. While the machine owns a round (C2), it proposes a new change, a change found by its claim,
 or "no change" to abort or settle. ``coordinator_states.py`` has the transition table; only ``_move`` writes ``state``.
 
 Client requests wait in ``clients.py``, which tracks the change in doubt and decides the outcome reported to each client.
-Requests that were delegated to another node wait in ``delegations.py``.
+Requests that were delegated to another node wait in ``delegations.py``. ``activity.py`` tells slow voters from silent ones.
 Ownership is kept in memory only: after a restart a node owns nothing and claims a higher round.
 
 The machine tracks the newest known incarnation of each node, and ignores votes and promises from older incarnations. If such
@@ -12,9 +12,10 @@ votes or promises are already part of an unfinished count, they are dropped from
 """
 
 import math
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 
 from node.protocol.consensus.acceptor import Accepted, AcceptOp, AcceptorRecord, PromiseOp, WriteVerdict
+from node.protocol.consensus.activity import Activity
 from node.protocol.consensus.batch import Pending
 from node.protocol.consensus.clients import Clients
 from node.protocol.consensus.coordinator_states import TRANSITIONS, State, Trigger
@@ -35,6 +36,7 @@ from node.protocol.effects import (
     Note,
     RoundsEnded,
     Send,
+    SendKeepalive,
     StageObjects,
     Wake,
     Write,
@@ -42,23 +44,27 @@ from node.protocol.effects import (
 from node.protocol.events import (
     Announced,
     Committed,
+    Delayed,
     EndRounds,
     Enrolled,
     Event,
+    Keepalive,
     ObjectsStaged,
     Ready,
     Received,
+    Resumed,
     Returned,
     SettleNow,
     Submitted,
     Suspected,
+    Withdrawn,
     Written,
 )
 from node.protocol.messages import Abort, Claim, Commit, Prepare, Promise, Refused, TransportRequest, Vote, VoteKind
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import Change, ChangeKind
 from node.protocol.model.handover import Readiness, abstention
-from node.protocol.model.ids import Ballot, NodeId, Position
+from node.protocol.model.ids import Ballot, NodeId, Position, TxnId
 from node.protocol.model.quorum import Verdict, VoterSet
 from node.protocol.model.register import Register, preferred
 from node.protocol.recovery.incarnations import FIRST, Incarnations, merged, newest
@@ -66,6 +72,7 @@ from node.protocol.timing import Timing
 from node.protocol.unset import UNSET
 
 _BETWEEN_CLAIMS = (State.IDLE, State.WAITING)
+_UNDER_WAY = (State.CLAIMING, State.LEARNING, State.STAGING, State.ISSUING, State.PREPARING, State.ABORTING)
 _ROUND_ENDED = "this node does not own that round any more; nothing was sent"
 
 
@@ -94,7 +101,8 @@ class Coordinator:
         self._timing = timing
         self._reach = Reach(me, register.voters, quorum_rule)
         self._clients = Clients(self._reach, timing)
-        self._delegations = Delegations(self._clients, self._reach, timing)
+        self._activity = Activity(self._reach, timing)
+        self._delegations = Delegations(self._clients, self._reach, self._activity, timing)
         self._early_claims = EarlyClaims(timing)
         self._intake: Intake | None = None
         self._busy_until = -math.inf
@@ -112,8 +120,12 @@ class Coordinator:
         """The ballot of the latest attempt in this node's round, or else the last promised ballot."""
         self._seen_round = record.promised.round
         self._promises = Promises()
+        self._claim_sent = False
         self._claim_deadline_at = 0.0
         self._claim_resend_at = 0.0
+        self._disk_refuses = False
+        """Whether this node's journal refused its last write. Such a node writes before it sends (C15)."""
+        self._extended_at = -math.inf
         self._resume_at = 0.0
         self._pauses = 0
         self._learn_to = 0
@@ -133,13 +145,22 @@ class Coordinator:
                 self._out += self._delegations.on_returned(event)
             case Received():
                 self._on_received(event, now)
+            case Keepalive():
+                self._on_keepalive(event, now)
+            case Withdrawn(txn):
+                self._out += self._clients.withdraw(txn)
+            case Delayed(delay_s):
+                self._activity.delay_s = min(delay_s, self._timing.prepare_s)
+            case Resumed():
+                self._extend_deadlines(now)
+                self._delegations.on_keepalive(now)
             case Written():
                 self._on_written(event, now)
             case Committed():
                 self._on_committed(event, now)
             case ObjectsStaged():
                 self._on_staged(event, now)
-            case SettleNow() if self._abstains is None:
+            case SettleNow() if self._abstains is None and not self._rival_may_decide(now):
                 here = event.version is not None and event.version == self.register.position.version
                 self._settling = self._settling or here or self.record.in_doubt is not None
             case EndRounds() if self._abstains is None and self._ending is None:
@@ -178,6 +199,23 @@ class Coordinator:
     def last_round(self) -> int:
         """No round that this node has claimed is higher than this one. All its future claims use higher rounds."""
         return self._ballot.round
+
+    def progresses(self, now: float) -> bool:
+        """Whether a round is known to be working, so that waiting for its change is worthwhile (C14)."""
+        own = self.state in _UNDER_WAY and self._activity.is_slow(now) and now < self._heard_at(now) + self._timing.prepare_s
+        return own or self._rival_may_decide(now)
+
+    def waits_for(self, txn: TxnId) -> str:
+        """Describes what a request is waiting for, for its client."""
+        proposal = self._proposal
+        if owner := self._delegations.owner_of(txn):
+            return f"{owner}, which is coordinating this repository"
+        if self.state in _BETWEEN_CLAIMS:
+            return "another node's change to this repository"
+        if proposal is not None and proposal.kind is ProposalKind.NEW and not self._clients.proposes(txn):
+            return "an earlier change to this repository"
+        awaited = self._awaited()
+        return f"the vote of {' or '.join(awaited)}" if awaited else "this node's disk"
 
     def __repr__(self) -> str:
         return f"<Coordinator {self.register.repository} {self.state.name} {self._proposal or self._ballot}>"
@@ -232,8 +270,11 @@ class Coordinator:
             self._issue(ProposalKind.NONE, self.register.position, None, now + self._timing.prepare_s, now)
         if self.state not in _BETWEEN_CLAIMS:
             return
-        if now < self._busy_until:
+        rival_works = now < self._activity.rival_until
+        if now < self._busy_until or rival_works:
             self._delegate_queued(now)
+        if self.state is State.IDLE and rival_works and self._needs_round:
+            self._pause(now)
         if self.state is State.WAITING and now < self._pause_end():
             return
         if not self._needs_round:
@@ -258,6 +299,7 @@ class Coordinator:
     def _claim_early(self, now: float) -> None:
         """Claims a round for a push that has not arrived yet, unless the repository is in use (C13)."""
         idle = self.state is State.IDLE and not self.busy and self.record.in_doubt is None
+        idle = idle and now >= self._activity.rival_until
         able = self._abstains is None and self._reach.alive >= self._reach.quorum
         if idle and able and self._early_claims.allowed(now):
             self._pauses = 0
@@ -265,8 +307,8 @@ class Coordinator:
             self._early_claims.on_claimed(self.last_round)
 
     def _claim(self, now: float) -> None:
-        """Start a claim by promising a new highest round locally (C2, V1). The round number grows by one more for each lost
-        claim. So if two nodes claim at once, the node that has lost more often wins (C7)."""
+        """Promise a new highest round locally, and ask the peers for their promises meanwhile (C2, C15). The round number grows
+        by one more for each lost claim. So if two nodes claim at once, the node that has lost more often wins (C7)."""
         if self.state is State.IDLE or self.state is State.WAITING:
             self._move(Trigger.WORK)
         self._seen_round = max(self._seen_round, self.register.voters.first_round)  # each voter set has its own rounds (P11)
@@ -276,8 +318,12 @@ class Coordinator:
             self._intake = Intake(self._seen_round)
         self._promises = Promises()
         self._found = None
+        self._claim_sent = False
         self._claim_deadline_at = now + self._timing.of(self.record.in_doubt).prepare_s
+        self._activity.begin(now)
         self._out.append(Write(PromiseOp(self.register.repository, self._ballot)))
+        if not self._disk_refuses:
+            self._send_claim(now)
 
     def _issue_next(self, now: float) -> None:
         """Propose one change with all waiting requests that fit into it (C1)."""
@@ -287,15 +333,18 @@ class Coordinator:
             if (handover := batch.change.requests[0].handover) and not self._ready(batch.included[0], handover.new, now):
                 return
             deadline_at = min(pending.submitted.deadline_at for pending in batch.included)
-            proposal = self._issue(ProposalKind.NEW, batch.change.base, batch.change, deadline_at, now)
+            passed_on = any(each.submitted.request.node != self.me and not each.from_peer for each in batch.included)
+            proposal = self._issue(ProposalKind.NEW, batch.change.base, batch.change, deadline_at, now, write_first=passed_on)
             self._clients.on_proposed(batch.change, batch.included, proposal)
 
     def _ready(self, pending: Pending, new: VoterSet, now: float) -> bool:
         """Whether a majority of the new voters has caught up to the base version (P3). The queue waits briefly for that."""
         readiness, base = self._readiness, self.register.position
         if readiness is None or (readiness.txn, readiness.base) != (pending.txn, base):
-            readiness = self._readiness = Readiness(pending.txn, base, new, now + self._timing.ready_s)
-            self._out.append(CheckReadiness(new, base, self._timing.ready_s))
+            # The old voters must write the last commit, and then the new ones. Each takes about as long as a vote.
+            within_s = min(self._timing.ready_s + 3 * self._activity.answer_s, self._timing.limit_s / 4)
+            readiness = self._readiness = Readiness(pending.txn, base, new, now + within_s)
+            self._out.append(CheckReadiness(new, base, within_s))
         if readiness.reached:
             return True
         if now < readiness.deadline_at:
@@ -307,8 +356,18 @@ class Coordinator:
             self._issue_next(now)
         return False
 
-    def _issue(self, kind: ProposalKind, base: Position, change: Change | None, deadline_at: float, now: float) -> Proposal:
-        """Start the next attempt. Late votes for the previous attempt are dropped from now on (C4)."""
+    def _issue(
+        self,
+        kind: ProposalKind,
+        base: Position,
+        change: Change | None,
+        deadline_at: float,
+        now: float,
+        *,
+        write_first: bool = False,
+    ) -> Proposal:
+        """Start the next attempt. Late votes for the previous attempt are dropped from now on (C4). The peers normally write
+        while this node does (C15)."""
         self._ballot = self._ballot.next_attempt()
         self._move(Trigger.ISSUE)
         position = change.position if change else base
@@ -317,9 +376,17 @@ class Coordinator:
         # A majority decides a handover, whatever the quorum (P10).
         quorum = voters.majority if change and change.kind is ChangeKind.HANDOVER else self._reach.quorum
         self._readiness = None
-        self._proposal = Proposal(kind, self._ballot, base, change, quorum, deadline_at, resend_at, position, voters=voters)
+        proposal = Proposal(kind, self._ballot, base, change, quorum, deadline_at, resend_at, position, voters=voters)
+        self._proposal = proposal
+        self._activity.begin(now)
         self._out.append(Write(AcceptOp(self.register.repository, self._ballot, base, change)))
-        return self._proposal
+        if self._reach.has_spare and not (self._disk_refuses or write_first):
+            self._open_vote(proposal, now)
+        return proposal
+
+    def _open_vote(self, proposal: Proposal, now: float) -> None:
+        self._move(Trigger.SENT_NONE if proposal.change is None else Trigger.SENT_CHANGE)
+        self._send(proposal, self._reach.peers, now)
 
     # ------------------------------------------------------------ claims
 
@@ -332,9 +399,16 @@ class Coordinator:
         elif promise.voters != self.register.voters.digest:
             self._out.append(Alarm(f"{sender} promises for another voter set"))
         elif self._fresh(sender, promise.incarnation, known):
-            self._promises.add(sender, promise)
-            if len(self._promises) >= self.register.voters.majority:
-                self._learn(now)
+            self._activity.on_answer(now)
+            self._add_promise(sender, promise, now)
+
+    def _add_promise(self, sender: NodeId, promise: Promise, now: float) -> None:
+        """Ends the claim once a majority has promised. That must include this node, or it could claim the same round again
+        after a crash, and use one ballot for two values (C2)."""
+        self._promises.add(sender, promise)
+        if self.me in self._promises and len(self._promises) >= self.register.voters.majority:
+            self._extend_deadlines(now)
+            self._learn(now)
 
     def _learn(self, now: float) -> None:
         """Catch up to the highest version that the promises report as committed. Then examine their accepted records (C3)."""
@@ -428,6 +502,7 @@ class Coordinator:
                 self._out.append(Alarm(f"{sender} voted for a different proposal at {vote.ballot}"))
                 return
             proposal.yes[sender] = vote
+            self._activity.on_answer(now)
             self._count(now)
         elif vote.kind is VoteKind.NO:
             proposal.noes[sender] = vote.reason
@@ -443,6 +518,8 @@ class Coordinator:
         if proposal is None or self.state not in (State.PREPARING, State.ABORTING):
             return
         verdict = proposal.verdict(self._reach)
+        if verdict is Verdict.WON and not proposal.durable:
+            return
         if verdict is Verdict.WON and self.state is State.PREPARING:
             assert proposal.change is not None
             self._move(Trigger.QUORUM)
@@ -463,6 +540,7 @@ class Coordinator:
         self._proposal = None
         self._settling = False
         self._pauses = 0
+        self._extend_deadlines(now)
         for change in self._promises.changes_on(self.register.position):
             self._out.append(
                 Aborted(change, f"settled by {self.me}: no change was accepted by a blocking set at {self._ballot}")
@@ -496,6 +574,8 @@ class Coordinator:
 
     def _on_written(self, event: Written, now: float) -> None:
         self.record = self.record.updated(event.record)
+        if isinstance(event.op, PromiseOp | AcceptOp):
+            self._disk_refuses = event.verdict is WriteVerdict.REFUSED and event.record.promised <= event.op.ballot
         if event.verdict is WriteVerdict.DIVERGENT:
             self._alarm(f"{event.op.repository}: one ballot or one version has two values")
         elif isinstance(event.op, PromiseOp) and event.op.ballot == self._ballot and self.state is State.CLAIMING:
@@ -512,6 +592,8 @@ class Coordinator:
         if ballot > self._ballot and not ballot.owned_by_same(self._ballot):
             self._seen_round = max(self._seen_round, ballot.round)
             self._delegations.on_progress(now)
+            if ballot.attempt:
+                self._extend_deadlines(now)
             if self._clients.shared:
                 self._busy_until = now + self._timing.busy_s
             if owning:
@@ -534,47 +616,49 @@ class Coordinator:
         if newest(self._incarnations, self.me) > self._incarnation:
             self._pause(now)  # a newer incarnation of this node exists, so this process's messages no longer count
             return
-        self._promises.add(self.me, own)
-        if voters.majority == 1:
-            self._learn(now)
-            return
-        self._send_claim(now)
+        self._add_promise(self.me, own, now)
+        if self.state is State.CLAIMING and not self._claim_sent:
+            self._activity.begin(now)
+            self._send_claim(now)
 
     def _send_claim(self, now: float) -> None:
         """Send the claim to peers that have not promised. A repeated claim gets the same promise (V1)."""
         timing = self._timing.of(self.record.in_doubt)  # the promises may include the change in doubt
-        self._claim_resend_at = now + timing.resend_s
+        self._claim_sent, self._claim_resend_at = True, now + timing.resend_s + self._activity.delay_s
         register = self.register
         committed = register.position if register.voters.number else UNSET
         claim = Claim(register.repository, register.voters.digest, self._ballot, timing.prepare_s, committed)
-        self._out += (Send(peer, claim) for peer in self._reach.peers if peer not in self._promises)
+        self._out += (Send(peer, claim) for peer in self._silent(self._promises, now))
 
     def _on_own_acceptance(self, event: Written, proposal: Proposal, now: float) -> None:
         if event.verdict is WriteVerdict.MOVED:
             return  # a commit has moved the base; ``_on_committed`` will handle that commit next
         if event.verdict is WriteVerdict.REFUSED:
-            # After a higher promise, no node has received or accepted the change, so its requests can join the next change.
-            # After a disk error, the change may still be on this node's disk, so it stays in doubt.
-            if event.record.promised > proposal.ballot and proposal.kind is ProposalKind.NEW:
+            # If the change was neither sent nor accepted here, its requests can join the next change. After a disk error,
+            # the change may still be on this node's disk, so it stays in doubt.
+            unsent = self.state is State.ISSUING
+            if unsent and event.record.promised > proposal.ballot and proposal.kind is ProposalKind.NEW:
                 self._clients.on_not_accepted()
             self._pause(now)
             return
         if newest(self._incarnations, self.me) <= self._incarnation:
             proposal.yes[self.me] = None
-        self._move(Trigger.ACCEPTED_NONE if proposal.change is None else Trigger.ACCEPTED_CHANGE)
-        self._send(proposal, self._reach.peers, now)
+        proposal.durable = True
+        if self.state is State.ISSUING:
+            self._activity.begin(now)
+            self._open_vote(proposal, now)
         self._count(now)
 
     def _send(self, proposal: Proposal, peers: Iterable[NodeId], now: float) -> None:
         repository, voters = self.register.repository, self.register.voters.digest
         resend_s = self._timing.of(proposal.change).resend_s
-        left_s = max(proposal.deadline_at - now, resend_s)
+        left_s = max(proposal.deadline_at - now, resend_s + self._activity.delay_s)
         message: TransportRequest
         if proposal.change is None:
             message = Abort(repository, voters, proposal.ballot, proposal.base, proposal.quorum, left_s)
         else:
             message = Prepare(repository, voters, proposal.ballot, proposal.change, proposal.quorum, left_s)
-        proposal.resend_at = now + resend_s
+        proposal.resend_at = now + resend_s + self._activity.delay_s
         self._out += (Send(peer, message) for peer in peers)
 
     def _on_committed(self, event: Committed, now: float) -> None:
@@ -628,14 +712,74 @@ class Coordinator:
 
     # ------------------------------------------------------------ time
 
+    def _on_keepalive(self, event: Keepalive, now: float) -> None:
+        """Notes that a voter is working on this node's ballot, or that a later round of another node is working (C14)."""
+        ballot = event.ballot
+        if ballot == self._ballot and event.sender != ballot.node:
+            self._activity.on_working(event.sender, now)
+        elif event.sender == ballot.node != self.me and ballot.set_number == self.register.voters.number:
+            if ballot < self.record.promised and not ballot.owned_by_same(self.record.promised):
+                return
+            self._seen_round = max(self._seen_round, ballot.round)
+            self._activity.on_rival(ballot.node, now)
+            self._delegations.on_keepalive(now)
+            self._extend_deadlines(now)
+
+    def _rival_may_decide(self, now: float) -> bool:
+        return self._activity.rival_within(self._timing.of(self.record.in_doubt).prepare_s, now)
+
+    def _tally(self) -> tuple[Container[NodeId], int]:
+        """Returns the voters that have granted the current claim or proposal, and how many must do so."""
+        if self.state is State.CLAIMING and self._claim_sent:
+            return self._promises, self.register.voters.majority
+        if self._proposal is not None and self.state in (State.PREPARING, State.ABORTING):
+            return self._proposal.yes, self._proposal.needed(self._reach)
+        return (), 1
+
+    def _awaited(self) -> list[NodeId]:
+        """Returns the peers whose answer is missing, or none if only this node's own work is."""
+        answered, needed = self._tally()
+        missing = [peer for peer in self._reach.peers if peer not in answered]
+        return missing if self._reach.alive - len(missing) < needed else []
+
+    def _heard_at(self, now: float) -> float:
+        return self._activity.heard_at(*self._tally(), now)
+
+    def _silent(self, answered: Container[NodeId], now: float) -> list[NodeId]:
+        return [peer for peer in self._reach.peers if peer not in answered and not self._activity.works(peer, now)]
+
+    def _keep_alive(self, now: float) -> None:
+        """While a quorum is working on a slow ballot, extends all deadlines, and asks the other voters to wait too (C14)."""
+        activity, heard_at = self._activity, self._heard_at(now)
+        self._extend_deadlines(heard_at)
+        if now >= activity.keepalive_at and activity.keeps_alive(heard_at, now, waits_for_peers=bool(self._awaited())):
+            self._out.append(SendKeepalive(tuple(self._reach.peers), self._ballot))
+
+    def _extend_deadlines(self, heard_at: float) -> None:
+        """Restarts the deadlines at a time when a quorum was working. No client waits beyond its own limit (C14)."""
+        if heard_at < self._extended_at + self._timing.keepalive_s:
+            return
+        self._extended_at = heard_at
+        self._clients.on_working(heard_at)
+        self._delegations.on_working(heard_at)
+        if self.state is State.CLAIMING:
+            self._claim_deadline_at = max(self._claim_deadline_at, heard_at + self._timing.of(self.record.in_doubt).prepare_s)
+        proposal, doubt = self._proposal, self._clients.doubt
+        if proposal is not None and doubt is not None and doubt.proposal is proposal:
+            proposal.deadline_at = max((proposal.deadline_at, *(each.submitted.deadline_at for each in doubt.pendings)))
+
     def _on_time(self, now: float) -> None:
+        if self.state in _UNDER_WAY and self._activity.is_slow(now):
+            self._keep_alive(now)
+        elif self._readiness is not None and self._clients.queued:
+            self._extend_deadlines(now)  # this node has not asked the voters, so they are not silent
         self._out += self._clients.on_time(now, self._why_queued)
         self._out += self._delegations.on_time(now)
         if self.state in (State.CLAIMING, State.LEARNING):
             grace_s = self._timing.prepare_s if self.state is State.LEARNING else 0.0
             if now >= self._claim_deadline_at + grace_s:
                 self._pause(now)
-        if self.state is State.CLAIMING and self.me in self._promises and now >= self._claim_resend_at:
+        if self.state is State.CLAIMING and self._claim_sent and now >= self._claim_resend_at:
             self._send_claim(now)
         proposal = self._proposal
         if proposal is None or self.state not in (State.PREPARING, State.ABORTING):
@@ -654,8 +798,7 @@ class Coordinator:
                 proposal.deadline_at = now + self._timing.of(proposal.change).prepare_s
             if proposal.kind is not ProposalKind.NEW:
                 proposal.noes.clear()
-            missing = [peer for peer in self._reach.peers if peer not in proposal.yes and peer not in proposal.noes]
-            self._send(proposal, missing, now)
+            self._send(proposal, self._silent({*proposal.yes, *proposal.noes}, now), now)
 
     def _why_queued(self) -> str:
         promised, needed = len(self._promises), self.register.voters.majority
@@ -669,10 +812,12 @@ class Coordinator:
             new = self._proposal.kind is ProposalKind.NEW
             wishes.append(min(self._proposal.deadline_at, self._proposal.resend_at) if new else self._proposal.resend_at)
         if self.state is State.CLAIMING:
-            sent = self.me in self._promises
+            sent = self._claim_sent
             wishes.append(min(self._claim_deadline_at, self._claim_resend_at) if sent else self._claim_deadline_at)
         if self.state is State.LEARNING:
             wishes.append(self._claim_deadline_at + self._timing.prepare_s)
+        if self.state in _UNDER_WAY:
+            wishes.append(self._activity.keepalive_at)
         if self.state is State.WAITING:
             wishes.append(self._pause_end())
         if self._readiness is not None and self._clients.queued:
@@ -705,11 +850,11 @@ class Coordinator:
         change is in doubt. Without this delay, two nodes could preempt each other forever (C7)."""
         timing, reach, rival = self._timing, self._reach, self.record.promised.node
         if rival == self.me or rival in reach.suspected or reach.alive < self.register.voters.majority:
-            return self._resume_at
+            return max(self._resume_at, self._activity.rival_until)
         extra_s = timing.of(self.record.in_doubt).prepare_s - timing.prepare_s
         if timing.turn_s and not extra_s and self._turn_is_over():
             return -math.inf
-        return self._resume_at + timing.turn_s + extra_s
+        return max(self._resume_at + timing.turn_s + extra_s + self._activity.delay_s, self._activity.rival_until)
 
     def _turn_is_over(self) -> bool:
         """Whether the owner of the highest round has had its turn (C7). The turn ends when this node accepts a client change

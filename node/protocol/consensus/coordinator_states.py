@@ -13,7 +13,7 @@ class State(Enum):
     IDLE = "idle"
     """The coordinator owns no round and has no work."""
     CLAIMING = "claiming"
-    """The coordinator is writing its own promise or collecting the peers' promises."""
+    """The coordinator is writing its own promise and collecting the peers' promises."""
     LEARNING = "learning"
     """Catching up to a higher committed version reported in a promise (C3)."""
     STAGING = "staging"
@@ -21,7 +21,7 @@ class State(Enum):
     OWNING = "owning"
     """The coordinator owns the round, and no change is in flight."""
     ISSUING = "issuing"
-    """This node is durably accepting its own next proposal, before sending the proposal to the peers (C4)."""
+    """The next proposal is not sent yet. This lasts only if the node must accept it durably first (C15)."""
     PREPARING = "preparing"
     """Counting votes for a change."""
     ABORTING = "aborting"
@@ -42,8 +42,8 @@ class Trigger(Enum):
     FOUND = "a change was found"
     CLEAR = "nothing must be finished"
     ISSUE = "next attempt"
-    ACCEPTED_CHANGE = "own yes is durable"
-    ACCEPTED_NONE = "own yes to none is durable"
+    SENT_CHANGE = "prepare sent"
+    SENT_NONE = "abort sent"
     QUORUM = "quorum counted"
     BLOCKED = "blocking set counted"
     DECIDED = "commit is signed"
@@ -72,8 +72,8 @@ TRANSITIONS: Mapping[State, Mapping[Trigger, State]] = {
     State.STAGING: {Trigger.ISSUE: State.ISSUING, **_ENDS},
     State.OWNING: {Trigger.ISSUE: State.ISSUING, **_ENDS},
     State.ISSUING: {
-        Trigger.ACCEPTED_CHANGE: State.PREPARING,
-        Trigger.ACCEPTED_NONE: State.ABORTING,
+        Trigger.SENT_CHANGE: State.PREPARING,
+        Trigger.SENT_NONE: State.ABORTING,
         **_ENDS,
     },
     State.PREPARING: {Trigger.QUORUM: State.DECIDING, Trigger.ISSUE: State.ISSUING, **_ENDS},

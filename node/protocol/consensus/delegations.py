@@ -6,6 +6,7 @@ a request back only if the owner reports that it will never commit the request, 
 
 from dataclasses import dataclass, field, replace
 
+from node.protocol.consensus.activity import Activity
 from node.protocol.consensus.batch import Pending
 from node.protocol.consensus.clients import QUEUE_MAX, Clients
 from node.protocol.consensus.outcome import Outcome, OutcomeKind, VoterReport
@@ -37,7 +38,7 @@ class Outstanding:
     owner: NodeId
     recall_at: float
     recall_by: float
-    """The upper limit for ``recall_at``, which is postponed whenever the owner makes progress."""
+    """The upper limit for ``recall_at``, in case the owner proposes other changes but has not received this request."""
     recalled: bool = False
     committed: Outcome | None = None
     """The outcome found in history. It is only a fallback, because the owner's answer also includes the votes and reasons."""
@@ -51,7 +52,8 @@ class Outstanding:
 class Delegations:
     """The requests that one coordinator has delegated. Methods return the effects that are due, in order."""
 
-    def __init__(self, clients: Clients, reach: Reach, timing: Timing) -> None:
+    def __init__(self, clients: Clients, reach: Reach, activity: Activity, timing: Timing) -> None:
+        self._activity = activity
         self._clients = clients
         self._reach = reach
         self._timing = timing
@@ -73,16 +75,36 @@ class Delegations:
         taken = self._clients.take(
             lambda each: each.submitted.may_delegate and each.delegated_in < owner.round and not each.alone
         )
+        recall_at = self._recall_at(now)
         for pending in taken:
             pending.delegated_in = owner.round
-            self._delegated.append(Outstanding(pending, owner.node, now + self._timing.recall_s, now + self._timing.prepare_s))
+            self._delegated.append(Outstanding(pending, owner.node, recall_at, max(recall_at, now + self._timing.prepare_s)))
         return [DelegateToOwner(owner.node, owner.round, each.txn, replace(each.submitted, tries=each.tries)) for each in taken]
 
     def on_progress(self, now: float) -> None:
         """Postpones recalling the delegated requests, because another node is still proposing changes."""
         for each in self._delegated:
             if not each.committed:
-                each.recall_at = min(now + self._timing.recall_s, each.recall_by)
+                each.recall_at = min(self._recall_at(now), each.recall_by)
+
+    def on_working(self, now: float) -> None:
+        """Gives the delegated requests more time, because a quorum was working at ``now`` (C14)."""
+        self._clients.grant_time([each.pending for each in self._delegated], now)
+
+    def on_keepalive(self, now: float) -> None:
+        """Postpones all recalls, because the round is slow. A recall would only make it slower."""
+        for each in self._delegated:
+            each.recall_by = max(self._recall_at(now), now + self._timing.prepare_s)
+        self.on_progress(now)
+
+    def owner_of(self, txn: TxnId) -> NodeId | None:
+        """Returns the node to which this request is delegated, unless it is being recalled."""
+        return next(
+            (each.owner for each in self._delegated if each.pending.submitted.request.txn == txn and not each.recalled), None
+        )
+
+    def _recall_at(self, now: float) -> float:
+        return max(now + self._timing.recall_s + self._activity.delay_s, self._activity.rival_until)
 
     def on_returned(self, event: Returned) -> list[Answer]:
         """Handles the owner's answer. Recalls the request unless the answer reports a final outcome for the current attempt."""
@@ -102,7 +124,7 @@ class Delegations:
         """Records the outcome of each delegated request that is part of the committed change."""
         if self._delegated:
             self.on_progress(now)
-            self._clients.grant_time([each.pending for each in self._delegated], now)
+            self.on_working(now)
             requests = {request.txn: request for request in event.change.requests}
             for each in self._delegated:
                 if request := requests.get(each.pending.txn):

@@ -46,13 +46,17 @@ class Proposal:
     noes: dict[NodeId, str] = field(default_factory=dict)
     others: dict[NodeId, str] = field(default_factory=dict)
     """Replies that are neither yes nor no: lagging, behind-coordinator or already-committed."""
+    durable: bool = False
+    """Whether this node has written its own acceptance. Nothing is decided before that (C4)."""
     voters: VoterSet | None = None
     """The voters that were asked. The set is stored here because clients may be answered after a handover has replaced it."""
 
     def verdict(self, reach: Reach) -> Verdict:
         """Tally the votes. An abort needs votes from a blocking set, not from the configured quorum (RULES.md, Terms)."""
-        needed = reach.voters.blocking if self.kind is ProposalKind.NONE else self.quorum
-        return tally(reach.voters, needed, self.yes, self.noes, reach.suspected)
+        return tally(reach.voters, self.needed(reach), self.yes, self.noes, reach.suspected)
+
+    def needed(self, reach: Reach) -> int:
+        return reach.voters.blocking if self.kind is ProposalKind.NONE else self.quorum
 
     def drop_older(self, me: NodeId, incarnation: int, table: Incarnations) -> None:
         """Drop the yes votes, including this node's own, from incarnations older than those in ``table`` (R4)."""

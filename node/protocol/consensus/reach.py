@@ -29,6 +29,11 @@ class Reach:
         return [node for node in self.voters.nodes if node != self.me and node not in self.suspected]
 
     @property
+    def has_spare(self) -> bool:
+        """Whether the reachable peers are a majority without this node."""
+        return len(self.peers) >= self.voters.majority
+
+    @property
     def alive(self) -> int:
         """The number of reachable voters, including this node."""
         return 1 + len(self.peers)

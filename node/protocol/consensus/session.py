@@ -82,6 +82,7 @@ class VoterSession:
     """Why this node cannot accept any change."""
     phase: Phase = Phase.ARRIVED
     held_until: float = 0.0
+    arrived_at: float = 0.0
 
     def move(self, trigger: VoterTrigger) -> None:
         """Make a transition. Nothing else writes ``phase``."""

@@ -1,4 +1,4 @@
-"""The voter: how this node answers claims, prepares, aborts and commits for one repository (V1–V6, C7, R1, P1).
+"""The voter: how this node answers claims, prepares, aborts and commits for one repository (V1–V6, C7, C14, R1, P1).
 
 Each request is a session with its own phase; ``session.py`` has the transition table. The voter asks the journal for a
 conditional write and acts on the result, so the journal's transaction decides what becomes durable (``acceptor.py``). For
@@ -8,6 +8,8 @@ The voter has no access to clocks, disks, sockets or keys. ``node/replica/host.p
 
 Every promise and vote carries this node's incarnation (R4). A node has no ``Voter`` while it is rejoining (``rejoin.py``).
 """
+
+import math
 
 from node.protocol.consensus.acceptor import AcceptOp, AcceptorRecord, CommitOp, PromiseOp, SnapshotOp, WriteVerdict
 from node.protocol.consensus.session import Phase, VoterSession, VoterTrigger
@@ -20,12 +22,13 @@ from node.protocol.effects import (
     Discard,
     Effect,
     Reply,
+    SendKeepalive,
     Settle,
     StageObjects,
     Wake,
     Write,
 )
-from node.protocol.events import Committed, Decided, Event, ObjectsStaged, Requested, Suspected, Written
+from node.protocol.events import Committed, Decided, Event, Keepalive, ObjectsStaged, Requested, Suspected, Written
 from node.protocol.messages import (
     Abort,
     Claim,
@@ -42,7 +45,7 @@ from node.protocol.messages import (
 )
 from node.protocol.model.change import Change
 from node.protocol.model.handover import abstention
-from node.protocol.model.ids import ORIGIN, Ballot, Digest, NodeId, Position
+from node.protocol.model.ids import NO_BALLOT, ORIGIN, Ballot, Digest, NodeId, Position
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.protocol.timing import Timing
@@ -52,6 +55,8 @@ SESSIONS_MAX = 256
 """The maximum number of pending requests per repository. Further requests are answered ``lagging``, and are resent later."""
 
 JOURNAL_REFUSED = "its journal refused the write"
+
+_WRITING = (Phase.PROMISING, Phase.ACCEPTING)
 
 
 class Voter:
@@ -88,6 +93,7 @@ class Voter:
         """When each delayed claim is released, by round and node. A duplicate claim does not extend the delay (C7)."""
         self._accepted_at = now
         self._settle_at = self._next_settle(now)
+        self._kept_alive_at = -math.inf
         self._out: list[Effect] = []
 
     def handle(self, event: Event, now: float) -> list[Effect]:
@@ -101,6 +107,8 @@ class Voter:
                 self._on_committed(event, now)
             case ObjectsStaged():
                 self._on_staged(event, now)
+            case Keepalive() if event.sender == event.ballot.node:
+                self._on_keepalive(event.ballot, now)
             case SetAside():
                 self.aside = self.aside or event
                 for session in list(self._sessions.values()):
@@ -143,7 +151,7 @@ class Voter:
         wait_s = self._timing.of(message.change if isinstance(message, Prepare) else None).prepare_s
         if not isinstance(message, Commit):
             wait_s = min(max(message.deadline_s, 0.0), wait_s)
-        session = VoterSession(event.request, event.sender, message, now + wait_s, event.obstacle)
+        session = VoterSession(event.request, event.sender, message, now + wait_s, event.obstacle, arrived_at=now)
         self._sessions[session.request] = session
         if self.aside:
             self._refuse(session, f"set aside: {self.aside}")
@@ -384,22 +392,49 @@ class Voter:
                     self._staged[event.digest] = (session.message.change, ballot)
                     self._again(session, now)
 
+    def _on_keepalive(self, ballot: Ballot, now: float) -> None:
+        """Gives more time to a ballot whose coordinator still waits for it, and holds back rival claims meanwhile (C14)."""
+        for session in self._sessions.values():
+            if not isinstance(session.message, Commit) and session.message.ballot == ballot:
+                session.deadline_at = max(session.deadline_at, now + self._timing.prepare_s)
+        if self.record.in_doubt is not None and self.record.accepted_ballot == ballot:
+            self._accepted_at, self._settle_at = now, self._next_settle(now)
+            self._held.clear()
+            for session in self._in_phase(Phase.HELD):
+                session.held_until = min(now + self._timing.hold_s, session.deadline_at)
+
+    def _keep_alive(self, now: float) -> float:
+        """Tells each coordinator whose request has waited for a while that this voter is working on it (C14). Returns when the
+        next keepalives are due."""
+        timing, latest, since = self._timing, dict[NodeId, Ballot](), math.inf
+        for session in self._sessions.values():
+            if not isinstance(session.message, Commit) and now < session.arrived_at + timing.limit_s:
+                latest[session.sender] = max(session.message.ballot, latest.get(session.sender, NO_BALLOT))
+                since = min(since, session.arrived_at)
+        if now >= max(since, self._kept_alive_at) + timing.keepalive_s:
+            self._kept_alive_at = now
+            self._out += (SendKeepalive((sender,), ballot) for sender, ballot in latest.items())
+        return max(since, self._kept_alive_at) + timing.keepalive_s
+
     def _on_time(self, now: float) -> None:
-        """Handle deadlines: answer overdue requests with ``lagging``, release held claims, and settle an overdue doubt (R1)."""
+        """Handle deadlines: answer overdue requests with ``lagging``, release held claims, and settle an overdue doubt (R1).
+        A request whose write has begun waits for that write."""
         doubts = not self.aside and self.record.in_doubt is not None
         if not doubts and not self._sessions:
             return
         self._release_held(now)
         for session in list(self._sessions.values()):
-            if now >= session.deadline_at and session.phase not in (Phase.HELD, Phase.PROMISING):
+            if now >= session.deadline_at and session.phase not in (Phase.HELD, *_WRITING):
                 self._too_late(session, f"still {session.phase.value} at the deadline")
         if doubts and now >= self._settle_at:
             self._settle_at = self._next_settle(now)
             self._out.append(Settle())
-        waiting = [session for session in self._sessions.values() if session.phase is not Phase.PROMISING]
+        waiting = [session for session in self._sessions.values() if session.phase not in _WRITING]
         wishes = [session.held_until if session.phase is Phase.HELD else session.deadline_at for session in waiting]
         if doubts:
             wishes.append(self._settle_at)
+        if self._sessions and (keepalive_at := self._keep_alive(now)) < math.inf:
+            wishes.append(keepalive_at)
         if wishes:
             self._out.append(Wake(min(wishes)))
 

@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from node.common.bounded_dict import BoundedDict
+from node.common.timeouts import timeout_without_progress
 from node.peers.majority import VotersChanged
 from node.ports.errors import ReadUnavailable, VersionNotReached
 from node.ports.journal import Journal
@@ -56,16 +57,17 @@ class Settling:
         self._settled_at: BoundedDict[RepoId, float] = BoundedDict(REPOSITORIES_MAX)
 
     async def fate(self, replica: ReplicaHost, txn: TxnId, base: int, *, may_settle: bool) -> Fate:
-        """Determine the outcome of ``txn`` within ``read_timeout_s``. Propose "no change" only if ``may_settle`` is true.
+        """Determine the outcome of ``txn``, waiting as a read does. Propose "no change" only if ``may_settle`` is true.
 
         Raises:
             VersionNotReached: a majority does not know the base version, so the client cannot have received it from a node.
         """
         if delegated := base >= DELEGATED:
             base -= DELEGATED
+        config = self._env.config
         replica.readers += 1
         try:
-            async with asyncio.timeout(self._env.config.read_timeout_s):
+            async with timeout_without_progress(config.read_timeout_s, config.timing.limit_s, lambda: replica.progresses):
                 return await (self._delegated_fate if delegated else self._fate)(replica, txn, base, may_settle)
         except VersionNotReached:
             raise

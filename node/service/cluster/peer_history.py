@@ -22,6 +22,8 @@ from node.protocol.messages import (
     HistoryEntry,
     HistoryPage,
     InlinePack,
+    Keepalives,
+    KeepalivesSeen,
     Pong,
     PushQuery,
     PushReport,
@@ -86,6 +88,14 @@ class PeerHistory:
             replica.catch_up(committed.version, (sender,), committed)
             await replica.wait_applied(committed.version, CATCH_UP_S)
         return replica.status()
+
+    def keepalives(self, sender: NodeId, message: Keepalives) -> KeepalivesSeen:
+        """Passes keepalives to the replicas that are in memory. No other replica is waiting for anything (C14)."""
+        self._cluster.peers.outbox.on_keepalives(sender, {repository for repository, _ in message.ballots})
+        for repository, ballot in message.ballots:
+            if (replica := self._replicas.peek(repository)) is not None:
+                replica.keepalive(sender, ballot)
+        return KeepalivesSeen()
 
     async def transaction(self, txn: TxnId) -> TransactionReport:
         self._replicas.check()

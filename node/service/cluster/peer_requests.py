@@ -24,6 +24,7 @@ from node.protocol.messages import (
     Enrol,
     History,
     HookCursors,
+    Keepalives,
     MakeCopy,
     Ping,
     PushQuery,
@@ -69,6 +70,8 @@ class PeerService:
                 return await self.rejoins.abstain(repository)
             case Query():
                 return await self.history.status(sender, message)
+            case Keepalives():
+                return self.history.keepalives(sender, message)
             case MakeCopy():
                 return await self.copies.make(message)
             case CheckCopy():

@@ -34,7 +34,9 @@ _TIMES = {"held_until", "_until"}
 """The deadlines whose names do not follow the convention of ending in ``_at``."""
 _EARLY_CLAIMS = {"_owner_busy_until": PAST, "_contended_until": PAST, "_suspended_until": PAST, "_unused_round": 0}
 """The limits on early claims (C13), which the search lifts."""
-_TIMING_ONLY = {"_pauses": 0, "_accepted_at": PAST, **_EARLY_CLAIMS}
+_KEEPALIVES = {"_rival_at": PAST, "answer_s": 0.0}
+"""The search sends no keepalives (C14). They only postpone timers, which may fire at any time anyway."""
+_TIMING_ONLY = {"_pauses": 0, "_accepted_at": PAST, **_EARLY_CLAIMS, **_KEEPALIVES}
 """Attributes that affect only waiting times, mapped to their normalized values."""
 
 

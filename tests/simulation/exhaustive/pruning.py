@@ -81,6 +81,8 @@ def _over(message: object, receiver: Local) -> bool:
     assert coordinator is not None
     if isinstance(message, Returned):
         return all(each.pending.txn != message.txn for each in coordinator._delegations._delegated)
+    if isinstance(message, Promise | Refused) and message.ballot > receiver.record.promised:
+        return False  # the claim is not on this node's disk, so the node may repeat it after a crash (C2)
     if isinstance(message, Promise):
         settles = message.accepted is not None and coordinator.state in (State.LEARNING, State.OWNING)  # a late promise, in C13
         return message.ballot != coordinator._ballot or not (coordinator.state is State.CLAIMING or settles)

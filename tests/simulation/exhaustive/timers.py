@@ -29,14 +29,14 @@ def pending(voter: Voter, coordinator: Coordinator) -> Iterable[Timer]:
     if voter.record.in_doubt is not None and not voter.aside:
         yield Timer("settle")
     for session in voter._sessions.values():
-        if session.phase is not Phase.PROMISING:
+        if session.phase not in (Phase.PROMISING, Phase.ACCEPTING):
             yield Timer("too late", session.request)
     state, proposal = coordinator.state, coordinator._proposal
     if state is State.WAITING:
         yield Timer("resume")
     if state in (State.CLAIMING, State.LEARNING):
         yield Timer("claim over")
-        if state is State.CLAIMING and coordinator.me in coordinator._promises:
+        if state is State.CLAIMING and coordinator._claim_sent:
             yield Timer("claim again")
     if state in _UNDER_WAY and proposal is not None:
         if proposal.kind is ProposalKind.NEW:

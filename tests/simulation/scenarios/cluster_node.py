@@ -31,6 +31,7 @@ from node.protocol.effects import (
     Reply,
     RoundsEnded,
     Send,
+    SendKeepalive,
     Settle,
     StageObjects,
     Wake,
@@ -40,9 +41,11 @@ from node.protocol.effects import (
 from node.protocol.events import (
     Decided,
     Event,
+    Keepalive,
     ObjectsStaged,
     Received,
     Requested,
+    Resumed,
     Returned,
     SettleNow,
     Submitted,
@@ -93,9 +96,6 @@ if TYPE_CHECKING:
 TICKS_PER_SECOND_MAX = 250
 """A state machine that requests more wake-ups per second than this is considered to be in a busy loop."""
 
-PATIENCE_S = 2.0
-"""How long a client keeps waiting past its deadline while other changes are being decided."""
-
 Then = Callable[[], None] | None
 
 
@@ -112,8 +112,8 @@ class Node:
         self.requests = 0
         self.rate, self.skew_s, self.wall_skew_s = 1.0, 0.0, 0.0
         self.paused_until = 0.0
-        self.moved_at: list[float] = []
-        """The time at which this node committed each version."""
+        self.active_at: list[float] = []
+        """The times at which this node heard from a peer, committed a version, or was writing."""
 
     # ------------------------------------------------------------ epoch
 
@@ -135,6 +135,7 @@ class Node:
             return
         self.open, self.restoring = True, False
         sim, disk = self.sim, self.disk
+        sim.refusals.back(self.name)
         sim.invariants.woken(self.name, self.incarnation, disk.record, disk.departed)
         self.voter, self.coordinator = machines(
             self.name,
@@ -156,7 +157,7 @@ class Node:
         self._senders: dict[int, NodeId] = {}
         self._boxes: dict[NodeId, list[Message]] = {}
         self._ticks: Counter[int] = Counter()
-        self._written_at = self._synced_at = sim.now
+        self._written_at = self._synced_at = self._resumed_at = sim.now
         self.queued: list[WriteLater] = []
         """Commits that are already in effect, but not yet in the log (J1)."""
         self._decided: Decided | None = None
@@ -180,6 +181,7 @@ class Node:
             self.disk.lose_loose()
         if self.disk.tail:
             self._durable(self.disk.cut(len(self.disk.tail) if kept is None else kept))
+        self.sim.refusals.down(self.name)
         self.sim.log(self.name, "CRASHED")
 
     @property
@@ -248,7 +250,7 @@ class Node:
         name = str(REPOSITORY) if kind is ChangeKind.CREATE else ""
         deadline_at = self.clock() + sim.timing.of(request).prepare_s
         listed = sim.invariants.judged[txn] = register.labeled
-        patient_until = deadline_at + PATIENCE_S
+        patient_until = self.clock() + sim.timing.limit_s
         submitted = Submitted(
             kind, request, deadline_at, name=name, patient_until=patient_until, after=after, list_version=listed
         )
@@ -325,6 +327,13 @@ class Node:
 
     def feed(self, event: Event, now: float = -math.inf) -> None:
         epoch, sim = self.epoch, self.sim
+        if self._resumed_at < self.paused_until <= sim.now:
+            self._resumed_at = sim.now
+            self.feed(Resumed())
+            if self.epoch != epoch:
+                return
+        if type(event) in (Received, Requested, Keepalive, Returned):
+            self.active_at.append(sim.now)
         before = self.coordinator.state
         delegated = list(self.delegation.delegated)
         effects = self.replica.handle(event, max(now, self.clock()))
@@ -361,6 +370,17 @@ class Node:
                 self._prepare = (message, replace(message, holders=(self.name, *message.holders)))
             message = self._prepare[1]
         self._transmit(effect.to, message)
+
+    def _perform_keepalive(self, effect: SendKeepalive, *_: object) -> None:
+        """Keepalives travel over direct HTTP."""
+        sim = self.sim
+        for peer in map(sim.nodes.__getitem__, effect.to if sim.keepalives else ()):
+            if self.reaches(peer):
+                peer.after(sim.conditions.keepalive_delay(), peer._on_keepalive, Keepalive(self.name, effect.ballot))
+
+    def _on_keepalive(self, keepalive: Keepalive) -> None:
+        if self.open:
+            self.feed(keepalive)
 
     def _perform_reply(self, effect: Reply, *_: object) -> None:
         to = self._senders.pop(effect.request)
@@ -472,6 +492,7 @@ class Node:
         now = self.sim.now
         self._written_at = max(self._written_at, now + written_s)
         self._synced_at = max(self._synced_at, self._written_at + synced_s)
+        self.active_at += (min(now + second, self._synced_at) for second in range(int(self._synced_at - now) + 2))
         self.after(self._written_at - now, self._write_now, tuple(self.queued), op, certificate, self._synced_at, then)
 
     def _write_now(
@@ -479,6 +500,8 @@ class Node:
     ) -> None:
         disk, sim = self.disk, self.sim
         fault = sim.conditions.disk_fault(self.name)
+        if disk.failed or fault is not Fault.NONE:
+            sim.refusals.unable(self.name)
         pending: Pending | None = None
         verdict, record = WriteVerdict.REFUSED, self.voter.record
         if not disk.failed and fault is not Fault.REFUSED:
@@ -586,7 +609,7 @@ class Node:
             self.sim.invariants.in_service(self.name, effect.register)
         if effect.snapshot:
             self.backfill.wake()
-        self.moved_at.append(self.sim.now)
+        self.active_at.append(self.sim.now)
         delay_s = self.sim.conditions.apply_delay()
         if delay_s > 0:
             self.after(delay_s, self._apply, effect.register)
@@ -700,6 +723,7 @@ class Node:
 
     def _stage(self, change: Change, holders: tuple[NodeId, ...], tries: int) -> None:
         if problem := self.get(change, holders) or self.get_files(change):
+            self.sim.refusals.unable(self.name)
             if tries < 5:
                 self.after(0.2, self._stage, change, holders, tries + 1)
                 return
@@ -763,6 +787,7 @@ PERFORM: dict[type[Effect], Callable[..., None]] = {
     Decide: Node._decide,
     Send: Node._perform_send,
     Reply: Node._perform_reply,
+    SendKeepalive: Node._perform_keepalive,
     StageObjects: Node._perform_stage,
     Apply: Node._perform_apply,
     CheckHistory: Node._perform_check_history,

@@ -123,6 +123,9 @@ class Conditions:
         """The duration of one request over direct HTTP."""
         return self.direct_s
 
+    def keepalive_delay(self) -> float:
+        return self.network_s
+
     def answer_delay(self) -> float:
         """How long the answer to a direct HTTP query takes to arrive."""
         return 0.0

@@ -48,8 +48,8 @@ class Delegation:
             return
         self._waiting[request.txn] = (sender, try_of(message))
         node.disk.keep(request.txn, request.packs)
-        prepare_s = node.sim.timing.prepare_s
-        node.feed(from_peer(message, node.clock() + prepare_s, node.clock() + 2 * prepare_s))
+        timing = node.sim.timing
+        node.feed(from_peer(message, node.clock() + timing.prepare_s, node.clock() + timing.limit_s))
 
     def returns(self, answer: Answer) -> bool:
         """Sends the answer to the node that delegated the request. Returns False if the request came from a local client."""

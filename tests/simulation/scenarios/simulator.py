@@ -23,6 +23,7 @@ from node.protocol.timing import Timing
 from tests.simulation.scenarios.cluster_node import Node
 from tests.simulation.scenarios.conditions import Conditions, Occasion
 from tests.simulation.scenarios.invariants import Broken, Invariants
+from tests.simulation.scenarios.refusals import Refusals
 from tests.simulation.scenarios.values import REPOSITORY, founding_certificate, genuine
 
 EVENTS_MAX = 100_000
@@ -55,7 +56,10 @@ class Simulator:
         """The initial voters."""
         self.occasions: Counter[Occasion] = Counter()
         self.invariants = Invariants(self)
+        self.refusals = Refusals(self)
         self.on_log = on_log
+        self.keepalives = True
+        """Whether nodes send keepalives (C14). Real clusters do so from level 5."""
         self.delegations = False
         """Whether a node may delegate a push to the owner of the round (C9). Real clusters allow this from level 3."""
         self.forgers = False

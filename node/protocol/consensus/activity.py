@@ -1,0 +1,89 @@
+"""Tells a slow round from a silent one, by the keepalives that its coordinator and its voters exchange (C14).
+
+Everything here affects only liveness. A keepalive proves nothing, and any of them may be lost.
+"""
+
+import math
+from collections.abc import Container
+
+from node.protocol.consensus.reach import Reach
+from node.protocol.model.ids import NodeId
+from node.protocol.timing import Timing
+
+
+class Activity:
+    """What one coordinator knows of the work on its own ballot, and of the work of a rival."""
+
+    def __init__(self, reach: Reach, timing: Timing) -> None:
+        self.delay_s = 0.0
+        """How much longer every short wait lasts, because the voters are distant or short of CPU time."""
+        self.keepalive_at = math.inf
+        self._reach = reach
+        self._timing = timing
+        self._began_at = self._answered_at = -math.inf
+        self.answer_s = 0.0
+        """How long the latest promise or vote took."""
+        self._working: dict[NodeId, float] = {}
+        """When each voter last reported that it was working on this node's ballot."""
+        self._rival: NodeId | None = None
+        self._rival_at = -math.inf
+
+    # ------------------------------------------------------------ this node's ballot
+
+    def begin(self, now: float) -> None:
+        """Starts to watch a new ballot."""
+        self._began_at = self._answered_at = now
+        self.keepalive_at = now + self._timing.keepalive_s
+        self._working = {}
+
+    def on_answer(self, now: float) -> None:
+        self._answered_at, self.answer_s = now, now - self._began_at
+
+    def on_working(self, voter: NodeId, now: float) -> None:
+        self._working[voter] = now
+
+    def works(self, voter: NodeId, now: float) -> bool:
+        """Whether ``voter`` has the request, so that sending it again would only add work."""
+        return now < self._working.get(voter, -math.inf) + self._trusted_s
+
+    def is_slow(self, now: float) -> bool:
+        return now >= self._began_at + self._timing.keepalive_s
+
+    def heard_at(self, answered: Container[NodeId], needed: int, now: float) -> float:
+        """Returns the last time at which ``needed`` voters had answered or were working. This node is never silent."""
+        times = [now if peer in answered else self._working.get(peer, -math.inf) for peer in self._reach.peers]
+        times = sorted((now, *times), reverse=True)
+        return times[needed - 1] if needed <= len(times) else -math.inf
+
+    def keeps_alive(self, heard_at: float, now: float, *, waits_for_peers: bool) -> bool:
+        """Schedules the next keepalive, and returns whether to send one now. A coordinator stops asking for time if its quorum
+        is silent, or if it is much slower than peers that could do without it."""
+        timing = self._timing
+        if waits_for_peers:
+            alive = now < max(heard_at, self._began_at) + self._trusted_s
+        else:
+            alive = not self._reach.has_spare or now < self._answered_at + 2 * self.answer_s + self._trusted_s
+        self.keepalive_at = now + (timing.keepalive_s if alive else timing.resend_s)
+        return alive
+
+    # ------------------------------------------------------------ another node's ballot
+
+    def on_rival(self, rival: NodeId, now: float) -> None:
+        self._rival, self._rival_at = rival, now
+
+    @property
+    def rival_until(self) -> float:
+        """Until this time, a rival's round counts as working, and this node does not interrupt it."""
+        return self._rival_heard_at + self._trusted_s
+
+    def rival_within(self, silence_s: float, now: float) -> bool:
+        return now < self._rival_heard_at + silence_s
+
+    @property
+    def _rival_heard_at(self) -> float:
+        return -math.inf if self._rival in self._reach.suspected else self._rival_at
+
+    @property
+    def _trusted_s(self) -> float:
+        """How long one keepalive counts. Several in a row may be late or lost."""
+        return self._timing.resend_s + self.delay_s
