@@ -350,7 +350,7 @@ async def _learn_access(runtime: Runtime) -> None:
     a load balancer may send requests immediately, and the node needs the records to authorize them."""
     give_up_at = asyncio.get_running_loop().time() + LEARN_ACCESS_S
     while runtime.readiness.ready("write") and asyncio.get_running_loop().time() < give_up_at:
-        if await runtime.service.access.try_refresh():
+        if await runtime.service.access.probe():
             return
 
 

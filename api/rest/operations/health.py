@@ -126,7 +126,7 @@ class HealthRoutes:
             kind, reason = "not-ready", "no write quorum is reachable" if state.ready else "the node is starting"
         elif state.unrestored:
             kind, reason = "not-ready", "the node is restoring its repositories"
-        elif access.known or await access.try_refresh():
+        elif access.known or await access.probe():
             return answer(Ready(role=role))
         else:
             kind, reason = "access-unknown", "this node cannot confirm access rights with its peers"

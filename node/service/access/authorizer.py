@@ -7,6 +7,8 @@ A decision needs no other node, except in two cases:
 - Before the node refuses a client with a credential, it queries a majority, since the right may just have been granted. The
   query starts after the request arrived, and all waiters share it. The limit is ten queries per second, plus one per change.
 
+A client waits for the query like any read: while a majority is working, and at most for ``Timing.limit_s``.
+
 If the query fails, the node answers "unknown" instead of refusing the client, because git forgets a password that was refused.
 It does the same if a credential's end lies between the earliest and the latest time that the clocks allow.
 """
@@ -55,7 +57,7 @@ from node.service.access.recent_uses import RecentUses
 from node.service.routing import current
 
 QUERY_TIMEOUT_S = 1.0
-"""How long a client waits for the majority's answer."""
+"""How long a client keeps waiting although a query has failed, and how long a probe waits at all."""
 PAUSE_S = 0.1
 """The minimum interval between two queries."""
 FOLLOW_SHARE = 0.4
@@ -106,6 +108,7 @@ class Access:
         self._read_repair = read_repair
         self._reader = Reader(env, cluster)
         self.open = env.config.access == "open"
+        self._limit_s = env.config.timing.limit_s
         self._tasks = Tasks()
         self.issuers = Issuers(env.config.issuers, env.clock, self._tasks)
         self._time = float("-inf"), Now.exactly(0), Now.exactly(0).latest
@@ -119,6 +122,7 @@ class Access:
         self._queried_at = float("-inf")
         self._querying, self._applying = asyncio.Lock(), asyncio.Lock()
         self._next: asyncio.Task[bool] | None = None
+        self._failures = 0
         self._logged: set[str] = set()
         self._failure = ""
         self.shared = BoundedDict[Oid, tuple[RefName, bytes]](SHARED_MAX)
@@ -220,8 +224,8 @@ class Access:
             return name
         allowed = (await self.decide(by, Right.FETCH, catalog.lists.id_of(name.key))).answer is Ruling.ALLOWED
         if allowed and (holder := catalog.lists.holder(name.key)) and self._may_be_recovered(holder):
-            await self._refresh_briefly()  # no label announces a recovery; if the refresh fails, local reads use the old ID
-        confirmed = not allowed or catalog.lists.holder(name.key) or await self._refresh_briefly()
+            await self._confirm()  # no label announces a recovery; if the refresh fails, local reads use the old ID
+        confirmed = not allowed or catalog.lists.holder(name.key) or await self._confirm()
         found = catalog.lists.resolve(name)
         return found if confirmed else Resolved(found.owner, found.name, found.key, name, unconfirmed=True)
 
@@ -282,10 +286,12 @@ class Access:
             final = decision.answer in (Ruling.ALLOWED, Ruling.UNKNOWN)
             if final or credential.operator or credential.flaw or credential == Credential():
                 return decision
-        if not await self.try_refresh():
-            reason = "this node cannot confirm access rights with its peers: try again, or use another node"
-            return Decision(Ruling.UNKNOWN, rules.ANONYMOUS, reason)
-        return self.judge(credential, right, on)
+        give_up_at = self._env.clock.now() + self._limit_s
+        while await self._confirm(give_up_at - self._env.clock.now()):
+            if self.known or self.age_s <= QUERY_TIMEOUT_S:  # a query that has waited long may be too old when it ends
+                return self.judge(credential, right, on)
+        reason = "this node cannot confirm access rights with its peers: try again, or use another node"
+        return Decision(Ruling.UNKNOWN, rules.ANONYMOUS, reason)
 
     def judge(self, credential: Credential, right: Right, on: Target) -> Decision:
         """Decides from the local records, without refreshing them."""
@@ -357,7 +363,7 @@ class Access:
         clock = self._env.clock
         await self._resume()
         while True:
-            confirmed = await self.try_refresh()
+            confirmed = await self.probe()  # changes are still followed while a slow query goes on
             share = self._follow_share() if confirmed else FOLLOW_SHARE / 4
             pause_s = share * min(self._env.config.access_max_age_s, LONG_ACCESS_AGE_S)
             tried_at = clock.now()
@@ -405,11 +411,15 @@ class Access:
                     self._age.resume(stamp)
 
     async def try_refresh(self) -> bool:
-        """Refreshes the records from a majority, with a new query and a short timeout. Returns whether it succeeded."""
-        return self.open or await self._refresh_briefly()
+        """Refreshes the records from a majority, with a new query. Returns whether it succeeded."""
+        return self.open or await self._confirm()
+
+    async def probe(self) -> bool:
+        """Like ``try_refresh``, for a caller that must answer promptly even if the voters are slow."""
+        return self.open or await self._confirm(QUERY_TIMEOUT_S)
 
     async def refresh(self) -> None:
-        """Like ``try_refresh``, but also runs in an open cluster, with the normal read timeout. Raises ``ReadUnavailable``."""
+        """Like ``try_refresh``, but also runs in an open cluster. Raises ``ReadUnavailable``."""
         if not await self._shared_query():
             raise ReadUnavailable(self._failure)
 
@@ -421,10 +431,16 @@ class Access:
             await self._apply(await self._reader.local(await self._replicas.get(ACCESS_REPOSITORY.key), at_least))
         self._catalog.loaded = True
 
-    async def _refresh_briefly(self) -> bool:
+    async def _confirm(self, limit_s: float | None = None) -> bool:
+        """Waits for a new query. A read gives up on silence by itself, but this one may have to wait for an earlier query. If
+        that query fails, the caller does not sit through the same silence again."""
+        query, failures = self._shared_query(), self._failures
         with suppress(TimeoutError):
-            async with asyncio.timeout(QUERY_TIMEOUT_S):
-                return await self._shared_query()
+            async with asyncio.timeout(self._limit_s if limit_s is None else limit_s):
+                while not (await asyncio.wait([query], timeout=QUERY_TIMEOUT_S))[0]:
+                    if self._failures > failures:
+                        return False
+                return query.result()
         return False
 
     def _shared_query(self) -> "asyncio.Future[bool]":
@@ -443,7 +459,7 @@ class Access:
                 asked_at = clock.instant()
                 await self._apply(await self._reader.linearizable(replica))
             except NodeError as error:
-                self._failure = str(error)
+                self._failure, self._failures = str(error), self._failures + 1
                 if self._is_new("known"):
                     log.info("access rights not known", reason=str(error))
                 return False

@@ -61,7 +61,7 @@ written, as one edit for each write, so they delay a revocation no longer than o
 TOKEN_WRITES_MAX = 8
 """For how many holders at once one client's tokens are written. The rest of ``WAITING_MAX`` is left for its other edits."""
 FORGET_S = 2.0
-"""How long the reply to a deletion waits for the repository's access record to be removed."""
+"""How long the reply to a deletion waits for the repository's access record to be removed. The removal then continues."""
 
 Patch = Mapping[str, object]
 Check = Callable[[Snapshot], object]
@@ -105,6 +105,7 @@ class AccessEdits:
         self._writes = writes
         self._writer = writer
         self._issuers = issuers
+        self._tasks = tasks
         self._turns: WeakValueDictionary[Name, asyncio.Lock] = WeakValueDictionary()
         self._waiting: Counter[str] = Counter()
         self._waiting_tokens: Counter[str] = Counter()
@@ -228,12 +229,14 @@ class AccessEdits:
         """Delete a repository, then its tokens, grants and hooks, in a cluster without lists. ``create`` removes leftovers."""
         outcome = await self._writes.delete(name, by=by, key=key)
         if outcome.kind is OutcomeKind.COMMITTED and not self._access.open:
-            try:
-                async with asyncio.timeout(FORGET_S):
-                    await self._forget(by, name)
-            except (NodeError, TimeoutError) as error:
-                log.warning("access record not removed", repository=name.key, reason=str(error) or "timed out")
+            await asyncio.wait([self._tasks.spawn(self._forget_or_report(by, name))], timeout=FORGET_S)
         return outcome
+
+    async def _forget_or_report(self, by: Credential, name: RepositoryName) -> None:
+        try:
+            await self._forget(by, name)
+        except NodeError as error:
+            log.warning("access record not removed", repository=name.key, reason=str(error))
 
     async def _forget(self, by: Credential, name: RepositoryName) -> int:
         """Remove the settings record of a deleted repository. This reads the record, checks that the repository is absent, and

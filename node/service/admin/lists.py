@@ -46,7 +46,7 @@ TRIES = 20
 PAGE = 1000
 """How many journal rows are added to the list in one write."""
 ENABLE_S = 20.0
-"""How long a client waits for the lists to be enabled. The work continues after this timeout."""
+"""How long a client waits for the lists to be enabled while a founder is silent. The work continues after this timeout."""
 POLL_S, RETRY_S = 0.05, 0.5
 RACING_MAX = 7
 """With more founding nodes than this, the nodes take turns to write, because each competing claim is sent to all of them."""
@@ -189,13 +189,14 @@ class ListWriter:
         if self._catalog.complete:
             return
         await self._begin(actor)
-        try:
-            async with asyncio.timeout(ENABLE_S):
-                while not self._catalog.complete:  # noqa: ASYNC110 - once in a cluster's life
-                    await asyncio.sleep(POLL_S)
-        except TimeoutError:
-            late = ", ".join(self._late("ready") or self._late("done")) or "the cluster"
-            raise ReadUnavailable(f"the list of repositories is still being built (waiting for {late}); try again") from None
+        began_at = self._env.clock.now()
+        while not self._catalog.complete:
+            late = self._late("ready") or self._late("done")
+            limit_s = ENABLE_S if self._cluster.peers.silent.intersection(late) else self._env.config.timing.limit_s
+            if self._env.clock.now() - began_at >= limit_s:
+                names = ", ".join(late) or "the cluster"
+                raise ReadUnavailable(f"the list of repositories is still being built (waiting for {names}); try again")
+            await asyncio.sleep(POLL_S)
 
     async def _begin(self, actor: str) -> None:
         if refusal := Feature.REPOSITORY_LIST.refusal("this", self._storage.journal.levels.current.active):

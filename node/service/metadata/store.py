@@ -42,8 +42,8 @@ from node.service.write.request import WriteRequest
 from node.service.write.writes import Writes
 
 BATCH_MAX, WAITING_MAX = 64, 512
-PATIENCE_S, PAUSE_S = 20.0, 0.01
-"""The total time limit for a write, and the maximum pause before retrying after a conflict with another node."""
+PAUSE_S = 0.01
+"""The maximum pause before retrying after a conflict with another node."""
 
 _Compaction = Callable[[PackBuilder], Commit | None]
 """Returns the tip to which a batch is applied."""
@@ -116,7 +116,7 @@ class MetadataStore:
         if len(queue.writes) >= WAITING_MAX:
             raise Busy("too many statuses and releases are waiting to be written; try again later")
         queue.writes.append(write)
-        give_up_at = clock.now() + PATIENCE_S
+        give_up_at = clock.now() + self._env.config.timing.limit_s
         try:
             while write.result is None:
                 async with queue.turn:

@@ -3,7 +3,6 @@
 import pytest
 
 from node.replica import host
-from node.service.access import authorizer
 
 
 @pytest.fixture(autouse=True)
@@ -13,5 +12,4 @@ def _wait_for_records(monkeypatch: pytest.MonkeyPatch) -> None:
     A node normally waits one second, and then refuses the request or uses the old records. Loading can take longer than that
     on a busy machine, because it writes files and runs git.
     """
-    monkeypatch.setattr(authorizer, "QUERY_TIMEOUT_S", 60.0)
     monkeypatch.setattr(host, "WRITE_OUT_S", 60.0)

@@ -22,7 +22,7 @@ from node.protocol.messages import TINY_PACK_BYTES_MAX
 from node.protocol.model.ids import OwnerId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
-from node.service.access.authorizer import FOLLOW_SHARE
+from node.service.access.authorizer import FOLLOW_SHARE, QUERY_TIMEOUT_S
 from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
@@ -90,6 +90,59 @@ async def test_a_node_does_not_use_stale_rights_after_being_frozen() -> None:
         cluster.network.down |= {B, C}
         asyncio.get_running_loop().jump(60)  # type: ignore[attr-defined]
         assert await answer(cluster, A, "ada-read") is Ruling.UNKNOWN
+
+
+def slow_down_reads(cluster: InProcessCluster, node: Any, monkeypatch: pytest.MonkeyPatch, *delays_s: float) -> list[float]:
+    """Delays the node's next queries after the majority has answered. Returns the delays that have not been used yet."""
+    reader, left = cluster[node].service.access._reader, list(delays_s)
+    read = reader.linearizable
+
+    async def slow(replica: Any) -> Any:
+        register = await read(replica)
+        await asyncio.sleep(left.pop(0) if left else 0)
+        return register
+
+    monkeypatch.setattr(reader, "linearizable", slow)
+    return left
+
+
+@simulated
+async def test_a_client_waits_for_a_slow_confirmation_but_a_probe_does_not(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with closed() as cluster:
+        await edit(cluster, ADA)
+        left = slow_down_reads(cluster, C, monkeypatch, 8, 8)
+        assert not await cluster[C].service.access.probe()
+        assert await answer(cluster, C, "eve-read") is Ruling.UNIDENTIFIED
+        assert not left
+
+
+@simulated
+async def test_a_confirmation_that_took_longer_than_the_maximum_age_grants_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with closed() as cluster:
+        await edit(cluster, ADA)
+        await cluster.settle()
+        access = cluster[C].service.access
+        left = slow_down_reads(cluster, C, monkeypatch, 15, 15)
+        await until(lambda: not access.known, 20, 0.1)
+        asking = asyncio.create_task(answer(cluster, C, "ada-read"))
+        await until(lambda: not left, 20, 0.1)
+        cluster.network.cut |= {frozenset((A, C)), frozenset((B, C))}
+        await edit(cluster, {"ada": {"disabled": True}})
+        assert await asking is Ruling.UNKNOWN
+
+
+@simulated
+async def test_clients_that_queue_behind_a_failing_query_do_not_wait_twice() -> None:
+    async with closed() as cluster:
+        await edit(cluster, ADA)
+        clock, lost = cluster[C].clock, []
+        cluster.network.rule = lambda sender, to, message: lost.append(message)
+        first = asyncio.create_task(answer(cluster, C, "eve-read"))
+        await asyncio.sleep(0.2)
+        began_at = clock.now()
+        assert (await answer(cluster, C, "bob-read"), await first) == (Ruling.UNKNOWN, Ruling.UNKNOWN)
+        assert lost
+        assert clock.now() - began_at == pytest.approx(QUERY_TIMEOUT_S, abs=0.01)
 
 
 @simulated

@@ -135,3 +135,25 @@ async def test_the_replicas_are_listed_although_a_handover_commits_meanwhile(mon
         await asked.wait()
         await cluster.begin_move()
         assert tuple(each.node for each in await listing) == before != cluster.voters().nodes
+
+
+@simulated
+async def test_a_lookup_waits_for_a_slow_voter_until_it_falls_silent(monkeypatch):
+    async with Placed() as cluster:
+        locator, clock, asked = cluster[cluster.spare].runtime.cluster.locator, cluster[A].clock, []
+        answer = directory.Directory._read
+
+        async def slow(self, repository, fresh):
+            if self._config.me != cluster.spare:
+                asked.append(self._config.me)
+                await asyncio.sleep(20)
+            return await answer(self, repository, fresh)
+
+        monkeypatch.setattr(directory.Directory, "_read", slow)
+        assert (await locator.find(NAME.key, fresh=True)).exists
+        finding, began_at = asyncio.create_task(locator.find(NAME.key, fresh=True)), clock.now()
+        await cluster.wait_for(lambda: len(asked) == 2)
+        cluster.lose(lambda sender, to, _: asked[1] in (sender, to))
+        assert (await finding).exists
+        assert len(asked) == 3
+        assert clock.now() - began_at < 30

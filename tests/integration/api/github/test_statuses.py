@@ -15,7 +15,7 @@ from node.protocol.model.metadata_refs import RELEASES_REF, RESTORE_OPTION, STAT
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import Draft
-from node.service.metadata import chains, retention, statuses, store
+from node.service.metadata import chains, retention, statuses
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from tests.support.asgi import ask
@@ -134,7 +134,6 @@ async def test_commit_statuses_appear_in_the_api_and_on_web_pages(tmp_path, monk
 
 async def test_concurrent_writers_on_three_nodes_lose_no_status(tmp_path, monkeypatch):
     monkeypatch.setattr(chains, "DEPTH_MAX", 3)
-    monkeypatch.setattr(store, "PATIENCE_S", 300.0)  # every lost race runs git, which is slow on a busy machine
     async with site(tmp_path, (A, B, C), access="open", turn_wait_s=120.0) as here:
         commits = [await here.create(WEB, {"a": "1"}), await here.commit(WEB, {"a": "2"}, branch="topic")]
         before = (await here.service.reads.read(NAME, Consistency.LINEARIZABLE)).position.version

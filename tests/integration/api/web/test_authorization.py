@@ -13,7 +13,6 @@ from api.web import addresses
 from node.access import sessions
 from node.access.rules import Credential
 from node.protocol.model.names import RepositoryName
-from node.service.access import authorizer
 from tests.support.asgi import Answer, ask
 from tests.support.in_process.runtime import OPERATOR, A, B, C
 from tests.support.in_process.site import Visitor, WebSite, site, words
@@ -92,8 +91,7 @@ async def populate(here: WebSite) -> SiteWithViewers:
 
 
 @pytest.fixture
-async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[SiteWithViewers]:
-    monkeypatch.setattr(authorizer, "QUERY_TIMEOUT_S", 60.0)  # a busy machine may need over a second to load an access edit
+async def world(tmp_path: Path) -> AsyncIterator[SiteWithViewers]:
     async with site(tmp_path) as here:
         yield await populate(here)
 

@@ -15,7 +15,6 @@ from node.ports.errors import BeingRepaired, ReadUnavailable, StorageError
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import Oid
 from node.protocol.model.names import RepositoryName
-from node.service.access import authorizer
 from node.service.write.command import Command
 from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import OPERATOR, A, B, C, push_to
@@ -27,8 +26,7 @@ ABSENT = "/-/push/20260101-000000000000"
 
 
 @pytest.fixture
-async def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[WebSite]:
-    monkeypatch.setattr(authorizer, "QUERY_TIMEOUT_S", 60.0)  # a busy machine may need over a second to load an access edit
+async def here(tmp_path: Path) -> AsyncIterator[WebSite]:
     async with site(tmp_path) as made:
         yield made
 
