@@ -1,7 +1,9 @@
 """The synchronous HTTP client for the nodes of a cluster. ``request`` exchanges JSON, and ``Connection`` streams any body.
 
-It ignores proxy settings in the environment, follows no redirect and repeats no request. It uses only the standard library,
-because importing an HTTP package would slow down every short command.
+It ignores proxy settings in the environment, and follows no redirect. It uses only the standard library, because importing an
+HTTP package would slow down every short command.
+
+A request waits for as long as its node is alive (``patient_response.py``), and is repeated if that is safe (``repeating``).
 
 All requests of a command have the same caller, whose wallet (``credential_store.py``) supplies the secret for each address.
 Without a wallet, as in tests of an open cluster, no credential is sent.
@@ -13,6 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection, IncompleteRead
 from socket import socket
 from ssl import SSLCertVerificationError, SSLError
@@ -20,12 +23,23 @@ from typing import Any, Protocol, TypeVar, cast
 from urllib.parse import quote, urlsplit
 
 from node.command.output import CommandError, Exit
+from node.command.patient_response import PatientResponse
 from node.command.remote import trust
+from node.command.repeats import Repeats
 
 ANSWER_BYTES_MAX = 16 * 1024 * 1024
 BLOCK_BYTES = 256 * 1024
 TIMEOUT_S = 10.0
-"""Must exceed the write deadline plus the time to abort a write, so that the node answers before the client times out."""
+"""After this much silence, the client checks whether the node is alive. A request with a shorter timeout is a probe, which
+is neither extended nor repeated."""
+PROBE_S = 2.0
+
+IDEMPOTENT = ("GET", "PUT", "PATCH")
+"""Every PATCH of the API sets values."""
+GATEWAY_ERRORS = (502, 504)
+"""A proxy or a forwarding node sends these if it has passed a request on and got no answer. The request may take effect."""
+_WITHOUT_EFFECT = tuple(f"/problems/{slug}" for slug in ("quorum-not-reached", "busy", "access-unknown", "not-ready"))
+"""Another 503 may hide a write whose outcome is unknown."""
 
 LOCAL = {"X-Gitquorum-Consistency": "local"}
 
@@ -77,6 +91,10 @@ class NodeSilent(Exception):
         """Whether the failure was a TLS error. In that case the node is already running, so starting it would not help."""
         return isinstance(self.__cause__, SSLError)
 
+    @property
+    def timed_out(self) -> bool:
+        return isinstance(self.__cause__, TimeoutError)
+
 
 @dataclass(frozen=True, slots=True)
 class NodeAnswer:
@@ -86,10 +104,16 @@ class NodeAnswer:
     body: Any
     location: str | None = None
     link: str | None = None
+    retry_after_s: int | None = None
 
     @property
     def ok(self) -> bool:
         return 200 <= self.status < 300
+
+    @property
+    def is_transient(self) -> bool:
+        """Whether the node has refused the request for now, and invites a repeat."""
+        return self.status in (429, 503) and self.retry_after_s is not None
 
     @property
     def reason(self) -> str:
@@ -118,20 +142,58 @@ def request(
     unknown: bool = False,
     verify: bool = True,
 ) -> NodeAnswer:
-    """Sends one request. ``unknown=True`` sends it anonymously. ``verify=False`` also sends no credential, and accepts any
+    """Sends a request. ``unknown=True`` sends it anonymously. ``verify=False`` also sends no credential, and accepts any
     certificate. Use that mode only for messages that are signed and encrypted.
 
     Raises:
         NodeSilent: there was no answer.
     """
-    who = {} if unknown or not verify else authorization(base_url)
     payload = None if body is None else json.dumps(body).encode()
     given = {"Accept": "application/json", **({"Content-Type": "application/json"} if body is not None else {})}
-    with (
-        closing(Connection(base_url, timeout_s, verify=verify)) as connection,
-        connection.request(method, path, {**given, **who, **(headers or {})}, payload) as response,
-    ):
-        return response.answer()
+
+    def send() -> NodeAnswer:
+        who = {} if unknown or not verify else authorization(base_url)
+        with (
+            closing(Connection(base_url, timeout_s, verify=verify)) as connection,
+            connection.request(method, path, {**given, **who, **(headers or {})}, payload) as response,
+        ):
+            return response.answer()
+
+    if timeout_s < TIMEOUT_S:
+        return send()
+    repeats = Repeats(lambda: has_quorum(base_url, verify=verify))
+    return repeating(send, repeats, idempotent=method in IDEMPOTENT, if_lost=method == "GET")
+
+
+def repeating(send: Callable[[], NodeAnswer], repeats: Repeats, *, idempotent: bool, if_lost: bool = False) -> NodeAnswer:
+    """Calls ``send`` again after a transient refusal, if the request is ``idempotent`` or has certainly had no effect. With
+    ``if_lost``, it also does so if the answer was lost, but not after a timeout. Returns or raises the last result."""
+    while True:
+        try:
+            answer = send()
+        except NodeSilent as error:
+            if not if_lost or error.timed_out or not repeats.again(str(error)):
+                raise
+            continue
+        is_safe = (
+            idempotent or answer.status == 429 or (isinstance(answer.body, dict) and answer.body.get("type") in _WITHOUT_EFFECT)
+        )
+        is_due = (answer.is_transient and is_safe) or (if_lost and answer.status in GATEWAY_ERRORS)
+        if not is_due or not repeats.again(answer.reason, answer.retry_after_s or 0):
+            return answer
+
+
+def has_quorum(base_url: str, *, verify: bool = True) -> bool:
+    """Whether the node serves clients, and reaches enough nodes for a write. If not, a repeat would only delay the error."""
+    with suppress(NodeSilent):
+        return request(base_url, "GET", "/readyz?role=write", timeout_s=PROBE_S, unknown=True, verify=verify).ok
+    return False
+
+
+def _is_alive(base_url: str, verify: bool) -> bool:
+    with suppress(NodeSilent):
+        return request(base_url, "GET", "/livez", timeout_s=PROBE_S, unknown=True, verify=verify).ok
+    return False
 
 
 class Connection:
@@ -139,6 +201,8 @@ class Connection:
 
     def __init__(self, url: str, timeout_s: float, *, verify: bool = True) -> None:
         self._url, self._http = url, connection_to(url, timeout_s, verify=verify)
+        if timeout_s >= TIMEOUT_S:
+            self._http.response_class = partial(PatientResponse, partial(_is_alive, url, verify))  # type: ignore[assignment]
 
     @contextmanager
     def request(
@@ -188,7 +252,12 @@ class Response:
 
     def answer(self) -> NodeAnswer:
         body = _decode(self.read(ANSWER_BYTES_MAX + 1))
-        return NodeAnswer(self.status, body, self.headers.get("Location"), self.headers.get("Link"))
+        return NodeAnswer(self.status, body, self.headers.get("Location"), self.headers.get("Link"), self.retry_after_s)
+
+    @property
+    def retry_after_s(self) -> int | None:
+        seconds = self.headers.get("Retry-After", "")
+        return int(seconds) if seconds.isdecimal() and len(seconds) < 10 else None
 
 
 def connection_to(base_url: str, timeout_s: float, *, verify: bool = True) -> HTTPConnection:
@@ -272,7 +341,7 @@ def at_once(call: Callable[[Item], Result], items: Sequence[Item]) -> list[Resul
         return list(pool.map(call, items))
 
 
-def first_alive(urls: Iterable[str], timeout_s: float = 2.0, *, local: bool = True) -> str:
+def first_alive(urls: Iterable[str], timeout_s: float = PROBE_S, *, local: bool = True) -> str:
     """Returns the first node that answers. ``local`` is true if the nodes belong to a cluster started by ``gitquorum up``.
 
     Raises:

@@ -1,23 +1,23 @@
 """The ``gitquorum lfs`` commands, and the large-file uploads used by ``restore`` and ``repo import``."""
 
-import time
 from collections.abc import Callable, Mapping
 from contextlib import closing
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 from urllib.parse import quote
 
 import typer
 
-from node.command.client import Connection, NodeAnswer, NodeSilent, authorization, get, request
+from node.command.client import Connection, NodeAnswer, authorization, get, repeating, request
 from node.command.options import NodeUrl, RepoName
 from node.command.output import CommandError, Exit, Output, Progress, table
+from node.command.repeats import Repeats
 from node.command.repo.repositories import counted, repository_name
 
 SILENCE_S = 60.0
 PRUNE_S = 600.0
-PAUSES_S = (1.0, 4.0, 0.0)
-"""The pause after each upload attempt."""
 PROGRESS_S = 5.0
 
 _JSON = {"Content-Type": "application/vnd.git-lfs+json"}
@@ -59,22 +59,15 @@ def upload_all(
     progress = Progress(output, PROGRESS_S)
     for done, (sha256, path) in enumerate(files.items()):
         progress.report(f"{name}: {done:,} of {len(files):,} large files uploaded")
-        for pause_s in PAUSES_S:
-            try:
-                answer, version = _put(url, f"/{name}.git/info/lfs/objects/{sha256}", path)
-            except NodeSilent:
-                if not pause_s:
-                    raise
-            else:
-                if answer.status not in (429, 503):
-                    break
-            time.sleep(pause_s)
+        put = partial(_put, url, f"/{name}.git/info/lfs/objects/{sha256}", path)
+        answer = repeating(put, Repeats(), idempotent=True, if_lost=True)
         answer.require(f"large file {sha256} was not uploaded")
-        reached(version)
+        reached(answer.body["version"])
 
 
-def _put(url: str, target: str, path: Path) -> tuple[NodeAnswer, int]:
+def _put(url: str, target: str, path: Path) -> NodeAnswer:
     with path.open("rb") as file, closing(Connection(url, SILENCE_S)) as connection:
         headers = {**authorization(url), "Content-Length": str(path.stat().st_size)}
         with connection.request("PUT", target, headers, file) as response:
-            return response.answer(), int(response.headers.get("X-Gitquorum-Version", "0"))
+            answer, version = response.answer(), int(response.headers.get("X-Gitquorum-Version", "0"))
+            return replace(answer, body={"version": version}) if answer.ok else answer

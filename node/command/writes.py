@@ -6,14 +6,29 @@
 """
 
 import secrets
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
-from node.command.client import TIMEOUT_S, NodeAnswer, NodeSilent, refuse, request
+from node.command.client import (
+    GATEWAY_ERRORS,
+    TIMEOUT_S,
+    NodeAnswer,
+    NodeSilent,
+    get,
+    has_quorum,
+    refuse,
+    request,
+)
 from node.command.cluster.transactions import command_for
 from node.command.output import CommandError, Exit
+from node.command.repeats import Repeats
 
-GATEWAY_ERRORS = (502, 504)
-"""A proxy or a forwarding node sends these if it has passed a request on and got no answer. The request may take effect."""
+LOOKUP_S = 10.0
+"""How long a write looks up an unknown outcome. It is short, because the node has already waited for slow voters."""
+POLL_S = 1.0
 
 
 def write(
@@ -25,27 +40,69 @@ def write(
     check_with: str,
     timeout_s: float = TIMEOUT_S,
     key: str = "",
+    if_committed: dict[str, Any] | None = None,
 ) -> NodeAnswer:
     """Sends a write. If the node does not answer, the error tells the user to run ``check_with`` to learn the outcome.
 
-    The idempotency key makes the request harmless if a proxy repeats it.
+    An unknown outcome is looked up, and the write is repeated if it was aborted. If it was committed, ``if_committed`` stands
+    in for the body of the answer. Without that, the answer stays 202, unless the write is the creation of an empty repository.
+    There the idempotency key yields the original answer, so that request is also repeated if its answer was lost.
     """
-    try:
-        return request(
-            url, method, path, body=body, headers={"Idempotency-Key": key or secrets.token_hex(16)}, timeout_s=timeout_s
-        )
-    except NodeSilent as error:
-        if not error.sent:
-            raise CommandError(str(error), Exit.UNAVAILABLE) from error
-        raise CommandError(f"outcome unknown: {error}; check with: {check_with}", Exit.UNKNOWN) from error
+    headers = {"Idempotency-Key": key or secrets.token_hex(16)}
+    is_keyed = (method, path) == ("POST", "/repos") and "from" not in (body or {})
+    has_hope = partial(has_quorum, url)
+    repeats, doubt = Repeats(has_hope), None
+    while True:
+        try:
+            answer = request(url, method, path, body=body, headers=headers, timeout_s=timeout_s)
+        except NodeSilent as error:
+            if not (error.sent or doubt):
+                raise CommandError(str(error), Exit.UNAVAILABLE) from error
+            doubt = CommandError(f"outcome unknown: {error}; check with: {check_with}", Exit.UNKNOWN)
+            if is_keyed and not error.timed_out and repeats.again(str(error)):
+                continue
+            raise doubt from error
+        if is_keyed and answer.status in GATEWAY_ERRORS and repeats.again(answer.reason):
+            doubt = CommandError(f"outcome unknown: {answer.reason}", Exit.UNKNOWN)
+            continue
+        if doubt and answer.status in (429, 503):  # this refusal says nothing about the earlier attempt
+            raise doubt
+        outcome = outcome_at(url, answer.location, LOOKUP_S, has_hope) if answer.status == 202 and answer.location else ""
+        if outcome == "committed" and if_committed is not None:
+            return NodeAnswer(200, if_committed)
+        if outcome == "committed" and is_keyed:
+            doubt = _still_unknown(answer)
+        elif outcome != "aborted":
+            return answer
+        if not repeats.again(f"the outcome was unknown at first, and the write turns out to be {outcome}"):
+            return answer
+
+
+def outcome_at(url: str, address: str, limit_s: float, has_hope: Callable[[], bool] = lambda: True) -> str:
+    """Polls a transaction at the node ``url``. Returns ``committed``, ``aborted``, or an empty string if it stays unknown."""
+    path = "/transactions/" + address.rpartition("/transactions/")[2]
+    give_up_at = time.monotonic() + limit_s
+    while time.monotonic() < give_up_at and has_hope():
+        with suppress(NodeSilent):
+            answer = get(url, path)
+            if (outcome := answer.body.get("outcome")) in ("committed", "aborted"):
+                return str(outcome)
+            if answer.status in (401, 403, 404) or outcome in ("rejected", "outpost"):
+                break
+        time.sleep(POLL_S)
+    return ""
+
+
+def _still_unknown(answer: NodeAnswer) -> CommandError:
+    command = command_for(answer.location or str(answer.body.get("transaction_id")))
+    return CommandError(f"outcome unknown, the write is still being settled; check with: {command}", Exit.UNKNOWN)
 
 
 def settled(answer: NodeAnswer, failed: str) -> dict[str, Any]:
     """Returns the response body if the write was committed. Raises ``CommandError`` for any other outcome."""
     body: dict[str, Any] = answer.body if isinstance(answer.body, dict) else {}
     if answer.status == 202:
-        command = command_for(answer.location or str(body.get("transaction_id")))
-        raise CommandError(f"outcome unknown, the write is still being settled; check with: {command}", Exit.UNKNOWN)
+        raise _still_unknown(answer)
     if answer.status in GATEWAY_ERRORS:
         raise CommandError(f"outcome unknown: {answer.reason}", Exit.UNKNOWN)
     if not answer.ok:

@@ -31,13 +31,13 @@ from node.command.backup.report import Order, Report
 from node.command.backup.retention import complete_copy
 from node.command.backup.rights import Rights
 from node.command.backup.source import Source
-from node.command.client import NodeAnswer, request
+from node.command.client import NodeAnswer
 from node.command.disk_map import DiskMap
 from node.command.lfs import upload_all
 from node.command.output import CommandError, Exit, Output, Progress, megabytes
 from node.command.repo.importing.pieces import Sender
 from node.command.repo.repositories import counted, format_field
-from node.command.writes import settled
+from node.command.writes import settled, write
 from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.metadata_refs import feature_of, is_metadata
@@ -306,7 +306,8 @@ class Rebuild:
         def post(**more: str) -> NodeAnswer:
             body = {"repo_id": wanted.name, "head": wanted.head, **format_field(wanted.chosen_format), **more}
             creation_key = f"{RESTORE_KEY_PREFIX}{self._backup.repositories[key].position.digest}-{secrets.token_hex(8)}"
-            return request(self._source.url, "POST", "/repos", body=body, headers={"Idempotency-Key": creation_key})
+            check_with = f"gitquorum repo show {wanted.name}"
+            return write(self._source.url, "POST", "/repos", body, check_with=check_with, key=creation_key)
 
         home = listing.home if (listing := self._lists.get(key)) else ""
         answer = post(home=home) if home else post()

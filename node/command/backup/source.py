@@ -1,11 +1,9 @@
 """Reads ``/snapshots`` from one node over one connection, with a few retries if the node is busy or unresponsive."""
 
-import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import cached_property
 from http import HTTPStatus
-from itertools import count
 from tempfile import SpooledTemporaryFile
 from typing import TypeVar
 
@@ -17,6 +15,7 @@ from node.command.client import BLOCK_BYTES, LOCAL, Connection, NodeSilent, Resp
 from node.command.disk_map import DiskMap, temporary_writes
 from node.command.output import CommandError, Exit
 from node.command.recovery.copies import all_copies, copies
+from node.command.repeats import Repeats
 from node.protocol.levels import LOWEST
 from node.protocol.messages import SUMMARY_PAGE, SummaryPage
 from node.protocol.model.change import Change, ChangeKind, PackRef
@@ -28,8 +27,6 @@ from node.protocol.recovery.catch_up import HistoryRefused
 from node.service.repositories.snapshot_reports import LISTED, Signers
 
 SILENCE_S = 30.0
-PAUSES_S = (0.0, 0.25, 1.0, 2.0)
-"""The delay before each retry. The first retry is immediate, in case the node was just closing an idle connection."""
 IN_MEMORY_BYTES_MAX = 4 * 1024**2
 """A larger snapshot is received into a temporary file."""
 CREATION_DIGITS = 16
@@ -198,14 +195,13 @@ class Source:
             raise
 
     def _get(self, path: str, what: str, read: Callable[[Response], Got]) -> Got:
-        for tries in count():
+        repeats = Repeats()
+        while True:
             try:
                 return self._once(path, what, read)
             except (CommandError, NodeSilent) as error:
-                if tries == len(PAUSES_S) or (isinstance(error, CommandError) and error.code is not Exit.UNAVAILABLE):
+                if (isinstance(error, CommandError) and error.code is not Exit.UNAVAILABLE) or not repeats.again(str(error)):
                     raise
-            time.sleep(PAUSES_S[tries])
-        raise AssertionError("count() never ends")
 
     def _once(self, path: str, what: str, read: Callable[[Response], Got]) -> Got:
         with self._connection.request("GET", f"/snapshots{path}", authorization(self.url) | self._headers) as answer:

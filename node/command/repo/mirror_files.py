@@ -2,7 +2,6 @@
 
 import hashlib
 import os
-import time
 from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -10,8 +9,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from node.command.client import BLOCK_BYTES, Connection, refuse
-from node.command.lfs import PAUSES_S, PROGRESS_S, SILENCE_S
+from node.command.lfs import PROGRESS_S, SILENCE_S
 from node.command.output import CommandError, Output, Progress
+from node.command.repeats import Repeats
 from node.command.repo.importing.pointers import Pointer
 from node.command.repo.repositories import counted
 
@@ -60,14 +60,14 @@ def report(result: Mapping[str, Any], summary: str, lacking: Mapping[str, Lack],
 def _download(url: str, name: str, headers: Mapping[str, str], pointer: Pointer, storage: Path) -> Lack | None:
     """Downloads one large file. Returns ``None`` on success."""
     path = f"/{name}.git/info/lfs/objects/{pointer.sha256}"
-    for pause_s in PAUSES_S:
+    repeats = Repeats()
+    while True:
         with closing(Connection(url, SILENCE_S)) as connection, connection.request("GET", path, headers) as response:
             if response.status == 200:
                 return _save(iter(lambda: response.read(BLOCK_BYTES), b""), pointer.file_in(storage))
             answer = response.answer()
-        if answer.status != 429:
+        if answer.status != 429 or not repeats.again(answer.reason, answer.retry_after_s or 0):
             break
-        time.sleep(pause_s)
     if answer.status in (401, 403, 409, 429):
         raise refuse(answer, f"large file {pointer.sha256} was not downloaded")
     return NEVER_UPLOADED if answer.status == 404 else Lack(answer.reason)

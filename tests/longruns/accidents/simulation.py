@@ -225,7 +225,9 @@ class _Socket:
         answer = simulation.loop.run_until_complete(asyncio.wait_for(answering, self._timeout_s))
         fields = {"content-length": len(answer.body)} | answer.headers | {"connection": "close"}
         head = "".join(f"{name}: {value}\r\n" for name, value in fields.items())
-        return io.BytesIO(f"HTTP/1.1 {answer.status}\r\n{head}\r\n".encode("latin-1") + answer.body)
+        file = io.BytesIO(f"HTTP/1.1 {answer.status}\r\n{head}\r\n".encode("latin-1") + answer.body)
+        self.recv_into = file.readinto
+        return file
 
     def setsockopt(self, *_):
         pass

@@ -3,7 +3,6 @@
 import json
 import socket
 from collections.abc import Iterator
-from functools import partial
 from typing import Any
 
 import pytest
@@ -60,7 +59,7 @@ def test_a_write_that_a_proxy_gives_up_on_is_reported_as_unknown(server: Server,
 
 
 def test_an_unanswered_write_is_reported_as_unknown_not_failed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(writes, "request", partial(client.request, timeout_s=0.3))
+    monkeypatch.setattr(writes, "request", lambda *what, **how: client.request(*what, **how | {"timeout_s": 0.3}))
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"http://127.0.0.1:{silent.getsockname()[1]}"
         with refused(Exit.UNKNOWN, "outcome unknown: .* timed out"):

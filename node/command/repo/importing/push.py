@@ -9,10 +9,10 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from api.git.pkt import FLUSH_PKT, pkt
-from node.command.client import Connection, NodeSilent, Response, authorization
+from node.command.client import GATEWAY_ERRORS, Connection, NodeSilent, Response, authorization, has_quorum
 from node.command.output import CommandError, Exit, Output
 from node.command.push_report import read_report
-from node.command.writes import GATEWAY_ERRORS
+from node.command.repeats import Repeats
 from node.protocol.model.metadata_refs import RESTORE_OPTION, is_metadata
 from node.protocol.model.object_format import ObjectFormat, is_zero
 
@@ -53,15 +53,18 @@ def push(
         "Content-Length": str(size),
         **authorization(url),
     }
-    body = _Body(head, pack, output)
+    repeats = Repeats(lambda: has_quorum(url))
     try:
-        with connection.request("POST", f"/{name}.git/git-receive-pack", headers, body) as answer:
-            if answer.status in GATEWAY_ERRORS:
-                raise NodeSilent(f"a proxy returned HTTP {answer.status}", sent=True)
-            if answer.status != 200:
-                said = answer.read(1000).decode("utf-8", "replace").strip()
-                raise CommandError(said or f"the node returned HTTP {answer.status}")
-            _finish(answer, output)
+        while True:
+            body = _Body(head, pack, output)
+            with connection.request("POST", f"/{name}.git/git-receive-pack", headers, body) as answer:
+                if answer.status in GATEWAY_ERRORS:
+                    raise NodeSilent(f"a proxy returned HTTP {answer.status}", sent=True)
+                if answer.status == 200:
+                    return _finish(answer, output)
+                said = answer.read(1000).decode("utf-8", "replace").strip() or f"the node returned HTTP {answer.status}"
+            if answer.status not in (429, 503) or answer.retry_after_s is None or not repeats.again(said, answer.retry_after_s):
+                raise CommandError(said)
     except NodeSilent as error:
         reason = str(error)
         if body.sent < size:

@@ -2,14 +2,14 @@
 
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from node.command.client import NodeSilent, get
 from node.command.output import CommandError, Exit, Output
 from node.command.push_report import PushFailed
+from node.command.repeats import Repeats
 from node.command.repo.importing.push import push
+from node.command.writes import outcome_at
 from node.protocol.model.change import UPDATES_PER_REQUEST_MAX
 from node.protocol.model.incomplete import TEMPORARY_PREFIXES
 
@@ -19,7 +19,6 @@ REF_BYTES = 20
 """The estimated framing overhead of one push command, in addition to its ref name and two object IDs."""
 SPLIT_MIN = 1000
 """A batch with at most this many refs is never split, because such a small batch cannot be the cause of a timeout."""
-TRIES = 5
 PAUSE_S = 1.0
 SETTLED_S = 60.0
 """The cluster decides the outcome of a pending push within this time, if a majority is reachable."""
@@ -61,15 +60,15 @@ def written(
 
     See ``push`` for the arguments."""
     attempt = partial(push, url, name, refs, pack, output, old=old, missing_files=missing_files)
-    for tries_left in reversed(range(TRIES)):
-        if _push(url, attempt, output, builds_on_earlier=pack is None or bool(old)):
-            yield
-            return
+    repeats = Repeats()
+    while not _push(url, attempt, output, builds_on_earlier=pack is None or bool(old)):
         if len(refs) > SPLIT_MIN:
             break
-        if not tries_left:
+        if not repeats.again(f"the push to {name} was aborted"):
             raise CommandError("timed out waiting for a quorum; try again when the nodes are less busy", Exit.UNAVAILABLE)
-        time.sleep(PAUSE_S)
+    else:
+        yield
+        return
     output.progress(f"no quorum in time for {len(refs)} refs; trying half of them")
     names = list(refs)
     half = len(names) // 2
@@ -85,7 +84,9 @@ def _push(url: str, attempt: Callable[[], None], output: Output, *, builds_on_ea
         if error.code is Exit.UNAVAILABLE:
             return False
         if not (
-            isinstance(error, PushFailed) and error.transaction_path and (outcome := _outcome(url, error.transaction_path))
+            isinstance(error, PushFailed)
+            and error.transaction_path
+            and (outcome := outcome_at(url, error.transaction_path, SETTLED_S))
         ):
             raise
         return outcome == "committed"
@@ -103,15 +104,3 @@ def _push_patiently(attempt: Callable[[], None], output: Output, *, builds_on_ea
                 raise
         output.progress("the node is still writing the last push; waiting")
         time.sleep(PAUSE_S)
-
-
-def _outcome(url: str, path: str) -> str:
-    """Polls a transaction. Returns ``committed``, ``aborted``, or an empty string on timeout."""
-    give_up_at = time.monotonic() + SETTLED_S
-    while time.monotonic() < give_up_at:
-        with suppress(NodeSilent):
-            outcome = get(url, path).body.get("outcome")
-            if outcome in ("committed", "aborted"):
-                return str(outcome)
-        time.sleep(PAUSE_S)
-    return ""

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from api.git.pkt import FLUSH_PKT, pkt
+from node.command import repeats
 from node.command.client import get
 from node.command.output import CommandError, Exit
 from node.command.push_report import PushFailed
@@ -194,7 +195,7 @@ def test_without_a_quorum_an_import_gives_up_and_leaves_no_repository(node: Serv
         raise CommandError("quorum not reached (1/3)", Exit.UNAVAILABLE)
 
     monkeypatch.setattr(ref_batches, "push", push)
-    monkeypatch.setattr(ref_batches, "PAUSE_S", 0)
+    monkeypatch.setattr(repeats, "PAUSES_S", (0, 0, 0))
     with pytest.raises(CommandError, match="team/alone was not imported: timed out waiting for a quorum") as refused:
         import_(address(node), str(path), "team/alone", Recorder())
     assert refused.value.code is Exit.UNAVAILABLE
@@ -207,7 +208,7 @@ def test_a_push_that_waited_too_long_is_tried_again(monkeypatch: pytest.MonkeyPa
         b"ok refs/heads/main",
     ]
     reports = (pkt(b"\x01" + pkt(b"unpack ok") + pkt(line) + FLUSH_PKT) + FLUSH_PKT for line in lines)
-    monkeypatch.setattr(ref_batches, "PAUSE_S", 0)
+    monkeypatch.setattr(repeats, "PAUSES_S", (0, 0, 0))
     with answering(Answers(otherwise=lambda asked: (200, next(reports), {}))) as busy:
         list(ref_batches.written(busy.url, "team/web", {"refs/heads/main": "1" * 40}, None, Recorder()))
     assert len(busy.asked) == 2

@@ -1,7 +1,6 @@
 """Reads and writes the releases of a repository in the cluster, through its GitHub API and ``api/github/imported.py``."""
 
 import json
-import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack, closing
 from pathlib import Path
@@ -12,8 +11,9 @@ import msgspec
 from msgspec import Struct
 
 from node.command.client import Connection, NodeAnswer, NodeSilent, authorization, get
-from node.command.lfs import PAUSES_S, SILENCE_S
+from node.command.lfs import SILENCE_S
 from node.command.output import CommandError, Exit
+from node.command.repeats import Repeats
 from node.command.repo.importing.hosts.releases.model import File, Release, Text, fingerprint
 from node.command.repo.repositories import next_page, path_of, repository_name
 from node.command.writes import settled, write
@@ -136,10 +136,9 @@ class ClusterReleases:
         if prepare := self._prepare:
             self._prepare = None
             prepare()
-        for pause_s in PAUSES_S:
-            if (answer := send()).status not in (429, 503):
-                break
-            time.sleep(pause_s)
+        repeats = Repeats()
+        while (answer := send()).status in (429, 503) and repeats.again(answer.reason):
+            pass
         body = settled(answer, "the cluster refused it")
         self.writes += 1
         return body
