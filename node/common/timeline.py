@@ -42,11 +42,20 @@ def steps(body: Body) -> Iterator[Step]:
 
 
 def _voters(body: Body, at_ms: float) -> Iterator[Step]:
-    """Yields the voters' steps. The coordinator writes the change before it sends the prepare to its peers."""
     own, peers = _own_and_peers(body)
     for vote in (*own, *peers):
         yield Step(vote["node_id"], at_ms, vote["after_ms"], vote["vote"], _remark(vote, body))
-        at_ms += vote["after_ms"] if vote in own else 0.0
+        at_ms += vote["after_ms"] if vote in own and _wrote_first(body) else 0.0
+
+
+def _wrote_first(body: Body) -> bool:
+    """Whether the coordinator wrote the change before it asked its peers (C15). The two times then add up in ``prepare``."""
+    own, peers = _own_and_peers(body)
+    in_time = [vote for vote in peers if not vote["after_decision"]]
+    if not (own and in_time):
+        return False
+    shorter_ms, longer_ms = sorted((own[0]["after_ms"], in_time[-1]["after_ms"]))
+    return bool(body["phases_ms"].get("prepare", 0.0) > longer_ms + shorter_ms / 2)
 
 
 def picture(body: Body) -> Iterator[Row]:
@@ -123,13 +132,13 @@ def _slow_phases(body: Body) -> Iterator[tuple[float, str]]:
 
 
 def _slow_voters(body: Body) -> Iterator[tuple[float, str]]:
-    """Yields the delays caused by voters. The client waits first for the coordinator's own write, then for the peers."""
+    """Yields the delays caused by voters. The client waits for the coordinator's own write, and for the peers."""
     own, peers = _own_and_peers(body)
     left_ms = sum(body["phases_ms"].get(phase, 0.0) for phase in ("prepare", "decide", "answer"))
     for vote in (*own, *_waited_for(body)):
         ms = min(vote["after_ms"], left_ms)  # a vote may arrive after the client has received its response
         yield ms, f"It waited {ms:.0f} ms for {vote['node_id']}{_cause(vote, body)}."
-        left_ms -= ms if vote in own else 0.0
+        left_ms -= ms if vote in own and _wrote_first(body) else 0.0
     silent = [vote["node_id"] for vote in body.get("votes", ()) if vote["vote"] == "no answer" and not vote["reason"]]
     if silent and own:
         yield left_ms, f"It waited {left_ms:.0f} ms for {' and '.join(silent)}, and got no answer."

@@ -31,6 +31,7 @@ import structlog
 from msgspec import structs
 
 from node.common.tasks import Supervisor
+from node.common.timeouts import OVERDUE_S
 from node.config import Config
 from node.peers.epochs import SeenEpochs
 from node.peers.nodes import Nodes
@@ -60,9 +61,6 @@ NEIGHBORS = 2
 
 ROUND_TRIPS = 8
 """A peer's latency is the shortest of this many round trips, because load can only lengthen a round trip."""
-
-OVERDUE_S = 0.2
-"""If a timeout fires more than this many seconds late, the process must have been suspended."""
 
 _NEVER = Instant(-math.inf, -math.inf)
 

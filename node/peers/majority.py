@@ -7,10 +7,9 @@ more queries than necessary, and wait only briefly for a slow peer.
 
 import asyncio
 import math
-from collections.abc import Container, Iterable
+from collections.abc import Iterable
 
 from node.common.tasks import cancel_all
-from node.peers.heartbeats import OVERDUE_S
 from node.peers.peers import Peers
 from node.peers.shared_queries import SharedQueries
 from node.ports.errors import ReadUnavailable, TransportError
@@ -21,8 +20,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.reads.barrier import fresh, moved
 
 ASK_TIMEOUT_S = 1.0
-TRIES_MAX = 30
-"""How often voters that answer heartbeats are queried, if their answers keep coming too late."""
+"""How long a peer may be silent. The query waits longer if the peer answers heartbeats meanwhile."""
 
 HEDGE_S = 0.01
 """How long to wait for the first peers before querying the remaining peers. It is several times the usual response time."""
@@ -62,20 +60,11 @@ class Majority:
         Raises:
             ReadUnavailable: if too few answer.
         """
-        for _ in range(TRIES_MAX):
-            self.check(voters, own)
-            asked_at = self._clock.now()
-            if len(found := await self.gather(voters, own)) >= voters.majority:
-                return found
-            if not self._only_slow(voters, found, asked_at):
-                break
-        raise self._too_few(voters, found)
-
-    def _only_slow(self, voters: VoterSet, answered: Container[NodeId], asked_at: float) -> bool:
-        """Whether the queries timed out although a majority is alive, or while this process was not running (C14)."""
-        waited_s, heartbeats = self._clock.now() - asked_at, self._peers.heartbeats
-        alive = sum(node in answered or heartbeats.answered_since(node, asked_at + ASK_TIMEOUT_S / 2) for node in voters.nodes)
-        return waited_s >= ASK_TIMEOUT_S and (alive >= voters.majority or waited_s > ASK_TIMEOUT_S + OVERDUE_S)
+        self.check(voters, own)
+        found = await self.gather(voters, own)
+        if len(found) < voters.majority:
+            raise self._too_few(voters, found)
+        return found
 
     def check(self, voters: VoterSet, own: Status) -> None:
         """Raise ``ReadUnavailable`` if the reachable voters cannot be a majority."""

@@ -19,9 +19,10 @@ from typing import Protocol
 
 import structlog
 
+from node.common.timeouts import OVERDUE_S
 from node.peers.breaker import Breakers
 from node.peers.epochs import SeenEpochs
-from node.peers.heartbeats import OVERDUE_S, Heartbeats
+from node.peers.heartbeats import Heartbeats
 from node.peers.retry_budget import RetryBudget
 from node.peers.router import Router
 from node.ports.errors import PeerUnreachable

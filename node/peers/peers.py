@@ -10,14 +10,15 @@ Two sets define which nodes to skip. This node does not wait for a ``suspected``
 
 import asyncio
 import re
-from collections.abc import AsyncGenerator, Callable, Collection, Coroutine, Iterator
-from contextlib import aclosing, contextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterator
+from contextlib import aclosing, asynccontextmanager, contextmanager
 from dataclasses import replace
-from typing import Any, TypeVar, overload
+from typing import overload
 
 import structlog
 
-from node.common.tasks import Supervisor, cancel_all
+from node.common.tasks import Supervisor
+from node.common.timeouts import timeout_without_progress
 from node.config import Config
 from node.peers.breaker import SLOW_S, Breakers
 from node.peers.clocks import ClusterClock
@@ -77,8 +78,6 @@ from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import quorum
 from node.protocol.recovery.founding import cluster_id
 from node.protocol.use_queries import UseQuery, UseReport
-
-T = TypeVar("T")
 
 GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, StageFile, Transaction, PushQuery, Download)
 QUICK = (Ping, Query, Transaction)
@@ -286,7 +285,8 @@ class Peers:
     @overload
     async def request(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply: ...
     async def request(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
-        """Sends a query over direct HTTP. A reply of the wrong kind counts as no answer (``broker/kinds.py``)."""
+        """Sends a query over direct HTTP. A reply of the wrong kind counts as no answer (``broker/kinds.py``). A read's
+        ``Query`` waits beyond ``timeout_s`` while the peer answers heartbeats."""
         if isinstance(message, GUARDED):
             self._check(to)
         ping = isinstance(message, Ping)
@@ -294,7 +294,11 @@ class Peers:
             self._budget.earn()
         asked_at = self.clock.instant() if ping else None
         with self._watched(to, quick=isinstance(message, QUICK), ping=ping):
-            reply = await self._direct.request(to, message, timeout_s=timeout_s)
+            if isinstance(message, Query):
+                async with self.while_alive(to, timeout_s, limit_s := max(timeout_s, self._config.read_timeout_s)):
+                    reply = await self._direct.request(to, message, timeout_s=limit_s)
+            else:
+                reply = await self._direct.request(to, message, timeout_s=timeout_s)
         if isinstance(reply, Pong) and asked_at:
             if refusal := await self.observe(to, reply):
                 raise PeerUnreachable(refusal)
@@ -303,18 +307,20 @@ class Peers:
                 await self.identity.keep_voucher(to, reply.voucher)
         return reply
 
-    async def while_alive(self, peer: NodeId, request: Coroutine[Any, Any, T], *, at_least_s: float) -> T:
-        """Waits for a request to ``peer``. After ``at_least_s``, raises ``NoAnswer`` once the peer misses its heartbeats."""
-        asking, wait_s = asyncio.create_task(request), at_least_s
+    @asynccontextmanager
+    async def while_alive(self, peer: NodeId, silence_s: float, limit_s: float) -> AsyncIterator[None]:
+        """Limits the wait for ``peer``. Raises ``NoAnswer`` if it answers no heartbeat for ``silence_s``, or at the limit."""
+        began_at = self.clock.now()
+
+        def is_alive() -> bool:
+            self.heartbeats.watch(peer)
+            return self.heartbeats.answered_since(peer, self.clock.now() - silence_s * 0.75)
+
         try:
-            while not (await asyncio.wait([asking], timeout=wait_s))[0]:
-                if peer in self.heartbeats.unanswering:
-                    raise NoAnswer(f"{peer} stopped answering heartbeats")
-                self.heartbeats.watch(peer)
-                wait_s = self._config.heartbeat_s
-            return asking.result()
-        finally:
-            await cancel_all([asking])
+            async with timeout_without_progress(silence_s, limit_s, is_alive):
+                yield
+        except TimeoutError as error:
+            raise NoAnswer(f"no answer from {peer} within {self.clock.now() - began_at:.1f} s") from error
 
     async def answers_ping(self, peer: NodeId, timeout_s: float) -> bool:
         try:
@@ -346,7 +352,8 @@ class Peers:
         self._check(to)
         self._budget.earn()
         with self._watched(to, quick=True, ping=False):
-            return await self._direct.query_batch(to, queries, timeout_s=timeout_s)
+            async with self.while_alive(to, timeout_s, limit_s := max(timeout_s, self._config.read_timeout_s)):
+                return await self._direct.query_batch(to, queries, timeout_s=limit_s)
 
     async def download(self, to: NodeId, message: AnyDownload, *, stall_s: float) -> AsyncGenerator[bytes, None]:
         """Download bytes of a pack or a large file, over direct HTTP."""
@@ -365,11 +372,16 @@ class Peers:
         if not self._breakers.admits(to):
             raise PeerUnreachable(f"{to} is skipped for now: {self._breakers.reason(to) or 'its circuit breaker is half-open'}")
 
+    def _on_slow(self, to: NodeId, began_at: float, *, ping: bool) -> None:
+        self._breakers.slow(to, began_at, self.clock.now())
+        if not ping:
+            self.heartbeats.mark_active()  # heartbeats at the full rate show whether the peer is slow or silent
+
     @contextmanager
     def _watched(self, to: NodeId, *, quick: bool, ping: bool) -> Iterator[None]:
         """Reports the duration and result of one query to the circuit breakers."""
         breakers, began_at = self._breakers, self.clock.now()
-        slow = repeating(SLOW_S, lambda: breakers.slow(to, began_at, self.clock.now())) if quick else None
+        slow = repeating(SLOW_S, lambda: self._on_slow(to, began_at, ping=ping)) if quick else None
         overdue = repeating(DOUBT_S, lambda: self.heartbeats.check(to)) if self.heartbeats.large and not ping else None
         if not ping:
             breakers.began(to)

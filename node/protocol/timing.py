@@ -41,6 +41,10 @@ class Timing:
     updates_in_time: int = 2_500
     """Timeouts are scaled up for a change that has more ref updates than this."""
 
+    def extra_s(self, work: Change | Request | None) -> float:
+        """How long a voter may be too busy with a large change to say anything."""
+        return self.of(work).prepare_s - self.prepare_s
+
     def of(self, work: Change | Request | None) -> "Timing":
         """Return longer timeouts for a large change, because every voter must read, check and store each ref update (C1)."""
         factor = work.update_count / self.updates_in_time if work else 0

@@ -439,7 +439,9 @@ class Applier:
         while True:
             await asyncio.sleep(max(pause_s, min(SYNC_DELAY_SYNCS * self._storage.journal.write_delay_s, SYNC_DELAY_S_MAX)))
             if self._waiting:
-                await self.write_out(self._waiting[-1][1].position.version, SYNC_DELAY_S)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(SYNC_DELAY_S):
+                        await self.write_out(self._waiting[-1][1].position.version, SYNC_DELAY_S)
             if self._storage.journal.failed:
                 return  # the journal accepts no more writes; the next start replays it
             if self._disk_version == self._synced and not self._rewrite_first:

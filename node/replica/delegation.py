@@ -71,8 +71,7 @@ async def delegate_to_voter(
     voters, problems = register.voters, dict[NodeId, str]()
     while peer := _next(cluster, register, voters, problems):
         try:  # probe first: sending to a dead voter would turn a safe retry into an unknown outcome
-            probe = cluster.peers.request(peer, Query(repository), timeout_s=config.read_timeout_s)
-            status = await cluster.peers.while_alive(peer, probe, at_least_s=PROBE_S)
+            status = await cluster.peers.request(peer, Query(repository), timeout_s=PROBE_S)
         except TransportError as error:
             problems[peer] = str(error)
             continue
@@ -112,8 +111,10 @@ async def _send(config: Config, peers: Peers, peer: NodeId, message: Delegate) -
     """Send the request. After the normal timeout for a push, keep waiting only while the voter answers heartbeats."""
     timing = config.timing.of(message.request)
     usual_s = 2 * timing.prepare_s + timing.abort_s
-    request = peers.request(peer, message, timeout_s=STAGE_S + timing.limit_s + usual_s)
-    return await peers.while_alive(peer, request, at_least_s=usual_s)
+    limit_s = STAGE_S + timing.limit_s + usual_s
+    peers.heartbeats.watch(peer)
+    async with peers.while_alive(peer, usual_s, limit_s):
+        return await peers.request(peer, message, timeout_s=limit_s)
 
 
 def _next(cluster: ClusterView, register: Register, voters: VoterSet, tried: dict[NodeId, str]) -> NodeId | None:

@@ -21,7 +21,7 @@ import structlog
 from node.access.records import ACCESS_REPOSITORY
 from node.common.fault_points import FaultPoint
 from node.common.tasks import Tasks
-from node.peers.heartbeats import OVERDUE_S
+from node.common.timeouts import OVERDUE_S
 from node.peers.majority import VotersChanged
 from node.ports.errors import Busy, NodeError, NotAMember, ReadUnavailable
 from node.ports.journal import Loaded

@@ -12,6 +12,8 @@ from node.common.fault_points import FaultPoint
 from node.common.tasks import Tasks
 from node.ports.errors import DiskRefused, StorageError
 from node.protocol.consensus.acceptor import AcceptOp, CommitOp, Op, SnapshotOp, WriteVerdict
+from node.protocol.consensus.coordinator import Coordinator
+from node.protocol.consensus.coordinator_states import State
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.consensus.voter import Voter
 from node.protocol.events import (
@@ -38,6 +40,7 @@ class Host(Protocol):
 
     repository: RepoId
     voter: Voter
+    coordinator: Coordinator
 
     @property
     def register(self) -> Register: ...
@@ -174,7 +177,7 @@ class JournalWriter:
         if before is None or op.change is None or before.position != op.change.position:
             self.accepted_at = now
         if op.ballot.node == self._host.voter.me:
-            self._transactions.accepted(op, now - began_at)
+            self._transactions.accepted(op, now - began_at, sent=self._host.coordinator.state is not State.ISSUING)
         else:
             self._messaging.accepted(op.ballot, now - began_at)
 

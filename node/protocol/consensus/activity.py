@@ -20,7 +20,7 @@ class Activity:
         self.keepalive_at = math.inf
         self._reach = reach
         self._timing = timing
-        self._began_at = self._answered_at = -math.inf
+        self._began_at = self._answered_at = self._quorum_at = self._excused_at = -math.inf
         self.answer_s = 0.0
         """How long the latest promise or vote took."""
         self._working: dict[NodeId, float] = {}
@@ -30,14 +30,18 @@ class Activity:
 
     # ------------------------------------------------------------ this node's ballot
 
-    def begin(self, now: float) -> None:
-        """Starts to watch a new ballot."""
+    def begin(self, now: float, extra_s: float = 0.0) -> None:
+        """Starts to watch a new ballot. The voters count as working for the first ``extra_s``."""
+        self._excused_at = now + extra_s if extra_s else -math.inf
         self._began_at = self._answered_at = now
         self.keepalive_at = now + self._timing.keepalive_s
         self._working = {}
 
     def on_answer(self, now: float) -> None:
         self._answered_at, self.answer_s = now, now - self._began_at
+
+    def on_quorum(self, now: float) -> None:
+        self._quorum_at = now
 
     def on_working(self, voter: NodeId, now: float) -> None:
         self._working[voter] = now
@@ -53,17 +57,17 @@ class Activity:
         """Returns the last time at which ``needed`` voters had answered or were working. This node is never silent."""
         times = [now if peer in answered else self._working.get(peer, -math.inf) for peer in self._reach.peers]
         times = sorted((now, *times), reverse=True)
-        return times[needed - 1] if needed <= len(times) else -math.inf
+        return max(times[needed - 1], min(now, self._excused_at)) if needed <= len(times) else -math.inf
 
     def keeps_alive(self, heard_at: float, now: float, *, waits_for_peers: bool) -> bool:
         """Schedules the next keepalive, and returns whether to send one now. A coordinator stops asking for time if its quorum
         is silent, or if it is much slower than peers that could do without it."""
         timing = self._timing
         if waits_for_peers:
-            alive = now < max(heard_at, self._began_at) + self._trusted_s
+            alive = now < max(heard_at, self._quorum_at) + self._trusted_s
         else:
             alive = not self._reach.has_spare or now < self._answered_at + 2 * self.answer_s + self._trusted_s
-        self.keepalive_at = now + (timing.keepalive_s if alive else timing.resend_s)
+        self.keepalive_at = now + (timing.keepalive_s if alive or now < self._began_at + self._trusted_s else timing.resend_s)
         return alive
 
     # ------------------------------------------------------------ another node's ballot

@@ -378,7 +378,7 @@ class Coordinator:
         self._readiness = None
         proposal = Proposal(kind, self._ballot, base, change, quorum, deadline_at, resend_at, position, voters=voters)
         self._proposal = proposal
-        self._activity.begin(now)
+        self._activity.begin(now, self._timing.extra_s(change))
         self._out.append(Write(AcceptOp(self.register.repository, self._ballot, base, change)))
         if self._reach.has_spare and not (self._disk_refuses or write_first):
             self._open_vote(proposal, now)
@@ -407,6 +407,7 @@ class Coordinator:
         after a crash, and use one ballot for two values (C2)."""
         self._promises.add(sender, promise)
         if self.me in self._promises and len(self._promises) >= self.register.voters.majority:
+            self._activity.on_quorum(now)
             self._extend_deadlines(now)
             self._learn(now)
 
@@ -518,8 +519,10 @@ class Coordinator:
         if proposal is None or self.state not in (State.PREPARING, State.ABORTING):
             return
         verdict = proposal.verdict(self._reach)
-        if verdict is Verdict.WON and not proposal.durable:
-            return
+        if verdict is Verdict.WON:
+            self._activity.on_quorum(now)
+            if not proposal.durable:
+                return
         if verdict is Verdict.WON and self.state is State.PREPARING:
             assert proposal.change is not None
             self._move(Trigger.QUORUM)
@@ -645,7 +648,7 @@ class Coordinator:
             proposal.yes[self.me] = None
         proposal.durable = True
         if self.state is State.ISSUING:
-            self._activity.begin(now)
+            self._activity.begin(now, self._timing.extra_s(proposal.change))
             self._open_vote(proposal, now)
         self._count(now)
 
@@ -851,7 +854,7 @@ class Coordinator:
         timing, reach, rival = self._timing, self._reach, self.record.promised.node
         if rival == self.me or rival in reach.suspected or reach.alive < self.register.voters.majority:
             return max(self._resume_at, self._activity.rival_until)
-        extra_s = timing.of(self.record.in_doubt).prepare_s - timing.prepare_s
+        extra_s = timing.extra_s(self.record.in_doubt)
         if timing.turn_s and not extra_s and self._turn_is_over():
             return -math.inf
         return max(self._resume_at + timing.turn_s + extra_s + self._activity.delay_s, self._activity.rival_until)

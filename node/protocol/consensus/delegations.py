@@ -75,8 +75,8 @@ class Delegations:
         taken = self._clients.take(
             lambda each: each.submitted.may_delegate and each.delegated_in < owner.round and not each.alone
         )
-        recall_at = self._recall_at(now)
         for pending in taken:
+            recall_at = self._recall_at(now) + self._timing.extra_s(pending.submitted.request)
             pending.delegated_in = owner.round
             self._delegated.append(Outstanding(pending, owner.node, recall_at, max(recall_at, now + self._timing.prepare_s)))
         return [DelegateToOwner(owner.node, owner.round, each.txn, replace(each.submitted, tries=each.tries)) for each in taken]
@@ -85,7 +85,7 @@ class Delegations:
         """Postpones recalling the delegated requests, because another node is still proposing changes."""
         for each in self._delegated:
             if not each.committed:
-                each.recall_at = min(self._recall_at(now), each.recall_by)
+                each.recall_at = max(each.recall_at, min(self._recall_at(now), each.recall_by))
 
     def on_working(self, now: float) -> None:
         """Gives the delegated requests more time, because a quorum was working at ``now`` (C14)."""

@@ -120,10 +120,10 @@ class Transactions:
                 running.times, running.last_try, running.delegated_to_owner = times, (request.txn, op.base.version), False
                 times.watches.append(running.watch)
 
-    def accepted(self, op: AcceptOp, disk_s: float) -> None:
+    def accepted(self, op: AcceptOp, disk_s: float, *, sent: bool) -> None:
         """Record that this node has written its own proposal."""
         if (times := self._ballots.get((op.repository, op.ballot.round, op.ballot.attempt))) is not None:
-            times.accepted(op.ballot.node, disk_s, self._clock.now())
+            times.accepted(op.ballot.node, disk_s, self._clock.now(), sent=sent)
 
     def on_reply(self, peer: NodeId, reply: Vote | Refused) -> VoterReport | None:
         """Record a peer's reply to a prepare, and return the peer's report. Late replies are recorded too, even after the

@@ -41,17 +41,19 @@ class BallotTimes:
     watches: list[Stopwatch]
     """The stopwatches of the change's requests."""
     asked_at: float
-    """When this node began to write the change, and normally also sent it."""
+    """When the prepare was first sent to the peers. Until then, this field is the start time of the local write."""
     open: bool = True
     """Whether votes still count, because the change has been neither decided nor abandoned."""
     heard: dict[NodeId, VoterReport] = field(default_factory=dict)
     incomplete: list[TransactionRecord] = field(default_factory=list)
     """Records of committed transactions that still lack a live voter's vote. The vote is added when it arrives."""
 
-    def accepted(self, me: NodeId, disk_s: float, now: float) -> None:
-        """Record that this node has written the change."""
+    def accepted(self, me: NodeId, disk_s: float, now: float, *, sent: bool) -> None:
+        """Record that this node has written the change. Unless it was ``sent`` meanwhile, it is sent next."""
         held_ms = round((now - self.asked_at) * 1000, 3)
         self.heard[me] = VoterReport(me, "yes", "", held_ms, held_ms, round(disk_s * 1000, 3))
+        if not sent:
+            self.asked_at = now
 
     def record_reply(self, peer: NodeId, reply: Vote | Refused, now: float) -> VoterReport | None:
         """Record and return a peer's report. Return ``None`` for a duplicate reply, which happens when a prepare is resent."""

@@ -179,6 +179,22 @@ _TABLE = (
         settlers=(1, 2),
     ),
     Bound(
+        "reclaim",
+        "two pushes at 1, which crashes at any point, also between sending and writing, and claims again; 3 is cut off from it",
+        3,
+        ((1, "t1"), (1, "t2")),
+        Budget(crashes=1, claims=2),
+        apart=(1, 3),
+    ),
+    Bound(
+        "overtaken",
+        "a push at 1 and an early claim at 2, which may reach 1 while it writes beside its peers; one timer of 1",
+        3,
+        ((1, "t1"), (2, "announce")),
+        Budget(timers=1, claims=3),
+        settlers=(1,),
+    ),
+    Bound(
         "duel",
         "two coordinators with a push each, one claim each; any losses and copies; no timer",
         3,

@@ -96,8 +96,8 @@ def _late_votes() -> Iterator[None]:
 def _found_is_aborted() -> Iterator[None]:
     right = Coordinator._issue
 
-    def issue(self: Coordinator, kind: ProposalKind, *others: Any) -> Proposal:
-        return right(self, ProposalKind.NEW if kind is ProposalKind.FOUND else kind, *others)
+    def issue(self: Coordinator, kind: ProposalKind, *others: Any, **options: Any) -> Proposal:
+        return right(self, ProposalKind.NEW if kind is ProposalKind.FOUND else kind, *others, **options)
 
     with patch.object(Coordinator, "_issue", issue):
         yield
@@ -224,6 +224,9 @@ _TABLE = (
     Plant(
         "round-kept", "C12: the owner answers a lookup in its round", "lookup-owner", named("lookup_keeps_its_round").planted
     ),
+    Plant("round-reused", "C2: a proposal precedes the own promise", "reclaim", named("proposal_before_own_promise").planted),
+    Plant("own-vote-early", "C4: the own vote counts before its fsync", "reclaim", named("own_vote_before_persist").planted),
+    Plant("sent-is-requeued", "C15: a change that was sent is requeued", "overtaken", named("sent_change_requeued").planted),
 )
 
 PLANTS = {plant.name: plant for plant in _TABLE}

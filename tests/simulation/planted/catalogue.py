@@ -27,6 +27,7 @@ from tests.simulation.planted.handovers import HANDOVERS
 from tests.simulation.planted.packs import PACKS
 from tests.simulation.planted.planting import Mutation, Patch, replaced, rewritten
 from tests.simulation.planted.regions import REGIONS
+from tests.simulation.planted.slow_disks import SLOW_DISKS
 from tests.simulation.random_conditions import RandomConditions
 from tests.simulation.scenarios import reader
 from tests.simulation.scenarios.cluster_node import Node
@@ -333,7 +334,7 @@ COORDINATOR = (
         "quorum_minus_one",
         "C4",
         "a quorum of yes votes",
-        (rewritten(Proposal, "verdict", ("else self.quorum", "else max(self.quorum - 1, 1)")),),
+        (rewritten(Proposal, "needed", ("else self.quorum", "else max(self.quorum - 1, 1)")),),
     ),
     Mutation(
         "claim_of_less_than_a_majority",
@@ -341,7 +342,9 @@ COORDINATOR = (
         "a majority promised",
         (
             rewritten(
-                Coordinator, "_on_promise", (">= self.register.voters.majority", ">= max(self.register.voters.majority - 1, 1)")
+                Coordinator,
+                "_add_promise",
+                (">= self.register.voters.majority", ">= max(self.register.voters.majority - 1, 1)"),
             ),
         ),
     ),
@@ -354,8 +357,8 @@ COORDINATOR = (
                 Proposal,
                 "verdict",
                 (
-                    "return tally(reach.voters, needed,",
-                    "needed = min(needed, len(reach.voters.nodes) - len(reach.suspected))\n"
+                    "return tally(reach.voters, self.needed(reach),",
+                    "needed = min(self.needed(reach), len(reach.voters.nodes) - len(reach.suspected))\n"
                     "    return tally(reach.voters, needed,",
                 ),
             ),
@@ -363,7 +366,7 @@ COORDINATOR = (
             rewritten(Coordinator, "_work", ("self._reach.alive >= self.register.voters.majority", "True")),
             rewritten(
                 Coordinator,
-                "_on_promise",
+                "_add_promise",
                 (">= self.register.voters.majority", ">= min(self.register.voters.majority, self._reach.alive)"),
             ),
         ),
@@ -371,7 +374,7 @@ COORDINATOR = (
     Mutation(
         "claim_before_own_promise",
         "C2",
-        "the own promise is taken by V1, above the own promised round, before the claim is sent",
+        "the own promise is taken by V1, above the own promised round",
         (
             rewritten(
                 Coordinator,
@@ -382,7 +385,8 @@ COORDINATOR = (
                     "    own = Promise(self.register.repository, self.register.voters.digest, self._ballot, self._incarnation,\n"
                     "                  record.accepted, record.committed, staged=True)\n"
                     "    self._promises.add(self.me, own)\n"
-                    "    self._learn(now) if self.register.voters.majority == 1 else self._send_claim(now)",
+                    "    if self.register.voters.majority == 1:\n"
+                    "        return self._learn(now)",
                 ),
             ),
         ),
@@ -593,7 +597,7 @@ COORDINATOR = (
         (
             rewritten(
                 Proposal,
-                "verdict",
+                "needed",
                 ("reach.voters.blocking if self.kind is ProposalKind.NONE", "1 if self.kind is ProposalKind.NONE"),
             ),
         ),
@@ -602,7 +606,7 @@ COORDINATOR = (
         "blocking_set_minus_one",
         "Words, C5",
         "a blocking set meets every majority",
-        (rewritten(Proposal, "verdict", ("reach.voters.blocking if", "max(reach.voters.blocking - 1, 1) if")),),
+        (rewritten(Proposal, "needed", ("reach.voters.blocking if", "max(reach.voters.blocking - 1, 1) if")),),
     ),
     Mutation(
         "aborted_at_the_deadline",
@@ -668,13 +672,13 @@ COORDINATOR = (
                 Coordinator,
                 "_resend",
                 (
-                    "self._send(proposal, missing, now)",
-                    "if proposal.change is not None and missing:\n"
+                    "self._send(proposal,",
+                    "if proposal.change is not None:\n"
                     "            import dataclasses\n"
                     "            request = dataclasses.replace(proposal.change.requests[0], at_ms=int(now * 1000) + 1)\n"
                     "            proposal.change = dataclasses.replace(proposal.change, requests=(request,))\n"
                     "            proposal.position = proposal.change.position\n"
-                    "        self._send(proposal, missing, now)",
+                    "        self._send(proposal,",
                 ),
             ),
         ),
@@ -1068,4 +1072,5 @@ CATALOGUE: tuple[Mutation, ...] = (
     *HANDOVERS,
     *DELEGATIONS,
     *REGIONS,
+    *SLOW_DISKS,
 )

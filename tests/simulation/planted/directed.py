@@ -231,7 +231,7 @@ SCENARIOS: dict[str, str] = {
         withhold node-3
         heal
         drop prepare node-1 node-2 99
-        crash node-1 before send prepare
+        crash node-1 before written
         push node-1 t2 main a b
         run 0.1
         start node-1

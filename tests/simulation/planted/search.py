@@ -10,7 +10,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.simulation.faults import PROFILES
+from tests.simulation.faults import PROFILES, SLOW
 from tests.simulation.planted.catalogue import CATALOGUE
 from tests.simulation.planted.directed import play
 from tests.simulation.planted.planting import Mutation
@@ -73,6 +73,7 @@ def run_schedule(mutation: Mutation, seed: int) -> None:
     """Runs one schedule, using the mutation's profiles. The caller must plant the bug. Delegations are disabled, because the
     seeds were recorded without delegations. Directed scenarios cover the delegation bugs."""
     profiles = tuple(profile for profile in PROFILES if mutation.profile in ("", profile.name))
+    profiles = (SLOW,) if mutation.profile == SLOW.name else profiles
     Schedule(seed, profiles=profiles, delegations=False).run()
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.events import Delayed
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import NodeId, TxnId
 from node.protocol.model.quorum import VoterSet
@@ -21,13 +22,14 @@ HOPS = 1500
 
 
 class Uneven(Conditions):
-    """A message takes about ``hop_s``, and a write takes half as long. Messages between two nodes stay in order."""
+    """A message takes about ``hop_s``, and a write ``sync_s`` or else half as long. Messages between two nodes stay in order."""
 
     fragile = False
 
-    def __init__(self, hop_s: float, seed: int) -> None:
+    def __init__(self, hop_s: float, seed: int, sync_s: float = 0.0) -> None:
+        self.sync_s = sync_s
         self.hop_s, self.random, self.sent = hop_s, random.Random(seed), Counter[str]()
-        self.direct_s = hop_s
+        self.direct_s = self.network_s = hop_s
         self._arrives_at: dict[tuple[NodeId, NodeId], float] = {}
 
     def about(self, time_s: float) -> float:
@@ -39,7 +41,7 @@ class Uneven(Conditions):
         return [at - sim.now]
 
     def journal_delays(self, node: NodeId) -> tuple[float, float]:
-        return self.about(self.hop_s / 2), 0.0
+        return (0.0, self.about(self.sync_s)) if self.sync_s else (self.about(self.hop_s / 2), 0.0)
 
     def spread(self, node: NodeId) -> float:
         return self.random.random()
@@ -55,16 +57,19 @@ class Crowd:
     seed: int = 0
     delegations: bool = False
     hops: int = HOPS
+    sync_s: float = 0.0
     waits_s: list[float] = field(default_factory=list)
     refused: int = 0
 
     def run(self) -> "Crowd":
-        self.uneven = Uneven(self.hop_s, self.seed)
+        self.uneven = Uneven(self.hop_s, self.seed, self.sync_s)
         voters = VoterSet.of(NodeId(f"node-{n + 1}") for n in range(self.nodes))
         self._sim = sim = Simulator(self.nodes, self.uneven, history=[creation(voters)])
         sim.delegations = self.delegations
         self._waiting: dict[TxnId, tuple[int, int, float]] = {}
         self._judge, sim.invariants.answered = sim.invariants.answered, self._answered  # type: ignore[method-assign, assignment]
+        for node in sim.nodes.values():
+            node.feed(Delayed(4 * self.hop_s))
         for client in range(self.clients):
             self._think(client, 0)
         sim.run(self.hops * self.hop_s)

@@ -58,11 +58,10 @@ def test_a_large_change_commits_within_its_extended_deadline(meanwhile: str) -> 
     assert re.search(r"ANSWER large\S* committed", transcript)
 
 
-def test_constant_reads_abort_a_large_change_if_promises_are_also_slow(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_constant_reads_do_not_abort_a_large_change_if_promises_are_also_slow(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Slow, "kinds", (Prepare, Promise))
-    transcript = played(f"{LARGE}; {READS}; run 20; push node-2 small x - a; run 1")
-    assert re.search(r"ANSWER large\S* aborted", transcript)
-    assert "ANSWER small committed at version 2" in transcript
+    transcript = played(f"{LARGE}; {READS}")
+    assert re.search(r"ANSWER large committed at version 2 on 3/3\n", transcript), "the first attempt commits"
 
 
 def test_other_nodes_finish_a_large_change_when_its_coordinator_dies(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -113,12 +113,13 @@ class TestGroupCommit:
 
 
 class TestOwning:
-    def test_c2_the_local_promise_is_durable_before_the_claim_is_sent(self) -> None:
+    def test_c2_the_local_promise_is_durable_before_anything_is_proposed(self) -> None:
         harness = coordinator_harness()
         harness.slow = True
-        assert sent(harness.feed(submitted("t1"))) == []
-        assert sent(harness.write()) == [("claim", B), ("claim", C)]
-        assert harness.record.promised == ballot(1, A, 0)
+        assert sent(harness.feed(submitted("t1"))) == [("claim", B), ("claim", C)]
+        assert sent(harness.receive(promise()) + harness.receive(promise(), C)) == []
+        assert sent(harness.write()) == [("prepare", B), ("prepare", C)]
+        assert harness.record.promised.round == 1
 
     def test_c2_a_restarted_coordinator_claims_a_higher_round(self) -> None:
         harness = coordinator_harness(accepted(7, A, "t9"))
@@ -160,8 +161,8 @@ class TestOwning:
 
     def test_a_claim_is_resent_to_voters_that_have_not_promised(self) -> None:
         harness = coordinator_harness()
-        out = harness.feed(submitted("t1"))
-        assert TIMING.resend_s in wake_times(out)
+        harness.feed(submitted("t1"))
+        assert TIMING.resend_s in wake_times(harness.tick(TIMING.resend_s - 0.01))
         assert sent(harness.tick(TIMING.resend_s)) == [("claim", B), ("claim", C)]
 
     def test_an_unanswered_claim_is_abandoned_and_retried_at_a_higher_round(self) -> None:
@@ -265,11 +266,33 @@ class TestAfterAClaim:
 
 
 class TestDecision:
-    def test_c4_the_local_vote_is_durable_before_the_prepare_is_sent(self) -> None:
+    def test_c4_the_local_vote_is_durable_before_the_decision(self) -> None:
         harness = owning()
         harness.slow = True
+        assert sent(harness.feed(submitted("t1"))) == [("prepare", B), ("prepare", C)]
+        assert sent(harness.receive(vote(change("t1"))) + harness.receive(vote(change("t1")), C)) == []
+        assert sent(harness.write()) == [("commit", B), ("commit", C)]
+
+    def test_c15_without_a_spare_voter_the_local_vote_is_durable_before_the_prepare_is_sent(self) -> None:
+        harness = owning()
+        harness.feed(Suspected(frozenset({C})))
+        harness.slow = True
         assert sent(harness.feed(submitted("t1"))) == []
+        assert sent(harness.write()) == [("prepare", B)]
+
+    def test_c15_a_request_from_a_non_voter_is_durable_before_the_prepare_is_sent(self) -> None:
+        harness, asked = owning(), submitted("t1")
+        harness.slow = True
+        assert sent(harness.feed(replace(asked, request=replace(asked.request, node=NodeId("node-4"))))) == []
         assert sent(harness.write()) == [("prepare", B), ("prepare", C)]
+
+    def test_c15_a_node_whose_disk_refuses_writes_takes_no_further_round_from_its_peers(self) -> None:
+        harness = coordinator_harness()
+        harness.slow = True
+        harness.feed(submitted("t1", 9.0))
+        harness.feed(Written(harness.waiting.pop(), WriteVerdict.REFUSED, harness.record))
+        assert sent(harness.tick(1.0)) == []
+        assert sent(harness.write()) == [("claim", B), ("claim", C)]
 
     def test_c4_a_change_is_decided_by_a_quorum_of_votes(self) -> None:
         harness = preparing()
@@ -440,8 +463,9 @@ class TestOwnershipLost:
         assert told(out) == []
         assert told(harness.tick(DEADLINE + TIMING.abort_s)) == [("t1", OutcomeKind.UNKNOWN)]
 
-    def test_an_acceptance_is_retried_if_a_higher_promise_blocked_it(self) -> None:
+    def test_an_unsent_change_is_retried_if_a_higher_promise_blocked_it(self) -> None:
         harness = owning()
+        harness.feed(Suspected(frozenset({C})))
         harness.slow = True
         harness.feed(submitted("t1", 9.0))
         harness.foreign(PromiseOp(REPOSITORY, ballot(4, C, 0)))

@@ -184,8 +184,8 @@ class TestPrepares:
 
     def test_v2_a_voter_reports_that_it_is_behind_if_it_cannot_catch_up_in_time(self) -> None:
         harness = voter_harness()
-        out = harness.request(prepare(TWO, deadline_s=1.0))
-        assert 1.0 in wake_times(out)
+        harness.request(prepare(TWO, deadline_s=1.0))
+        assert 1.0 in wake_times(harness.tick(0.99))
         (reply,) = replies(harness.tick(1.0))
         assert isinstance(reply, Vote)
         assert reply.kind is VoteKind.LAGGING

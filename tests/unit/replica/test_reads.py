@@ -283,7 +283,7 @@ async def test_a_lost_query_counts_as_one_failure_even_if_several_reads_share_it
     async with cluster_with_repository(settle_s=1) as cluster:
         cluster.network.down.add(C)
         await cluster.settle(5)
-        cluster.network.rule = lambda sender, to, message: 5.0 if isinstance(message, Query) else 0.001
+        cluster.network.rule = lambda sender, to, message: 9.0 if isinstance(message, Query) else 0.001
         cluster.network.sent.clear()
         refused = await asyncio.gather(*(cluster.main(A) for _ in range(10)), return_exceptions=True)
         assert all(isinstance(error, ReadUnavailable) for error in refused)

@@ -220,7 +220,7 @@ async def test_a_retried_push_can_be_looked_up_by_its_first_and_last_ids() -> No
 @simulated
 async def test_a_retried_push_can_be_looked_up_by_its_first_id_after_a_crash(monkeypatch) -> None:
     """A retry gets a new ID, but the client knows only the first ID (C6). The test stops node A from delegating the retry."""
-    monkeypatch.setattr("node.replica.delegation.DELEGATION_UPDATES_MAX", 0)
+    monkeypatch.setattr("node.service.write.writes.may_delegate", lambda *_: False)
     async with cluster_with_repository(settle_s=1) as cluster:
         replica = await cluster[A].replica()
         txn = cluster[A].next_txn

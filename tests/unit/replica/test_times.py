@@ -61,17 +61,17 @@ async def test_the_phase_durations_add_up_to_the_total() -> None:
         cluster[A].journal.write_s, cluster[B].journal.write_s, cluster[C].journal.write_s = 0.003, 0.005, 0.025
         began_at = cluster[A].clock.now()
         outcome = await cluster.push(A, 1, content=b"x")
-        assert cluster[A].clock.now() - began_at == pytest.approx(0.030)
+        assert cluster[A].clock.now() - began_at == pytest.approx(0.027)
         body = await shown(cluster, outcome)
         assert list(body["phases_ms"]) == list(PHASES[:-1])
         assert list(timeline.picture(body))[3:] == [
-            ("prepare", "10.0 ms", "█" * 10, ""),
+            ("prepare", "7.0 ms", "█" * 8, ""),
             ("  node-1", "3.0 ms", "█" * 3, "disk 3.0 ms, work 0.0 ms"),
-            ("  node-2", "7.0 ms", " " * 3 + "█" * 7, "transit 2.0 ms, disk 5.0 ms, work 0.0 ms"),
-            ("  node-3", "27.0 ms", " " * 3 + "█" * 27, "transit 2.0 ms, disk 25.0 ms, work 0.0 ms; delayed only the answer"),
-            ("decide", "0.0 ms", " " * 10 + "█", ""),
-            ("answer", "20.0 ms", " " * 10 + "█" * 20, ""),
-            ("total", "30.0 ms", "", ""),
+            ("  node-2", "7.0 ms", "█" * 8, "transit 2.0 ms, disk 5.0 ms, work 0.0 ms"),
+            ("  node-3", "27.0 ms", "█" * 30, "transit 2.0 ms, disk 25.0 ms, work 0.0 ms; delayed only the answer"),
+            ("decide", "0.0 ms", " " * 8 + "█", ""),
+            ("answer", "20.0 ms", " " * 8 + "█" * 22, ""),
+            ("total", "27.0 ms", "", ""),
         ]
 
 
