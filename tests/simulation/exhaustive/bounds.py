@@ -188,11 +188,13 @@ _TABLE = (
     ),
     Bound(
         "overtaken",
-        "a push at 1 and an early claim at 2, which may reach 1 while it writes beside its peers; one timer of 1",
+        "a push at 1; 2's early claim may reach 1 while it writes beside its peers; 1 may claim again; 2 and 3 are apart",
         3,
         ((1, "t1"), (2, "announce")),
         Budget(timers=1, claims=3),
         settlers=(1,),
+        unsettled=("settle", "too late", "claim over", "claim again", "deadline", "send again", "give up"),
+        apart=(2, 3),
     ),
     Bound(
         "duel",

@@ -59,7 +59,7 @@ SCENARIOS: dict[str, str] = {
         drop claim node-4 node-1,node-3 99
         drop prepare node-4 node-1,node-3 99
         push node-4 t2 topic - b
-        run 0.2
+        run 0.6
     """,
     # node-1, node-2 and node-3 decide t1, and no other node knows of it. node-1 dies, and node-2 loses its disk and rejoins.
     # node-2 must adopt what node-3 has accepted. Otherwise node-4 would miss t1 when it claims with node-2 and node-5.
