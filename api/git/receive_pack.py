@@ -10,6 +10,7 @@ from contextlib import aclosing, suppress
 from http import HTTPStatus
 from time import monotonic
 
+from api.git.body import ClientGone
 from api.git.budget import Budget, Share
 from api.git.exchange import GitExchange
 from api.git.first_send import is_proxied
@@ -40,6 +41,7 @@ from node.protocol.model.ids import TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX
 from node.service.read.reads import Consistency
+from node.service.write.client_wait import ClientLeft
 from node.service.write.command import Arrival, Command, PushRequest
 from node.service.write.repeats import digest_of_client, key_of
 
@@ -207,11 +209,14 @@ async def _push(
             options=request.options,
             progress=band.progress,
             say=band.send_message,
+            wait=band.wait,
             key=arrival.key,
             arrival=arrival,
             txn=exchange.txn,
         )
         outcome = await service.pushes.push(push, by)
+    except ClientLeft:
+        raise ClientGone("the client hung up while its push was waiting; nothing was written") from None
     except PackRefused as error:
         return (PackRefused(f"{error}; {USE_IMPORT}") if isinstance(error, PackTooLarge) else error), {}
     except (DiskRefused, PreReceiveFailed) as error:

@@ -1,9 +1,9 @@
 """Streams the response to a push: progress lines, keepalives, and finally the report.
 
 In git's side-band-64k, band 1 carries the report and band 2 carries messages for the user (``remote: …``). Nothing is sent
-until there is output, so a quick push is answered in one piece. A slow push gets an empty packet every few seconds, as with
-git's ``receive.keepAlive``, so that clients and proxies stay connected. If the client stops reading, the response is dropped
-and the push continues.
+until there is output, so a quick push is answered in one piece. A slow push says every second what it waits for. A quiet client
+gets an empty packet instead, as with git's ``receive.keepAlive``. These writes keep proxies connected, and reveal that the
+client has left. If the client only stops reading, the response is dropped and the push continues.
 """
 
 import asyncio
@@ -12,10 +12,14 @@ from http import HTTPStatus
 
 from api.git.exchange import ClientStalled, GitExchange
 from api.git.pkt import FLUSH_PKT, PACKET_BYTES_MAX, pkt
+from node.common.tasks import cancel_all
 from node.common.text.printable import printable_lines
+from node.service.write.client_wait import ClientWait
 
 RESULT = b"application/x-git-receive-pack-result"
+PROGRESS_S = 1.0
 KEEPALIVE_S = 5.0
+"""The interval for clients other than git. They may use the status and the headers, which the first packet fixes too early."""
 KEEPALIVE_PKT = b"0005\x01"
 LINE_BYTES_MAX = 1000
 PENDING_BYTES_MAX = 64 * 1024
@@ -30,6 +34,7 @@ class SideBand:
     """The response to one push. If the client did not request side-bands (``enabled``), only the plain report is sent."""
 
     def __init__(self, exchange: GitExchange, *, enabled: bool, quiet: bool) -> None:
+        self.wait = ClientWait()
         self._exchange = exchange
         self._enabled = enabled
         self._quiet = quiet
@@ -37,6 +42,8 @@ class SideBand:
         self._pending = bytearray()
         self._flusher: asyncio.Task[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
+        self._watcher: asyncio.Task[None] | None = None
+        self._interval_s = PROGRESS_S if exchange.stock_git else KEEPALIVE_S
 
     def progress(self, text: str) -> None:
         """Sends a progress message without blocking, unless the client requested ``quiet``."""
@@ -49,9 +56,10 @@ class SideBand:
         self._flush_soon()
 
     def keep_alive(self) -> None:
-        """Starts sending keepalive packets."""
-        if self._enabled and self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(KEEPALIVE_S, self._tick)
+        """Starts sending progress or keepalive packets, and watching for a disconnect. The request must have been read."""
+        if self._timer is None:
+            loop = asyncio.get_running_loop()
+            self._timer = loop.call_later(self._interval_s, self._tick, loop.time())
 
     async def finish(self, report: bytes, remark: str) -> None:
         """Sends pending output, then ``remark``, then the report. git shows ``remark`` as hook output, even in quiet mode.
@@ -73,10 +81,13 @@ class SideBand:
             await self._exchange.end()
 
     async def close(self) -> None:
-        """Stops the keepalive timer, and waits for the output that is being sent."""
+        """Stops what ``keep_alive`` has started, and waits for the output that is being sent."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
+        if self._watcher is not None:
+            await cancel_all([self._watcher])
+            self._watcher = None
         if self._flusher is not None:
             await self._flusher
             self._flusher = None
@@ -91,12 +102,20 @@ class SideBand:
             if len(self._pending) + len(packet) <= PENDING_BYTES_MAX:
                 self._pending += packet
 
-    def _tick(self) -> None:
-        self._timer = None
-        if not self._pending:
-            self._pending += KEEPALIVE_PKT
-        self._flush_soon()
-        self.keep_alive()
+    def _tick(self, began_at: float) -> None:
+        loop = asyncio.get_running_loop()
+        self._timer = loop.call_later(self._interval_s, self._tick, began_at)
+        if self._watcher is None and self._exchange.body.ended:
+            self._watcher = loop.create_task(self._watch())
+        if self._enabled and not self._pending:
+            # After a carriage return, git's next line replaces this one.
+            line = f"\x02gitquorum: the push waits for {self.wait.what} ({loop.time() - began_at:.0f} s)\r"
+            self._pending += KEEPALIVE_PKT if self._quiet else pkt(line.encode())
+            self._flush_soon()
+
+    async def _watch(self) -> None:
+        await self._exchange.body.gone()
+        self.wait.leave()
 
     def _flush_soon(self) -> None:
         if self._pending and (self._flusher is None or self._flusher.done()):

@@ -157,6 +157,8 @@ class Channel:
 
         async def receive() -> Message:
             nonlocal last
+            if before.digest() == last:  # git closes its side after the pack, and still waits for the report
+                return await self._gone()
             message = await self._receive()
             if "body" in message:
                 data = last + message["body"]

@@ -42,7 +42,7 @@ async def push(call: Call) -> str:
             return ""
         if request.sends_pack:
             await channel.more(PACKING_S)
-        channel.when_gone = None  # ignore disconnects: a truncated pack fails by itself, and a complete push must finish
+        channel.when_gone = None  # a truncated pack fails by itself, and a proposed push must finish (``ClientWait``)
         async with call.request("push", pack=request.object_format if request.sends_pack else None) as exchange:
             await reads.find(service, exchange, call.name)
             async with aclosing(exchange.body.pieces(config.pack_bytes_max, "the pack", USE_IMPORT)) as pack:

@@ -46,7 +46,8 @@ class ClientPushes:
         """Runs a push, unless it repeats one that was committed (D2)."""
         if request.arrival is None:
             return await self._push(request, by)
-        return await self._writes.repeats.once(request.arrival, partial(self._push, request, by))
+        with request.wait.on("the other nodes"):
+            return await self._writes.repeats.once(request.arrival, partial(self._push, request, by))
 
     async def _push(self, request: PushRequest, by: Credential) -> Outcome:
         name = request.name

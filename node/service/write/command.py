@@ -1,10 +1,11 @@
 """A push as its sender asked for it, before any check."""
 
 from collections.abc import AsyncIterator, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, TxnId
 from node.protocol.model.names import RepositoryName
+from node.service.write.client_wait import ClientWait
 
 Refusals = dict[RefName, str]
 """Maps each refused ref to the reason."""
@@ -58,6 +59,7 @@ class PushRequest:
     progress: Callable[[str], None] = lambda line: None
     say: Callable[[str], None] = lambda text: None
     """Receives warnings and the output of ``Config.pre_receive``, whereas ``progress`` receives periodic status lines."""
+    wait: ClientWait = field(default_factory=ClientWait)
     key: str | None = None
     """The idempotency key."""
     arrival: Arrival | None = None

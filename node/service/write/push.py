@@ -12,10 +12,10 @@
 The ``Pusher`` says which refs the sender may name, and which rules and quotas apply to it.
 
 If a step refuses a command, the other commands continue, unless the push is atomic. Before ``submit``, nothing is visible or
-sent, and a client that disconnects leaves nothing behind. From then on the outcome does not depend on the client.
+sent. A push whose client leaves is dropped, unless it has been proposed (``client_wait.py``).
 
-The right to push is checked three times: before anything is read from the client; after ``receive``, which a client can
-prolong; and when the push reaches the front of the queue.
+The right to push is checked before anything is read from the client; after ``receive``, which a client can prolong; when the
+push gets a write slot; and every second after that (``queued.py``).
 """
 
 from collections.abc import AsyncIterator, Sequence, Set
@@ -121,6 +121,7 @@ class Pushes:
             DiskRefused: this node's disk has no room, or has failed.
             AccessRefused: the sender may not push here.
             Busy: too many pushes are under way.
+            ClientLeft: the client has left.
             ReadUnavailable: this node's copy is damaged and cannot be repaired in time, or this node is not a member now.
             Exceptions from ``request.pack`` propagate.
         """
@@ -130,7 +131,7 @@ class Pushes:
             return _rejected(txn, refusals)
 
         replica = await self._admit(request.name)
-        revalidation = Revalidation(self._reads, self._read_repair, request.name, replica.applied_register)
+        revalidation = Revalidation(self._reads, self._read_repair, request.name, replica.applied_register, request.wait)
         object_format = updates[0].object_format if updates else ObjectFormat.of(request.stores or "")
         push = _Push(request, pusher, revalidation, txn, updates, refusals, Stopwatch("judge", 0.0), object_format)
         if await self._refuses_format(push):
@@ -138,13 +139,15 @@ class Pushes:
             if reason := await self._refuses_format(push):
                 return _rejected(txn, refusals | {update.ref: reason for update in updates}, reason)
         try:
-            quarantine = await self._receive(push)
+            async with request.wait.interruptible("the check of its pack"):
+                quarantine = await self._receive(push)
         except PackRefused:
             await pusher.admit()  # recheck access: git's error reveals which objects exist
             raise
         async with quarantine:
             await pusher.admit()
-            await self._examine(push, quarantine)
+            with request.wait.on("the check of its refs"):
+                await self._examine(push, quarantine)
             if _nothing_left(request, push.updates, push.refusals):
                 return _rejected(txn, push.refusals)
             if pusher.obeys_quotas and self._quotas.limits(request.name.key):
@@ -333,6 +336,7 @@ class Pushes:
             keeps_txn=push.request.txn is not None,
             revalidate=partial(self._prepare_again, push, quarantine),
             watch=push.watch,
+            wait=push.request.wait,
         )
 
     async def _stage(self, push: _Push, quarantine: Quarantine, write: WriteRequest) -> Outcome | None:
@@ -341,12 +345,15 @@ class Pushes:
         large = tuple(pack for pack in quarantine.packs if pack.sha256 not in small)
         if large and (stale := await self._writes.stale(write)):
             return stale
-        await quarantine.promote()
+        with write.wait.on("this node's disk"):
+            await quarantine.promote()
         inline = [(pack, small[pack.sha256]) for pack in quarantine.packs if pack not in large]
         await self._storage.store.stage_inline(inline, own=True)
         if large:
             register = (await self._replicas.get(write.name.key)).register
-            if problem := await self._distributor.on_peers(register, large, push.request.progress):
+            async with write.wait.interruptible("other nodes to copy its pack"):
+                problem = await self._distributor.on_peers(register, large, push.request.progress)
+            if problem:
                 return self._aborted(push, problem)
         return None
 

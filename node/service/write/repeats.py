@@ -18,6 +18,7 @@ from dataclasses import dataclass, replace
 
 from node.access.rules import Credential
 from node.catalog.repositories import Listing, Resolved, has_other_end, requested_name
+from node.peers.majority import TRIES_MAX
 from node.ports.errors import Busy, NodeError, ReadUnavailable, StorageError, TransportError
 from node.ports.journal import Journal
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -288,9 +289,15 @@ class Repeats:
         return [replica.report(query), *others]
 
     async def _report_of(self, peer: NodeId, query: PushQuery) -> PushReport | None:
-        if self._may_query and peer not in self._peers.silent:
+        """Asks again if the report is late although the peer answers heartbeats."""
+        for _ in range(TRIES_MAX):
+            if not self._may_query or peer in self._peers.silent:
+                break
+            asked_at = self._clock.now()
             with suppress(TransportError):
                 return await self._peers.request(peer, query, timeout_s=QUERY_TIMEOUT_S)
+            if not self._peers.heartbeats.answered_since(peer, asked_at + QUERY_TIMEOUT_S / 2):
+                break
         return None
 
 

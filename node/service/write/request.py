@@ -1,16 +1,17 @@
 """A write as ``Writes.submit`` takes it: the request for history, and the conditions under which it may be committed."""
 
 from collections.abc import Awaitable, Callable
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, dataclass, field
 
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import Oid, RefName, TxnId
 from node.protocol.model.names import RepositoryName
 from node.replica.transactions.times import Stopwatch
+from node.service.write.client_wait import ClientWait
 
 Admit = Callable[[], Awaitable[object]]
-"""Raises ``AccessRefused`` unless this change is allowed now."""
+"""Raises ``AccessRefused`` unless this change is allowed now. It is called again about once a second while the write waits."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +38,7 @@ class WriteRequest:
     """Checks the objects again after a sweep has begun (K3). Returns the write to submit under the given ID, or a refusal."""
     watch: Stopwatch | None = None
     """Times a push, and must be in its ``queue`` phase."""
+    wait: ClientWait = field(default_factory=ClientWait)
 
 
 async def always() -> None:

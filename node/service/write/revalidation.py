@@ -15,6 +15,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.replica.host import ReplicaHost
 from node.service.read.reads import Consistency, Reads
+from node.service.write.client_wait import ClientWait
 
 CATCH_UP_S = 1.0
 """How long a push waits for silent peers when this node tries to catch up."""
@@ -25,9 +26,12 @@ log = structlog.get_logger(__name__)
 class Revalidation:
     """Lets this node catch up so that it can recheck one push. The push waits for silent peers only once."""
 
-    def __init__(self, reads: Reads, read_repair: ReadRepair, name: RepositoryName, register: Register) -> None:
+    def __init__(
+        self, reads: Reads, read_repair: ReadRepair, name: RepositoryName, register: Register, wait: ClientWait
+    ) -> None:
         """``register`` is this node's state of the repository at the start of the push."""
         self._on_disk = True
+        self._wait = wait
         self._reads = reads
         self._read_repair = read_repair
         self._name = name
@@ -46,7 +50,8 @@ class Revalidation:
 
     async def write_objects(self, replica: ReplicaHost) -> None:
         """Writes committed objects to disk before git reads them. If the write fails, ``lag_note`` mentions the failure."""
-        self._on_disk = await replica.write_out_objects()
+        with self._wait.on("this node's disk"):
+            self._on_disk = await replica.write_out_objects()
 
     async def recover_from(self, refusal: str) -> bool:
         """Reacts to git's ``refusal`` by repairing damage or catching up. Returns whether this node obtained missing data.
@@ -61,7 +66,8 @@ class Revalidation:
     async def moved(self) -> bool:
         """Catches up. Returns whether this node's version has advanced since the previous call, or since the push began."""
         before = self._position
-        with suppress(RepositoryAbsent):  # the repository was deleted meanwhile, so the first refusal stands
+        # If the repository was deleted meanwhile, the first refusal stands.
+        with suppress(RepositoryAbsent), self._wait.on("the newest refs"):
             await self._catch_up()
         if self._position != before:
             log.info("caught up for a push", repository=str(self._name), before=str(before), now=str(self._position))

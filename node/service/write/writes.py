@@ -1,7 +1,7 @@
 """Creates, changes and deletes repositories for clients. Each change goes to the coordinator, which decides the outcome."""
 
 import asyncio
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from functools import partial
 
@@ -36,6 +36,7 @@ from node.replica.transactions.times import Stopwatch
 from node.service.access.authorizer import Access
 from node.service.disk import Disk
 from node.service.read.reads import Consistency, Reads
+from node.service.write.queued import QueuedWrite
 from node.service.write.repeats import Repeats
 from node.service.write.request import Admit, WriteRequest, always
 
@@ -285,19 +286,23 @@ class Writes:
     async def _submit_once(self, write: WriteRequest, began_at: float, *, first: bool) -> Outcome:
         """Waits for a write slot, checks the client's rights, which may have changed meanwhile, and asks the coordinator."""
         name, txn, clock = write.name, write.request.txn, self._env.clock
-        watch = write.watch or Stopwatch("queue", clock.now())
+        write = write if write.watch else replace(write, watch=Stopwatch("queue", clock.now()))
         if problem := await self._refusal(write):
             return problem
-        async with self.limiter.turn(name.key, client_of(write.request.actor), clock.now() - began_at):
+        turn = self.limiter.turn(name.key, client_of(write.request.actor), clock.now() - began_at)
+        async with AsyncExitStack() as slot:
+            async with write.wait.interruptible("other writes on this node"):
+                await slot.enter_async_context(turn)
             batch = await self._batcher.join()
             try:
-                list_version = await self._admit(write)
+                with write.wait.on("the confirmation of its rights"):
+                    list_version = await self._admit(write)
                 replica = await self._replicas.get(name.key)
                 submitted = self._submitted(write, list_version, began_at)
                 # A resubmission may reuse the ID, so a late reply to an earlier delegation could be taken for its own.
                 if first and may_delegate(self._storage, name.key, submitted):
                     submitted = replace(submitted, may_delegate=True)
-                return await replica.submit(submitted, watch)
+                return await QueuedWrite(replica, write).submit(submitted)
             except RepositoryAbsent:
                 return Outcome(OutcomeKind.REJECTED, txn, reason=Reason.REPOSITORY_ABSENT.sentence(), sent=False)
             finally:
@@ -348,7 +353,8 @@ class Writes:
             return None
         try:
             async with self._reads.unless_silent(name, STALE_POLL_S):
-                register = await self._reads.read(name, Consistency.LINEARIZABLE)
+                with write.wait.on("the newest refs"):
+                    register = await self._reads.read(name, Consistency.LINEARIZABLE)
         except (ReadRefused, Busy, TimeoutError):
             return None
         batch = form(register, [pending])

@@ -19,6 +19,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.service.read.reads import Consistency
 from node.service.write import revalidation
+from node.service.write.client_wait import ClientWait
 from node.service.write.push import BUFFERED_BYTES_MAX
 from node.service.write.revalidation import Revalidation
 from tests.support.asgi import Answer, ask
@@ -213,7 +214,7 @@ async def test_unresponsive_peers_delay_a_push_by_only_one_timeout_in_total() ->
         register = await cluster.read(A)
         cluster.network.rule = lambda sender, to, message: None
         runtime = cluster[A].runtime
-        check = Revalidation(runtime.service.reads, runtime.repairs.read_repair, NAME, register)
+        check = Revalidation(runtime.service.reads, runtime.repairs.read_repair, NAME, register, ClientWait())
         began_at = asyncio.get_running_loop().time()
         assert not await check.moved()
         assert not await check.moved()

@@ -11,7 +11,7 @@ from node.catalog.repositories import Resolved
 from node.ports.errors import Busy, PreReceiveFailed
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.levels import Levels
-from node.protocol.messages import Abort, Commit, Prepare, Vote
+from node.protocol.messages import Abort, Commit, Prepare, PushQuery, Vote
 from node.replica import advertisements
 from node.service.read.reads import Consistency
 from node.service.write import repeats
@@ -323,3 +323,19 @@ async def test_refs_that_conflict_with_each_other_are_refused_behind_a_proxy(lev
     async with Cluster(level) as cluster:
         below = Command(f"{TOPIC}/more", oid(0), oid(7))
         assert (await cluster.send(B, CREATE, below, atomic=True, proxied=True)).kind is REJECTED
+
+
+@simulated
+async def test_a_refusal_stays_certain_if_the_reports_of_live_voters_are_late():
+    async with Cluster() as cluster:
+        asked, usual = [], cluster.network.rule
+
+        def rule(sender, to, message):
+            if isinstance(message, PushQuery) and to not in asked:
+                asked.append(to)
+                return 3.0
+            return usual(sender, to, message)
+
+        cluster.network.rule = rule
+        assert (await cluster.send(A, Command(MAIN, oid(5), oid(6)))).kind is REJECTED
+        assert set(asked) == {B, C}

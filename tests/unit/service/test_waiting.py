@@ -4,12 +4,28 @@ import asyncio
 
 import pytest
 
-from node.ports.errors import Busy
+from node.access.rules import Credential
+from node.ports.errors import AccessRefused, Busy
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.messages import Commit, Query
+from node.protocol.messages import Commit, Query, Vote
 from node.protocol.model.ids import RefName
 from node.service.read.reads import Consistency
-from tests.support.in_process.runtime import NAME, A, B, C, cluster_with_repository, simulated
+from node.service.write.client_wait import ClientLeft, ClientWait
+from node.service.write.command import Command
+from node.service.write.queued import QueuedWrite
+from tests.support.in_process.runtime import (
+    NAME,
+    OPERATOR,
+    A,
+    B,
+    C,
+    InProcessCluster,
+    cluster_with_repository,
+    oid,
+    push_to,
+    simulated,
+)
+from tests.support.values.access import user
 from tests.support.waiting import until
 
 
@@ -65,3 +81,74 @@ async def test_a_write_waits_for_a_slot_until_the_majority_is_gone():
             cluster.network.down |= {B, C}
             with pytest.raises(Busy, match=r"waited (5|10) s"):
                 await pushing
+
+
+def start_push(cluster, branch, **fields):
+    wait, commands = ClientWait(), [Command(f"refs/heads/{branch}", oid(0), oid(1))]
+    return asyncio.create_task(push_to(cluster[A].service, NAME, commands, wait=wait, **fields)), wait
+
+
+async def branches(cluster):
+    return {ref.removeprefix("refs/heads/") for ref in (await cluster.read(C)).refs}
+
+
+def delay_votes(cluster, seconds):
+    cluster.network.rule = lambda _, to, message: (
+        seconds if isinstance(message, Vote) and message.repository == NAME.key else 0.001
+    )
+
+
+@simulated
+async def test_a_push_whose_client_leaves_is_dropped_unless_it_has_been_proposed():
+    async with cluster_with_repository(repository_writes_max=2) as cluster:
+        delay_votes(cluster, 1.5)
+        pushes = {}
+        for branch in ("proposed", "queued", "without-slot", "patient"):
+            pushes[branch] = start_push(cluster, branch)
+            await asyncio.sleep(0.1)
+        (proposed, _), (queued, _), (without_slot, _), (patient, _) = pushes.values()
+        assert [wait.what for _, wait in pushes.values()] == [
+            "the vote of node-2 or node-3",
+            "an earlier change to this repository",
+            *["other writes on this node"] * 2,
+        ]
+        for branch in ("without-slot", "queued", "proposed"):
+            pushes[branch][1].leave()
+        await asyncio.sleep(0.01)
+        assert [type(each.exception()) for each in (queued, without_slot)] == [ClientLeft] * 2
+        assert not cluster[A].service.writes.limiter.load.waiting
+        assert (await proposed).kind is (await patient).kind is OutcomeKind.COMMITTED
+        assert await branches(cluster) == {"proposed", "patient"}
+
+
+@simulated
+async def test_a_queued_push_is_withdrawn_if_its_right_is_revoked():
+    async with InProcessCluster(access="tokens", prepare_timeout_s=10.0) as cluster:
+        service = cluster[A].service
+        await service.edits.edit(OPERATOR, {"bob": user("bob")})
+        await service.names.create(NAME, by=OPERATOR, head=None, key=None)
+        await service.edits.edit(OPERATOR, {NAME.key: {"grants": {"bob": "write"}}})
+        delay_votes(cluster, 5)
+        proposed, _ = start_push(cluster, "proposed", by=Credential.of("bob-all"))
+        await asyncio.sleep(0.1)
+        queued, wait = start_push(cluster, "queued", by=Credential.of("bob-all"))
+        await asyncio.sleep(1.5)
+        assert wait.what == "an earlier change to this repository"
+        await service.edits.edit(OPERATOR, {NAME.key: {"grants": {"bob": None}}})
+        await asyncio.sleep(1.1)
+        assert isinstance(queued.exception(), AccessRefused)
+        assert (await proposed).kind is OutcomeKind.COMMITTED
+        assert await branches(cluster) == {"proposed"}
+
+
+@simulated
+async def test_a_quick_push_starts_no_task_to_check_its_rights_again(monkeypatch):
+    started = []
+    monkeypatch.setattr(QueuedWrite, "_start_rechecks", lambda self: started.append(self))
+    async with cluster_with_repository() as cluster:
+        await cluster.push(A, 1)
+        await asyncio.sleep(5)
+        assert not started
+        delay_votes(cluster, 1.5)
+        await cluster.push(A, 2, 1)
+        assert len(started) == 1
