@@ -14,6 +14,9 @@ from typing import Any
 
 from starlette.responses import Response
 
+from node.protocol.model.reasons import received
+from node.protocol.unset import Unset
+
 CONTENT_TYPE = "application/problem+json"
 DETAIL_LENGTH_MAX = 400
 LOGIN_DETAIL_LENGTH_MAX = 4000
@@ -146,6 +149,16 @@ class Problem(Exception):
 def problem(slug: str, detail: str = "", *, headers: Mapping[str, str] | None = None, **fields: Any) -> Problem:
     """Creates a problem of the type ``slug``."""
     return Problem(KINDS[slug], detail, fields, headers or {})
+
+
+def shown_code(code: str | Unset | None, text: str = "") -> str:
+    """Returns the ``code`` field of an answer. Give ``text`` only if an older node may have written it without a code."""
+    return code or (reason.value if (reason := received(code, text)) else "")
+
+
+def code_field(code: str | Unset) -> dict[str, Any]:
+    """Returns the field ``code`` of a problem, which is absent if there is no code."""
+    return {"code": code} if code else {}
 
 
 def raw_answer(slug: str, detail: str = "", *, path: str = "/", request_id: str | None = None) -> bytes:

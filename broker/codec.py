@@ -40,6 +40,7 @@ from node.ports.transport import TaggedMessage
 from node.protocol.levels import HIGHEST, LOWEST
 from node.protocol.messages import Message, Ping, Pong
 from node.protocol.model.ids import NodeId
+from node.protocol.model.reasons import as_text
 from node.protocol.recovery.epochs import JournalEpoch
 from node.protocol.recovery.incarnations import Incarnations
 
@@ -308,7 +309,7 @@ def _ending(signature: bytes) -> bytes:
 
 
 _UNSIGNED = _ending(b"")
-_encoder = msgspec.json.Encoder()
+_encoder = msgspec.json.Encoder(enc_hook=as_text)
 
 
 @cache

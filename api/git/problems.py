@@ -9,7 +9,7 @@ from api.git.body import BodyMalformed, BodyRefused, BodyTimeout, BodyTooLarge
 from api.git.fetch_request import BadFetchRequest
 from api.git.pkt import BadPktLine, TooManyBytes
 from api.git.push_parser import BadPushRequest
-from api.problems import Problem, ProblemType, problem
+from api.problems import Problem, ProblemType, code_field, problem
 from node.ports.errors import (
     AccessRefused,
     Busy,
@@ -21,6 +21,7 @@ from node.ports.errors import (
     VersionNotReached,
 )
 from node.protocol.model.names import BadRepositoryName
+from node.protocol.model.reasons import code_of
 
 FAILURES = (
     Problem, AccessRefused, BadRepositoryName, RepositoryAbsent, ReadUnavailable, Busy, StorageError, FetchFailed,
@@ -62,13 +63,13 @@ def problem_of(error: Exception) -> Problem:
         case VersionNotReached():
             return problem("version-not-reached", str(error))
         case ReadUnavailable():
-            return problem("read-unavailable", str(error))
+            return problem("read-unavailable", str(error), **code_field(code_of(error.sentence)))
         case Busy():
-            return problem("busy", str(error))
+            return problem("busy", str(error), **code_field(code_of(error.sentence)))
         case FetchRefused():
             return git_problem("malformed-git-request", str(error))
         case StorageError() | FetchFailed():
-            return problem("storage-failed", str(error))
+            return problem("storage-failed", str(error), **code_field(code_of(error.sentence)))
         case TooManyBytes() | BodyTooLarge():
             return problem("body-too-large", str(error))
         case BodyTimeout():

@@ -106,7 +106,7 @@ async def _push(req: ApiRequest, commands: Sequence[Command], result: CallResult
         name, txn = await req.target(), take_txn(req.request.scope)
         request = PushRequest(name, commands, pack, say=output.add, key=key, stores=stores, txn=txn)
         outcome = await req.service.pushes.push(request, req.by)
-    if outcome.kind is OutcomeKind.REJECTED and Reason.of(_first_rejection(outcome)[1]) not in _STALE:
+    if outcome.kind is OutcomeKind.REJECTED and outcome.code_of(_first_rejection(outcome)[0]) not in _STALE:
         raise problem("push-refused", output.explain(outcome))
     return outcome
 

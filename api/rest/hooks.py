@@ -21,6 +21,7 @@ from node.access.hooks import PATTERNS_MAX, URL_LENGTH_MAX
 from node.access.ref_patterns import LIMIT_PATTERNS_MAX
 from node.config import Config
 from node.facade import Service
+from node.protocol.model.reasons import code_of
 from node.service.admin.hook_states import HookState
 from node.service.admin.hooks import PAGE
 
@@ -136,4 +137,5 @@ def _shown(state: HookState) -> HookShown:
         waiting=state.waiting,
         waited_s=round(state.waited_s, 1),
         problem=state.problem,
+        code=code_of(state.problem) or "",
     )

@@ -6,7 +6,7 @@ from fastapi import Request, Response
 
 from api.addresses import transaction_path
 from api.outpost_routing import region_of
-from api.problems import problem
+from api.problems import code_field, problem
 from api.request_log import log_entry_of
 from api.rest.answers import answer
 from api.rest.schemas.outcomes import NodeVote, Unsettled
@@ -80,5 +80,6 @@ def raise_aborted(outcome: Outcome) -> NoReturn:
         voters=outcome.voters,
         confirmed=outcome.confirmed,
         sent=outcome.sent,
+        **code_field(outcome.reason_code),
         votes=[vote.model_dump() for vote in votes_of(outcome.votes)],
     )

@@ -10,6 +10,7 @@ from fastapi import Path, Query, Request, Response
 
 from api.authorization import by, client_of
 from api.freshness import position_headers
+from api.problems import shown_code
 from api.rest.answers import answer, link_next
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
@@ -133,6 +134,7 @@ def _shown(states: Sequence[OutpostState]) -> list[OutpostInfo]:
             unsent_seconds=round(each.oldest_s, 1),
             conflicts=report.conflicts,
             problem=report.problem,
+            code=shown_code(report.code, report.problem),
             problem_seconds=round(each.failing_s, 1),
             pack_bytes_needed=report.pack_bytes_needed,
         )

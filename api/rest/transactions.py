@@ -7,7 +7,7 @@ from fastapi import Path, Query, Request, Response
 
 from api.authorization import by, is_admin
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, VERSION_MAX, position_headers
-from api.problems import problem
+from api.problems import problem, shown_code
 from api.rest.answers import answer
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
 from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, TXN_PATTERN
@@ -109,7 +109,14 @@ def _with_outcome(record: TransactionRecord | None, found: TransactionRecord | N
     """Copies a known outcome from ``found`` into ``record``. ``found`` was derived from the transaction's base version."""
     if record is None or found is None or found.outcome is OutcomeKind.UNKNOWN:
         return record or found
-    return replace(record, outcome=found.outcome, position=found.position, reason=found.reason, settled_by=found.settled_by)
+    return replace(
+        record,
+        outcome=found.outcome,
+        position=found.position,
+        reason=found.reason,
+        reason_code=found.reason_code,
+        settled_by=found.settled_by,
+    )
 
 
 def _timed(vote: VoterReport) -> TimedVote:
@@ -125,6 +132,7 @@ def _timed(vote: VoterReport) -> TimedVote:
 
 
 def state_of(record: TransactionRecord) -> TransactionState:
+    ref_codes = dict(record.ref_codes or ())
     return TransactionState(
         transaction_id=record.txn,
         repo_id=record.repository,
@@ -134,12 +142,15 @@ def state_of(record: TransactionRecord) -> TransactionState:
         submitted_at=at(record.submitted_at_ms) if record.submitted_at_ms else None,
         outcome=record.outcome.value if record.outcome is not None else None,
         reason=record.reason,
+        code=shown_code(record.reason_code, record.reason),
         version=record.position.version if record.position is not None else None,
         digest=record.position.digest if record.position is not None else None,
         ballot=record.ballot,
         quorum=record.quorum,
         votes=[_timed(vote) for vote in record.votes],
-        rejections=[Rejection(ref=ref, reason=reason) for ref, reason in record.rejections],
+        rejections=[
+            Rejection(ref=ref, reason=reason, code=shown_code(ref_codes.get(ref), reason)) for ref, reason in record.rejections
+        ],
         phases_ms=dict(record.phases_ms),
         retry_of=record.retry_of,
         settled_at=at(record.settled_at_ms) if record.settled_at_ms is not None else None,

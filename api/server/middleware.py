@@ -20,7 +20,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from api.authorization import PROBES, refusal
 from api.freshness import position_headers
 from api.hosts import check_host
-from api.problems import Problem, problem, request_id_of
+from api.problems import Problem, code_field, problem, request_id_of
 from api.request_log import RequestLog, RequestLogEntry, log_entry_of
 from node.access.edit import HookAbsent, HookExists, TokenExists
 from node.access.records import RecordRefused
@@ -41,6 +41,7 @@ from node.ports.errors import (
     VersionNotReached,
 )
 from node.protocol.model.names import NameRefused
+from node.protocol.model.reasons import code_of
 from node.service.departures.departures import OwnerAbsent
 
 log = structlog.get_logger(__name__)
@@ -164,13 +165,14 @@ def as_problem(error: Exception) -> Problem:
             return problem("invalid-request", f"{_sentence(str(error))}.")
         case ReadUnavailable():
             slug = "version-not-reached" if isinstance(error, VersionNotReached) else "read-unavailable"
-            return problem(slug, f"{_sentence(str(error))}.", headers=position_headers(error.position))
+            headers = position_headers(error.position)
+            return problem(slug, f"{_sentence(str(error))}.", headers=headers, **code_field(code_of(error.sentence)))
         case QuotaExceeded():
             return problem("quota-exceeded", f"{_sentence(str(error))}.")
         case Busy():
-            return problem("busy", f"{_sentence(str(error))}.")
+            return problem("busy", f"{_sentence(str(error))}.", **code_field(code_of(error.sentence)))
         case StorageError() | FetchFailed():
-            return problem("storage-failed")
+            return problem("storage-failed", **code_field(code_of(error.sentence)))
         case _:
             return problem("internal-error")
 

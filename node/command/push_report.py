@@ -9,13 +9,13 @@ from collections.abc import Callable, Iterator
 from io import BytesIO
 
 from node.command.output import CommandError, Exit
+from node.protocol.model.reasons import Reason, received
 
 REMARKS, FATAL = 2, 3
 """The side bands for progress messages, and for the error that ends an answer."""
 
 _UNKNOWN = re.compile(r"outcome unknown(: |, transaction \S+ .*?see \S*?(?P<path>/transactions/\S+)|, )")
 _TXN = re.compile(r"\b(?:tx|transaction) ([0-9A-Za-z][0-9A-Za-z._-]*)")
-_NO_QUORUM = re.compile(r"quorum not reach|(this node|no majority|too few|waited too long) .*; nothing was sent$")
 _LACKS_OBJECTS = re.compile(r"(^|; )(missing necessary objects|did not receive expected object)| \(.*has now caught up")
 
 
@@ -25,7 +25,7 @@ class PushFailed(CommandError):
     def __init__(self, ref: str, reason: str, unpack: str = "ok") -> None:
         if unknown := _UNKNOWN.match(reason):
             super().__init__(reason, Exit.UNKNOWN)
-        elif _NO_QUORUM.match(reason):
+        elif received(None, reason) in (Reason.NO_QUORUM, Reason.WAITED_TOO_LONG):
             super().__init__(reason, Exit.UNAVAILABLE)
         else:
             super().__init__(f"{ref}: {reason}" if unpack == "ok" else unpack)

@@ -24,6 +24,7 @@ from typing import TypeVar
 from node.common.counts import Load
 from node.ports.errors import Busy
 from node.protocol.model.ids import RepoId
+from node.protocol.model.reasons import Reason
 from node.protocol.timing import Timing
 
 LIMIT_S = Timing().limit_s
@@ -138,7 +139,9 @@ class ConcurrencyLimiter:
                     return
                 advanced_at, before = now() if self._advances(key) else self._last_end(key), advanced_at
                 if advanced_at <= before or give_up_at == began_at + self._limit_s:
-                    self._refuse(f"waited {now() - began_at:.0f} s behind other {self._what} on this node")
+                    self._refuse(
+                        f"waited {now() - began_at:.0f} s behind other {self._what} on this node", Reason.WAITED_TOO_LONG
+                    )
         except BaseException:
             self._abandon(waiter)
             raise
@@ -191,9 +194,9 @@ class ConcurrencyLimiter:
         if waiter.key not in self._waiting_by_key:
             self._ended_at_by_key.pop(waiter.key, None)
 
-    def _refuse(self, reason: str) -> None:
+    def _refuse(self, text: str, reason: Reason = Reason.OVERLOADED) -> None:
         self.refused += 1
-        raise Busy(f"{reason}; try again in a second")
+        raise Busy(reason.worded(f"{text}; try again in a second"))
 
 
 def _decrement(counts: Counter[Name], name: Name) -> None:

@@ -34,7 +34,7 @@ from node.ports.identity import ShowVoucher
 from node.protocol.features import Feature
 from node.protocol.messages import Ping, Pong, Seen
 from node.protocol.model.ids import NodeId
-from node.protocol.model.reasons import Reason
+from node.protocol.model.reasons import Reason, reason_of, received
 from node.protocol.recovery.epochs import MemberRecord, MemberState
 from node.protocol.recovery.founding import Found, Lost, foreign, founding, has_been_member
 from node.protocol.unset import UNSET, Unset
@@ -143,7 +143,10 @@ class Membership:
         if record.state is MemberState.REJOINING:
             waits_for = self._obstacle or (self._rejoining.waits_for if self._rejoining else "the rejoin to begin")
             return View(
-                "new" if Reason.of(record.reason) is Reason.ADDED else "rejoining", record.reason, record.since_ms, waits_for
+                "new" if received(None, record.reason) is Reason.ADDED else "rejoining",
+                record.reason,
+                record.since_ms,
+                waits_for,
             )
         if not self._peers_queried:
             return View("starting", "it is asking its peers for the last state that they saw of it")
@@ -333,7 +336,7 @@ class Membership:
         if rejoins or self._losing or self._stopped or self._storage.journal.gone:
             return
         self._losing, self._before_learning = reason, first is not None
-        if Reason.of(reason) is not Reason.ADDED:
+        if reason_of(reason) is not Reason.ADDED:
             log.error("this node must rejoin", reason=reason)
         self._tasks.spawn(self._save_flag(reason, first))
 
@@ -439,7 +442,7 @@ class Membership:
         self._task = asyncio.create_task(self._run(sources))
 
     async def _run(self, sources: frozenset[NodeId] | None) -> None:
-        joining = Reason.of(self._epochs.member_record.reason) is Reason.ADDED
+        joining = received(None, self._epochs.member_record.reason) is Reason.ADDED
         while not self._identity.founders:
             self._obstacle = "a heartbeat from a node of its cluster"
             await asyncio.sleep(CLUSTER_POLL_S)

@@ -11,6 +11,7 @@ from node.peers.fencing import UNRESTORED
 from node.ports.errors import StorageError
 from node.protocol.messages import AcceptorPage, AcceptorRecords, Enrolment, HeldRecord, Status
 from node.protocol.model.ids import NO_BALLOT, ORIGIN, NodeId, RepoId
+from node.protocol.model.reasons import code_of
 from node.protocol.recovery.incarnations import newest
 from node.protocol.recovery.rejoin import RECORDS_PAGE
 from node.replica.parts import ClusterView, Storage
@@ -59,7 +60,18 @@ class RejoinSource:
         """Abstains from a query about an unrestored repository (P6). An error or a delay would make peers avoid this node."""
         self._fence.hasten(repository)
         incarnation = self._epochs.epoch.incarnation
-        status = Status(repository, ORIGIN.digest, incarnation, ORIGIN, NO_BALLOT, ORIGIN, False, 0, set_aside=UNRESTORED)
+        status = Status(
+            repository,
+            ORIGIN.digest,
+            incarnation,
+            ORIGIN,
+            NO_BALLOT,
+            ORIGIN,
+            False,
+            0,
+            set_aside=UNRESTORED,
+            code=code_of(UNRESTORED),
+        )
         with suppress(StorageError):
             if old := (await self._epochs.records_of([repository], self._cluster.nodes.founders)).get(repository):
                 return replace(status, old_version=old.committed.version)

@@ -20,8 +20,9 @@ from node.outposts.reconciler import CutOff, Reconciler, ReconcilerServices
 from node.ports.errors import NodeError, ReadUnavailable
 from node.protocol.messages import SUMMARY_PAGE
 from node.protocol.model.ids import RefName, RepoId
-from node.protocol.model.reasons import Reason
+from node.protocol.model.reasons import Reason, code_of, reason_of
 from node.protocol.outpost_reports import PROBLEM_LENGTH_MAX, OutpostReport
+from node.protocol.unset import UNSET
 from node.replica.parts import ClusterView, Environment, Storage
 
 TICK_S = 0.1
@@ -193,12 +194,13 @@ class Scheduler:
         """Updates the outpost's report. Resets ``failing_since_ms`` when a partition gives way to another kind of failure."""
         own, problem = self._cluster.outposts.own, _problem(error) if error else ""
         before = own.pop(outpost, OutpostReport(outpost))
-        was_cut_off, is_cut_off = (Reason.of(each) is Reason.HOME_UNREACHABLE for each in (before.problem, problem))
+        was_cut_off, is_cut_off = (each is Reason.HOME_UNREACHABLE for each in (before.reason, reason_of(problem)))
         since_ms = before.failing_since_ms if before.problem and was_cut_off == is_cut_off else self._env.clock.wall_ms()
-        report = replace(before, problem=problem[:PROBLEM_LENGTH_MAX], failing_since_ms=since_ms if problem else 0)
+        code = (code_of(problem) or "") if problem else UNSET
+        report = replace(before, problem=problem[:PROBLEM_LENGTH_MAX], code=code, failing_since_ms=since_ms if problem else 0)
         if report != OutpostReport(outpost) and outpost in self._here:
             own[outpost] = report
 
 
 def _problem(error: Exception) -> str:
-    return str(error) or type(error).__name__
+    return (error.sentence if isinstance(error, NodeError) else str(error)) or type(error).__name__

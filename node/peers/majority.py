@@ -17,6 +17,7 @@ from node.ports.system import Clock
 from node.protocol.messages import Moved, Query, Status
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import VoterSet
+from node.protocol.model.reasons import Reason
 from node.protocol.reads.barrier import fresh, moved
 
 ASK_TIMEOUT_S = 1.0
@@ -129,7 +130,7 @@ class Majority:
     def _too_few(self, voters: VoterSet, answered: Iterable[NodeId]) -> ReadUnavailable:
         silent = ", ".join(node for node in voters.others(self._me) if node not in answered)
         needed = f"{voters.majority} of {len(voters.nodes)}"
-        return ReadUnavailable(f"an up-to-date read needs {needed} voters; no answer from {silent}")
+        return ReadUnavailable(Reason.NO_QUORUM.worded(f"an up-to-date read needs {needed} voters; no answer from {silent}"))
 
     def _in_turn(self, peers: list[NodeId]) -> list[NodeId]:
         """Rotates the peers, so that no single peer answers all of this node's reads."""

@@ -43,7 +43,7 @@ class OutpostView:
         pongs = filter(None, map(self._peers.pongs.get, live))
         heard = (each for pong in pongs for each in pong.outposts or () if each.outpost == outpost)
         if found := self.own.get(outpost) or next(heard, None):
-            return None if Reason.of(found.problem) is Reason.VOTERS_UNREACHABLE else found
+            return None if found.reason is Reason.VOTERS_UNREACHABLE else found
         return None if {self._config.me, *live}.isdisjoint(self._catalog.wanted(outpost)) else OutpostReport(outpost)
 
     def check_cut_off(self) -> frozenset[NodeId]:

@@ -42,15 +42,27 @@ NodeError
 
 from collections.abc import Sequence
 from enum import Enum
+from typing import ClassVar
 
 from node.access.rules import Decision
 from node.protocol.model.ids import Position, RepoId
 from node.protocol.model.quorum import VoterSet
+from node.protocol.model.reasons import Reason, Sentence
 from node.protocol.model.table import Unreadable
 
 
 class NodeError(Exception):
     """The base class of all node errors. Error messages are short and lower-case."""
+
+    usual_reason: ClassVar[Reason | None] = None
+    """The reason of this type of error, unless the message is a ``Sentence`` with its own."""
+
+    @property
+    def sentence(self) -> str:
+        """The message, as a ``Sentence`` if the error has a reason."""
+        if self.args and isinstance(self.args[0], Sentence):
+            return self.args[0]
+        return self.usual_reason.worded(str(self)) if self.usual_reason else str(self)
 
 
 class TransportError(NodeError):
@@ -147,6 +159,8 @@ class DiskRefused(StorageError):
 class DiskFull(DiskRefused):
     """The disk is full, or its quota is used up. Retry when space is available."""
 
+    usual_reason = Reason.DISK_FULL
+
 
 class DiskFailed(DiskRefused):
     """An I/O error. A failed fsync cannot be retried: the kernel has marked the pages clean, so a retry falsely succeeds."""
@@ -223,6 +237,8 @@ class ArchiveRefused(FetchRefused):
 
 class Busy(NodeError):
     """A limit on concurrent work was reached. Try again later."""
+
+    usual_reason = Reason.OVERLOADED
 
 
 class ShortOfMemory(Busy):

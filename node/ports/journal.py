@@ -22,6 +22,7 @@ from node.protocol.model.ids import NodeId, Position, RefName, RepoId, TxnId
 from node.protocol.model.lfs import Lock
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
+from node.protocol.unset import UNSET, Unset
 
 
 class Changed(NamedTuple):
@@ -105,6 +106,9 @@ class TransactionRecord:
     settled_at_ms: int | None = None
     settled_by: str = ""
     """Which node settled the transaction and how, if the transaction was in doubt."""
+    reason_code: str | Unset = UNSET
+    ref_codes: tuple[tuple[RefName, str], ...] | Unset = UNSET
+    """As in ``Outcome``. Older nodes ignore both fields, in their journals and in their peers' reports (U2)."""
 
 
 class Journal(Protocol):

@@ -565,6 +565,8 @@ class Status:
     """The version that the voter found on its rolled-back disk. It is unset once the repository is restored (P6)."""
     working: Literal[True] | Unset = UNSET
     """Set if the voter knows that a slow round is making progress, so that a read should keep waiting for it (C14)."""
+    code: str | Unset = UNSET
+    """The code of ``set_aside``, if it has one. Older nodes drop it (U2)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,8 @@
 from dataclasses import dataclass
 
 from node.protocol.model.ids import RepoId
+from node.protocol.model.reasons import Reason, received
+from node.protocol.unset import UNSET, Unset
 
 REPORTS_MAX = 64
 PROBLEM_LENGTH_MAX = 200
@@ -24,3 +26,9 @@ class OutpostReport:
     """When the consecutive failures began. Older nodes drop this field and the next, which are only informational (U2)."""
     pack_bytes_needed: int = 0
     """A suggested value for ``pack_bytes_max``. It is set if the new objects of one ref exceed the current limit."""
+    code: str | Unset = UNSET
+    """The code of ``problem``, or "" if it has none. Older nodes drop it, and send none."""
+
+    @property
+    def reason(self) -> Reason | None:
+        return received(self.code, self.problem) if self.problem else None

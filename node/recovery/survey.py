@@ -20,7 +20,7 @@ from node.protocol.location_queries import Locate, Locations
 from node.protocol.messages import Query, Status
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
-from node.protocol.model.reasons import Reason
+from node.protocol.model.reasons import Reason, received
 from node.recovery.reports import Stored, StoredCopy, StoredPage
 from node.replica.parts import ClusterView, Storage
 from node.replica.replicas import Replicas
@@ -123,7 +123,9 @@ class Survey:
             reference=reference_in(lists, repository),
             voters=voters.nodes,
             answering=answering,
-            unrestored=tuple(node for node, status in answers.items() if Reason.of(status.set_aside) is Reason.UNRESTORED),
+            unrestored=tuple(
+                node for node, status in answers.items() if received(status.code, status.set_aside) is Reason.UNRESTORED
+            ),
             has_majority=len(answering) >= voters.majority,
             copies=copies,
             source=best.node if best else None,

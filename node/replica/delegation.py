@@ -24,6 +24,7 @@ from node.protocol.messages import INLINE_TOTAL_BYTES_MAX, Delegate, Delegated, 
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
+from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.protocol.reads.barrier import moved
 from node.protocol.repack import size_of
@@ -82,12 +83,12 @@ async def delegate_to_voter(
         try:
             reply = await _send(config, cluster.peers, peer, message)
         except TransportError as error:
-            return replace(refusal, kind=OutcomeKind.UNKNOWN, sent=True, reason=f"it was passed to {peer}: {error}")
+            return replace(refusal.with_reason(f"it was passed to {peer}: {error}", OutcomeKind.UNKNOWN), sent=True)
         if reply.outcome is not None:
-            return reply.outcome
+            return reply.outcome.as_received()
         problems[peer] = reply.refusal
     said = ", ".join(f"{node} {problems.get(node, 'unreachable')}" for node in voters.nodes)
-    return replace(refusal, reason=f"no voter took the request ({said}); nothing was voted on")
+    return refusal.with_reason(Reason.NO_QUORUM.worded(f"no voter took the request ({said}); nothing was voted on"))
 
 
 def _message(store: ObjectStore, register: Register, submitted: Submitted) -> Delegate:

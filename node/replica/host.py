@@ -599,7 +599,7 @@ class ReplicaHost:
         reply = await delegate_to_owner(self._env.config, self._storage.store, self._cluster.peers, self.register, effect)
         if reply.version and reply.outcome and reply.outcome.kind is OutcomeKind.REJECTED:
             await self.wait_applied(reply.version, self._env.config.timing.recall_s)
-        self.feed(Returned(effect.txn, reply.outcome))
+        self.feed(Returned(effect.txn, reply.outcome and reply.outcome.as_received()))
 
     def _wake(self, at: float) -> None:
         """Sets the timer, unless it is already set for an earlier time. After each tick, the machine requests the next one."""

@@ -18,6 +18,7 @@ from node.ports.journal import Journal
 from node.ports.objects import ObjectStore
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import RepoId
+from node.protocol.model.reasons import Reason
 
 MIB = 1024**2
 WATCH_S, SHORT_WATCH_S = 5.0, 1.0
@@ -48,7 +49,9 @@ class Disk:
         free = self.free_bytes = self._store.free_bytes()
         if free >= self._free_bytes_min:
             return ""
-        return f"disk full: {free // MIB} MiB are free, {self._free_bytes_min // MIB} MiB are needed (free_bytes_min)"
+        return Reason.DISK_FULL.worded(
+            f"disk full: {free // MIB} MiB are free, {self._free_bytes_min // MIB} MiB are needed (free_bytes_min)"
+        )
 
     @property
     def problem(self) -> str:

@@ -12,7 +12,7 @@ from fastapi import Query, Request, Response
 
 from api.authorization import by, sees_all
 from api.git.problems import GIT_KINDS
-from api.problems import KINDS, problem
+from api.problems import KINDS, problem, shown_code
 from api.rest.answers import answer
 from api.rest.openapi import COMMON_PROBLEMS, documented
 from api.rest.router import RestRouter
@@ -85,6 +85,7 @@ class HealthRoutes:
             problem=state.problem,
             standing=state.member_state,
             standing_reason=state.member_reason,
+            standing_code=shown_code(None, state.member_reason),  # the journal stores only the sentence
             standing_since=datetime.fromtimestamp(state.member_since_ms / 1000, UTC) if state.member_since_ms else None,
             waits_for=state.waits_for,
             last_repair=state.last_repair,

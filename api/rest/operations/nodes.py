@@ -9,7 +9,7 @@ import msgspec
 from fastapi import Path, Request, Response
 from pydantic import BaseModel
 
-from api.problems import problem
+from api.problems import code_field, problem
 from api.rest.answers import answer
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, documented
@@ -24,6 +24,7 @@ from node.crypto.invitations import JoinRequest
 from node.crypto.keys import KeyRefused
 from node.facade import Service
 from node.protocol.model.names import check_node_id
+from node.protocol.model.reasons import code_of
 from node.service.cluster.nodes import AddressNotRecorded, NodeReport, NodeUpdate, PlacementUpdate
 
 PATH = "/-/nodes"
@@ -192,7 +193,8 @@ def _refusals() -> Iterator[None]:
     try:
         yield
     except NodeChangeRefused as error:
-        raise problem("node-absent" if isinstance(error, NodeAbsent) else "node-change-refused", str(error)) from error
+        slug = "node-absent" if isinstance(error, NodeAbsent) else "node-change-refused"
+        raise problem(slug, str(error), **code_field(code_of(error.args[0]))) from error
     except AddressNotRecorded as error:
         raise problem("address-not-recorded", str(error)) from error
     except (RecordRefused, KeyRefused) as error:

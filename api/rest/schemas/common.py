@@ -7,6 +7,7 @@ from pydantic import ConfigDict
 
 SHA1 = "0f" * 20
 DIGEST = "9c" * 32
+CODE = "The reason as a code for programs, or empty if it has none. Later releases may add codes."
 TXN = "tx-01jd6w0v9k"
 TIME = "2026-11-23T01:02:03.456000Z"
 

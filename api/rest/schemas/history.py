@@ -5,7 +5,7 @@ from typing import Literal
 
 from pydantic import AliasChoices, BaseModel, Field
 
-from api.rest.schemas.common import DIGEST, SHA1, TIME, TXN, example
+from api.rest.schemas.common import CODE, DIGEST, SHA1, TIME, TXN, example
 from api.rest.schemas.outcomes import TIMED_VOTE, TimedVote
 
 
@@ -139,9 +139,10 @@ class HistoryAnswer(BaseModel):
 class Rejection(BaseModel):
     """Why one ref was refused."""
 
-    model_config = example({"ref": "refs/heads/main", "reason": "fetch first"})
+    model_config = example({"ref": "refs/heads/main", "reason": "fetch first", "code": "ref-moved"})
     ref: str
     reason: str
+    code: str = Field(default="", description=CODE)
 
 
 class TransactionState(BaseModel):
@@ -179,6 +180,7 @@ class TransactionState(BaseModel):
         description="Null while it runs. outpost means that an outpost has committed it, and sends it home separately."
     )
     reason: str
+    code: str = Field(default="", description=CODE)
     version: int | None
     digest: str | None
     ballot: str

@@ -4,7 +4,7 @@ from datetime import datetime
 
 from pydantic import BaseModel, Field
 
-from api.rest.schemas.common import TIME, example
+from api.rest.schemas.common import CODE, TIME, example
 
 _HOOK = {"name": "ci", "target": "https://ci.example.org", "repos": ["alice/*"]}
 _HOOK_SHOWN = {**_HOOK, "by": "alice", "since": TIME, "waiting": 2, "waited_s": 41.5, "problem": "the receiver answered 502"}
@@ -41,6 +41,7 @@ class HookShown(BaseModel):
     waiting: int = Field(description="The number of repositories with a pending event, counted up to 100.")
     waited_s: float = Field(description="How long this node has known of the oldest pending event.")
     problem: str = Field(description="Why events are not being delivered. Empty if they are.")
+    code: str = Field(default="", description=CODE)
 
 
 class HookList(BaseModel):

@@ -5,7 +5,7 @@ from typing import Literal
 
 from pydantic import BaseModel, Field
 
-from api.rest.schemas.common import TIME, example
+from api.rest.schemas.common import CODE, TIME, example
 from node import __version__
 
 
@@ -114,6 +114,7 @@ class Health(BaseModel):
         default="member", description="Only a member serves repositories and votes."
     )
     standing_reason: str = ""
+    standing_code: str = Field(default="", description=CODE)
     standing_since: datetime | None = Field(default=None, description="When this standing began. Null if it is not recorded.")
     waits_for: str = Field(default="", description="What the node is waiting for, if it is not a member yet.")
     last_repair: str = Field(

@@ -4,7 +4,7 @@ from typing import Literal
 
 from pydantic import BaseModel, Field
 
-from api.rest.schemas.common import SHA1, example
+from api.rest.schemas.common import CODE, SHA1, example
 from node.catalog.repositories import Writes
 from node.protocol.model.outpost_refs import Policy
 
@@ -21,6 +21,7 @@ _OUTPOST = {
     "unsent_seconds": 41.5,
     "conflicts": 0,
     "problem": "home is not reachable",
+    "code": "home-unreachable",
     "problem_seconds": 30.2,
     "pack_bytes_needed": 0,
 }
@@ -43,6 +44,7 @@ class OutpostInfo(BaseModel):
     unsent_seconds: float = Field(description="The age of the oldest of those pushes.")
     conflicts: int = Field(description="The number of its conflict refs.")
     problem: str = Field(description="Why the last attempt to reconcile it with home failed, or empty.")
+    code: str = Field(default="", description=CODE)
     problem_seconds: float = Field(description="For how long every attempt has failed.")
     pack_bytes_needed: int = Field(description="The pack_bytes_max needed for a ref that is too large to send, or else 0.")
 

@@ -30,6 +30,7 @@ class ProblemDocument(BaseModel):
     detail: str = Field(description="What happened, and what to do.")
     instance: str = Field(description="The requested path.")
     request_id: str
+    code: str | None = Field(default=None, description="The cause as a code, if it has one. Later releases may add codes.")
 
 
 class ProblemKind(BaseModel):

@@ -16,7 +16,7 @@ from node.command.cluster.stored import HEALTHY_PAGES_MAX, in_order, stranded_pa
 from node.command.options import At, Confirm, From, NodeName, NodeUrl, home_of, url_of
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import counted
-from node.protocol.model.reasons import Reason
+from node.protocol.model.reasons import Reason, received
 
 PATH = "/-/nodes"
 TIMEOUT_S = 600.0
@@ -317,6 +317,6 @@ def call(url: str, method: str, path: str, what: str, body: Mapping[str, Any] | 
         raise CommandError(f"{what}: {url} runs a version that is too old; upgrade the cluster first (docs/run/upgrading.md)")
     if answer.body.get("type", "").endswith("/address-not-recorded"):
         raise CommandError(answer.reason, Exit.UNKNOWN)
-    if Reason.of(answer.reason) is Reason.PARTLY_CHECKED:
+    if received(answer.body.get("code"), answer.reason) is Reason.PARTLY_CHECKED:
         raise PartlyChecked(answer.reason)
     return answer.require(what)

@@ -8,7 +8,7 @@ from typing import Any
 from node.command.doctor.check import Check, Statuses
 from node.command.local.home import Cluster
 from node.command.repo.repositories import counted
-from node.protocol.model.reasons import Reason
+from node.protocol.model.reasons import Reason, received
 from node.storage.reset import former_data
 
 MANUAL = "docs/run/recovery.md"
@@ -81,7 +81,10 @@ def _all_empty(nodes: Iterable[str], *, local: bool) -> Check:
 
 
 def _is_empty(report: Mapping[str, Any]) -> bool:
-    return report["standing"] in ("new", "rejoining") and Reason.of(report["standing_reason"]) in (Reason.EMPTIED, Reason.RESET)
+    return report["standing"] in ("new", "rejoining") and received(report.get("standing_code"), report["standing_reason"]) in (
+        Reason.EMPTIED,
+        Reason.RESET,
+    )
 
 
 def _resets(nodes: Iterable[str], option: str) -> tuple[str, ...]:

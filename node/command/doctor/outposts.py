@@ -14,7 +14,7 @@ from node.command.local.home import ClusterNode
 from node.command.output import CommandError
 from node.command.repo.outposts import Shown, pages
 from node.command.repo.repositories import counted
-from node.protocol.model.reasons import Reason
+from node.protocol.model.reasons import Reason, received
 
 FAILING_S = 60.0
 """A reconciler retries at least every eight seconds. If it keeps failing for this long, it is not expected to recover."""
@@ -62,7 +62,7 @@ def _findings(outpost: Shown, state: str, nodes: Sequence[ClusterNode]) -> list[
         found.append(_too_large(f"{name}: {problem}{unsent}", outpost["region"], needed, nodes))
     elif not outpost["reachable"]:
         found.append(_unreachable(outpost, name, state))
-    elif Reason.of(problem) is Reason.HOME_UNREACHABLE:
+    elif received(outpost.get("code"), problem) is Reason.HOME_UNREACHABLE:
         waits = "" if state == "active" else f", so it stays in the state {state}"
         fix = "restore the link between the regions, or start the nodes of the home region"
         found.append(_check("problem" if waits else "note", f"{name} cannot reach home{waits}{unsent}", fix))

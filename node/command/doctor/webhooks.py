@@ -11,7 +11,7 @@ from node.common.text.files import decode
 from node.config import Config
 from node.crypto.hook_keys import fingerprint
 from node.crypto.keys import read_hook_key
-from node.protocol.model.reasons import Reason
+from node.protocol.model.reasons import Reason, received
 
 _COPY = "find a node that receivers accept (gitquorum hook test NAME --node N), and run: gitquorum hook rotate --copy-from N"
 
@@ -54,7 +54,7 @@ def hooks_run(statuses: Statuses) -> list[Check]:
 
 def _secrets_readable(hooks: list[dict[str, Any]]) -> list[Check]:
     """Reports hooks with a user-supplied secret that cannot be decrypted, e.g. after a restore without the old ``hook.key``."""
-    unreadable = [each for each in hooks if Reason.of(each["problem"]) is Reason.SECRET_UNREADABLE]
+    unreadable = [each for each in hooks if received(each.get("code"), each["problem"]) is Reason.SECRET_UNREADABLE]
     if names := [f"{each['name']} ({covered(each)})" for each in unreadable]:
         fix = "put the old hook.key on every node, or set each secret again through GitHub's API (docs/use/webhooks.md)"
         return [Check("webhooks", "problem", f"hook.key cannot decrypt the secrets of {some(names)}", fix)]

@@ -25,11 +25,15 @@ from node.protocol.messages import Vote
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import Change, ChangeKind
 from node.protocol.model.ids import NodeId, TxnId
+from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.protocol.timing import Timing
 
 QUEUE_MAX = 1024
 """The maximum number of requests that may wait for one repository. Further requests are refused at once."""
+
+_LATE = Reason.WAITED_TOO_LONG.worded("waited too long for other changes of this repository; nothing was sent")
+_FULL = Reason.OVERLOADED.worded(f"{QUEUE_MAX} requests are already waiting for this repository")
 
 T = TypeVar("T")
 
@@ -97,7 +101,7 @@ class Clients:
 
     def add(self, pending: Pending) -> list[Answer]:
         if len(self._queue) >= QUEUE_MAX:
-            return [self.refuse(pending, f"{QUEUE_MAX} requests are already waiting for this repository")]
+            return [self.refuse(pending, _FULL)]
         self._queue.append(pending)
         return []
 
@@ -117,7 +121,7 @@ class Clients:
         if reach.alive >= reach.quorum:
             return []
         gone = ", ".join(f"{node} unreachable" for node in reach.voters.others(reach.me) if node in reach.suspected)
-        reason = f"quorum not reachable ({reach.alive}/{reach.quorum}): {gone}; nothing was sent"
+        reason = Reason.NO_QUORUM.worded(f"quorum not reachable ({reach.alive}/{reach.quorum}): {gone}; nothing was sent")
         majority = reach.alive >= reach.voters.majority
         self._queue, hopeless = _split(self._queue, lambda each: majority and each.submitted.kind is ChangeKind.HANDOVER)
         return [self.refuse(pending, reason) for pending in hopeless]
@@ -148,7 +152,7 @@ class Clients:
         """Forms the next change from the queue, and refuses requests that cannot be part of it (C1)."""
         least_s = self._timing.prepare_s * 0.2
         fresh, late = _split(self._queue, lambda pending: pending.submitted.deadline_at - now >= least_s)
-        answers = [self.refuse(each, "waited too long for other changes of this repository; nothing was sent") for each in late]
+        answers = [self.refuse(each, _LATE) for each in late]
         for pending in fresh:  # a batch uses its earliest deadline, and a large request needs its own deadline
             pending.alone |= pending.submitted.request.update_count > self._timing.updates_in_time
         batch = form(register, fresh)

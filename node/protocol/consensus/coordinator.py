@@ -66,6 +66,7 @@ from node.protocol.model.change import Change, ChangeKind
 from node.protocol.model.handover import Readiness, abstention
 from node.protocol.model.ids import Ballot, NodeId, Position, TxnId
 from node.protocol.model.quorum import Verdict, VoterSet
+from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register, preferred
 from node.protocol.recovery.incarnations import FIRST, Incarnations, merged, newest
 from node.protocol.timing import Timing
@@ -351,7 +352,9 @@ class Coordinator:
             self._clients.put_back(pending)
         else:
             self._readiness = None
-            reason = f"too few of the new voters have caught up ({len(readiness.ready)}/{new.majority}); nothing was sent"
+            reason = Reason.NO_QUORUM.worded(
+                f"too few of the new voters have caught up ({len(readiness.ready)}/{new.majority}); nothing was sent"
+            )
             self._out.append(self._clients.refuse(pending, reason))
             self._issue_next(now)
         return False
@@ -806,8 +809,12 @@ class Coordinator:
     def _why_queued(self) -> str:
         promised, needed = len(self._promises), self.register.voters.majority
         if self.state is State.CLAIMING:
-            return f"this node could not claim the repository from a majority ({promised}/{needed}); nothing was sent"
-        return "waited too long for other changes of this repository, or for another node's turn; nothing was sent"
+            return Reason.NO_QUORUM.worded(
+                f"this node could not claim the repository from a majority ({promised}/{needed}); nothing was sent"
+            )
+        return Reason.WAITED_TOO_LONG.worded(
+            "waited too long for other changes of this repository, or for another node's turn; nothing was sent"
+        )
 
     def _wake(self, now: float) -> None:
         wishes = [*self._clients.deadlines, *self._delegations.deadlines]

@@ -1,12 +1,13 @@
 """The outcome that a client gets. Outcomes are values, not errors. ``unknown`` is never reported as "failed"."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import Change
 from node.protocol.model.ids import NodeId, Position, RefName, RepoId, TxnId
-from node.protocol.model.reasons import Reason
+from node.protocol.model.reasons import Reason, Sentence, from_code, received
+from node.protocol.unset import UNSET, Unset
 
 
 class OutcomeKind(Enum):
@@ -79,6 +80,33 @@ class Outcome:
     """Whether anything was sent to a voter. If false for an aborted request, the request was refused immediately (C8)."""
     base: Base | None = None
     """The base of ``txn``, if the outcome is unknown. The runtime adds it (``replica/waiting_clients.py``)."""
+    reason_code: str | Unset = UNSET
+    """The code of ``reason``. It is set if that is a ``Sentence``, and stays if plain text replaces it. Older nodes drop this
+    field and the next (U2)."""
+    ref_codes: tuple[tuple[RefName, str], ...] | Unset = UNSET
+    """The codes of those ``rejections`` that have one, set in the same way."""
+
+    def __post_init__(self) -> None:
+        if isinstance(self.reason, Sentence):
+            object.__setattr__(self, "reason_code", self.reason.reason.value)
+            object.__setattr__(self, "reason", str(self.reason))
+        if codes := {ref: text.reason.value for ref, text in self.rejections if isinstance(text, Sentence)}:
+            object.__setattr__(self, "ref_codes", tuple((dict(self.ref_codes or ()) | codes).items()))
+            object.__setattr__(self, "rejections", tuple((ref, str(text)) for ref, text in self.rejections))
+
+    def as_received(self) -> "Outcome":
+        """Adds the codes that are missing because an older node has sent the outcome."""
+
+        def coded(text: str) -> str:
+            return reason.worded(text) if (reason := received(None, text)) else text
+
+        if self.reason_code or self.ref_codes:
+            return self
+        return replace(self, reason=coded(self.reason), rejections=tuple((ref, coded(text)) for ref, text in self.rejections))
+
+    def with_reason(self, reason: str, kind: OutcomeKind | None = None) -> "Outcome":
+        """Returns the outcome with a different reason, to which the present code does not apply."""
+        return replace(self, kind=kind or self.kind, reason=reason, reason_code=UNSET)
 
     @property
     def confirmed(self) -> int:
@@ -87,8 +115,14 @@ class Outcome:
 
     @property
     def code(self) -> Reason | None:
-        """The reason as a code, if it is one that programs act on."""
-        return Reason.of(self.reason)
+        """The reason, if it is one that programs act on."""
+        return from_code(self.reason_code)
+
+    def code_of(self, ref: str) -> Reason | None:
+        """Like ``code``, for a refused ref. A ref without a rejection of its own shares the reason of the request."""
+        if any(refused == ref for refused, _ in self.rejections):
+            return from_code(next((code for refused, code in self.ref_codes or () if refused == ref), None))
+        return self.code
 
     @property
     def moved(self) -> bool:

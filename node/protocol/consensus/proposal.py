@@ -15,6 +15,7 @@ from node.protocol.model.certificate import Certificate, SignedVote
 from node.protocol.model.change import Change
 from node.protocol.model.ids import Ballot, NodeId, Position
 from node.protocol.model.quorum import Verdict, VoterSet, tally
+from node.protocol.model.reasons import Reason
 from node.protocol.recovery.incarnations import Incarnations, older
 
 
@@ -91,7 +92,9 @@ class Proposal:
 def shortfall(proposal: Proposal, reach: Reach) -> str:
     """Describe a missed quorum, as in ``quorum not reached (1/2): node-2 no answer, node-3 refused: disk full``."""
     missing = [str(report) for report in proposal.reports(reach) if report.vote != "yes"]
-    return f"quorum not reached ({len(proposal.yes)}/{proposal.quorum}): {', '.join(missing) or 'nobody refused'}"
+    return Reason.NO_QUORUM.worded(
+        f"quorum not reached ({len(proposal.yes)}/{proposal.quorum}): {', '.join(missing) or 'nobody refused'}"
+    )
 
 
 def refusal(kind: OutcomeKind, pending: Pending, reason: str, voters: VoterSet, quorum: int) -> Outcome:

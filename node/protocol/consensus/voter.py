@@ -126,7 +126,7 @@ class Voter:
         """Return the reply to a read's query (R5). The reply does not count if this node is no longer a voter (P7)."""
         record, voters = self.record, self.register.voters
         if self.abstains is Reason.SUPERSEDED:
-            set_aside = set_aside or self.abstains.value
+            set_aside = set_aside or self.abstains.sentence()
         return Status(
             self.register.repository,
             voters.digest,
@@ -165,7 +165,7 @@ class Voter:
             self._check_other_set(session)
             return
         if self.abstains is not None and not isinstance(session.message, Commit):
-            self._refuse(session, self.abstains.value)
+            self._refuse(session, self.abstains.sentence())
             return
         match session.message:
             case Claim():

@@ -18,6 +18,7 @@ from node.ports.journal import Journal, TransactionRecord
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Transaction
 from node.protocol.model.ids import NodeId, TxnId, is_forwarded
+from node.protocol.model.reasons import as_text
 from node.replica.transactions.recorder import Transactions, certain, first_try, from_history
 
 QUERY_TIMEOUT_S = 1.0
@@ -54,7 +55,7 @@ class Records:
     async def report(self, txn: TxnId) -> str:
         """Return this node's record as JSON for a peer, or "" if it has none."""
         record = await self._own(txn)
-        return msgspec.json.encode(record).decode() if record else ""
+        return msgspec.json.encode(record, enc_hook=as_text).decode() if record else ""
 
     async def find(self, txn: TxnId, shown: Shown = _any) -> TransactionRecord | None:
         """Return the most complete record of a transaction. A record with a final outcome is preferred. Only the node that

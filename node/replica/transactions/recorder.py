@@ -204,6 +204,8 @@ class Transactions:
             quorum=outcome.quorum,
             votes=with_times(outcome.votes, heard),
             rejections=outcome.rejections,
+            reason_code=outcome.reason_code,
+            ref_codes=outcome.ref_codes,
             phases_ms=phases_ms,
             settled_at_ms=self._clock.wall_ms() if was_unknown and outcome.settled else record.settled_at_ms,
             settled_by="its coordinator" if was_unknown and outcome.settled else record.settled_by,

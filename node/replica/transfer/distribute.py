@@ -14,6 +14,7 @@ from node.ports.errors import TransportError
 from node.protocol.messages import Stage
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import NodeId
+from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.protocol.unset import UNSET, Unset
 from node.replica.parts import ClusterView, Environment
@@ -74,7 +75,9 @@ class Distributor:
         needed = quorum - own
         problems: list[str] = [self._peers.explain(f"{node} unreachable") for node in sorted(suspected)]
         if len(peers) < needed:
-            return f"quorum not reachable ({own + len(peers)}/{quorum}): {', '.join(problems)}; nothing was sent"
+            return Reason.NO_QUORUM.worded(
+                f"quorum not reachable ({own + len(peers)}/{quorum}): {', '.join(problems)}; nothing was sent"
+            )
         size = sum(pack.size_bytes for pack in packs) / 1e6
         progress(f"gitquorum: staging {size:.1f} MB on {', '.join(peers) or 'no peer'}")
         tasks = {asyncio.create_task(self._stage_on(peer, message, copied)): peer for peer in peers}
@@ -90,7 +93,9 @@ class Distributor:
             await cancel_all(tasks)
         if staged >= needed:
             return ""
-        return f"quorum not reached ({own + staged}/{quorum}): {', '.join(problems)}; nothing was voted on"
+        return Reason.NO_QUORUM.worded(
+            f"quorum not reached ({own + staged}/{quorum}): {', '.join(problems)}; nothing was voted on"
+        )
 
     async def _stragglers(self, tasks: dict[asyncio.Task[str], NodeId]) -> bool:
         """Once a quorum has the objects, wait briefly for the other peers, so that their votes need not wait for downloads."""

@@ -12,7 +12,6 @@ Enabling the lists needs no coordinator, so a crash only causes a delay. The ste
 import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import replace
 
 import msgspec
 import structlog
@@ -134,7 +133,7 @@ class ListWriter:
                 try:
                     await self._access.load(outcome.position.version)
                 except NodeError as error:
-                    raise NotWritten(replace(outcome, kind=OutcomeKind.UNKNOWN, reason=str(error))) from error
+                    raise NotWritten(outcome.with_reason(error.sentence, OutcomeKind.UNKNOWN)) from error
                 return outcome
             if outcome.kind is not OutcomeKind.REJECTED:
                 raise NotWritten(outcome)

@@ -169,7 +169,7 @@ class LargeFileService:
                     else:
                         await in_bucket.put(self._bucket, file := replace(file, upload=txn), pieces, self._env.config)
             except NoQuorum as error:
-                return Outcome(OutcomeKind.ABORTED, txn, self._env.config.write_quorum, reason=str(error), sent=False)
+                return Outcome(OutcomeKind.ABORTED, txn, self._env.config.write_quorum, reason=error.sentence, sent=False)
             request = Request(txn, who.name, self._env.config.me, self._env.clock.wall_ms(), lfs=LfsUpdate(adds=(file,)))
             return await self._writes.submit(
                 WriteRequest(ChangeKind.UPLOAD, name, request, admit, after=register.deleted_at_version)

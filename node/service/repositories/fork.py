@@ -136,7 +136,7 @@ class Forks:
                     return Forked(created, parent)
                 if fork is None:
                     reason = "it exists, and was changed by others before the fork was complete"
-                    taken = replace(created, kind=OutcomeKind.REJECTED, reason=reason)
+                    taken = created.with_reason(reason, OutcomeKind.REJECTED)
                     return Forked(taken if created.kind is OutcomeKind.COMMITTED else created, parent)
                 filling = _Filling(self._env, self, parent, fork, admit)
                 try:

@@ -340,7 +340,7 @@ class NameService:
     def _failed(self, kind: OutcomeKind, error: NodeError) -> Outcome:
         if isinstance(error, NotWritten) and error.outcome.kind is kind:
             return error.outcome
-        return Outcome(kind, self._env.entropy.txn_id(), self._env.config.write_quorum, reason=str(error), sent=False)
+        return Outcome(kind, self._env.entropy.txn_id(), self._env.config.write_quorum, reason=error.sentence, sent=False)
 
 
 def _listing(lists: Lists, name: RepositoryName, state: State) -> Listing:

@@ -1,7 +1,6 @@
 """Admits a client's push, and chooses the ``Pusher`` with which ``push.py`` runs it. A new default branch is admitted
 here too, because the same protection rules apply to it."""
 
-from dataclasses import replace
 from functools import partial
 
 from node.access.rules import Credential, Decision, Right, Ruling
@@ -85,7 +84,7 @@ class ClientPushes:
                 return _rejected(f"the default branch is {reason}")
         outcome = await self._writes.point_head(name, head, who.name, admit, seen)
         if outcome.kind is OutcomeKind.REJECTED and outcome.code in (Reason.REF_MOVED, Reason.GC_BEGAN):
-            return replace(outcome, reason="the repository changed while the statuses were checked: try again")
+            return outcome.with_reason("the repository changed while the statuses were checked: try again")
         return outcome
 
 

@@ -24,7 +24,7 @@ from functools import partial
 
 from node.access.records import ACCESS_REPOSITORY
 from node.maintenance.repair.read_repair import ReadRepair
-from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, NodeError, PackRefused, QuotaExceeded
+from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskFull, NodeError, PackRefused, QuotaExceeded
 from node.ports.objects import EMPTY_PACK, Quarantine
 from node.ports.system import Clock
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -161,7 +161,7 @@ class Pushes:
         if self._disk.failed:
             raise DiskFailed(self._disk.failed)
         if self._disk.refuses(name.key, ChangeKind.UPDATE):
-            raise DiskRefused("disk full: this node accepts no pushes until there is free space")
+            raise DiskFull("disk full: this node accepts no pushes until there is free space")
         return replica
 
     async def _refuses_format(self, push: _Push) -> str:
@@ -226,7 +226,8 @@ class Pushes:
         fitting, faults = await quarantine.examine(push.updates)
         if faults and await push.revalidation.recover_from("; ".join(faults.values())):
             fitting, faults = await quarantine.examine(push.updates)
-        refusals = {ref: f"{reason}{push.revalidation.lag_note}" for ref, reason in faults.items()}
+        note = push.revalidation.lag_note  # with a note, the reason is uncertain, and loses its code
+        refusals = {ref: reason + note if note else reason for ref, reason in faults.items()}
         if fitting or push.request.stores:
             barred, _, push.head = await push.pusher.protect(fitting, quarantine, push.revalidation)
             refusals |= barred
@@ -275,7 +276,7 @@ class Pushes:
         except Busy:
             raise
         except NodeError as error:
-            return self._aborted(push, str(error))
+            return self._aborted(push, error.sentence)
         push.watch.enter("queue", self._env.clock.now())
         return refused or write
 
@@ -363,7 +364,7 @@ class Pushes:
         except (Busy, AccessRefused, PackRefused):
             raise
         except NodeError as error:
-            return self._aborted(push, str(error))
+            return self._aborted(push, error.sentence)
 
     def _aborted(self, push: _Push, reason: str) -> Outcome:
         return Outcome(OutcomeKind.ABORTED, push.txn, self._env.config.write_quorum, reason=reason, sent=False)

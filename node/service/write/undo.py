@@ -5,7 +5,7 @@ and webhooks apply as usual, and a concurrent sweep cannot remove the restored o
 """
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from node.access.rules import Credential
@@ -28,6 +28,12 @@ VERSIONS_MAX, UPDATES_MAX = 4096, 50_000
 HOOK_OUTPUT_MAX = 500
 
 GONE = "its objects are not in the repository, or garbage collection has removed them; push it from a clone or a backup"
+_WORDING: Mapping[Reason | None, str] = {
+    Reason.REF_EXISTS: "reference already exists",
+    Reason.REF_MOVED: "it has changed meanwhile",
+    Reason.OBJECTS_MISSING: GONE,
+}
+"""Replaces the sentences that are written for a git client."""
 
 
 class NotRestored(Exception):
@@ -101,8 +107,6 @@ async def restore_ref(
     except PackRefused as error:
         raise NotRestored(str(error)) from error
     if outcome.kind is OutcomeKind.REJECTED:
-        reason = dict(outcome.rejections).get(update.ref, outcome.reason)
-        reason = reason.replace(", fetch first", "").replace("fetch first", "it has changed meanwhile")
-        reason = GONE if Reason.of(reason) is Reason.OBJECTS_MISSING else reason
+        reason = _WORDING.get(outcome.code_of(update.ref)) or dict(outcome.rejections).get(update.ref, outcome.reason)
         raise NotRestored(f"{reason}: {' '.join(output.split())}" if output.strip() else reason)
     return outcome

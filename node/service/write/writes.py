@@ -142,7 +142,7 @@ class Writes:
         except (Busy, AccessRefused):
             raise
         except NodeError as error:
-            return Outcome(OutcomeKind.ABORTED, txn, self._env.config.write_quorum, reason=str(error), sent=False)
+            return Outcome(OutcomeKind.ABORTED, txn, self._env.config.write_quorum, reason=error.sentence, sent=False)
 
     def recordable(self, object_format: ObjectFormat | None) -> ObjectFormat | None:
         """Returns the object format to record at creation. Raises ``RecordRefused`` if the cluster level is too low for it."""
@@ -193,7 +193,7 @@ class Writes:
         except (Busy, AccessRefused):
             raise
         except NodeError as error:
-            return Outcome(OutcomeKind.ABORTED, txn, self._env.config.write_quorum, reason=str(error), sent=False)
+            return Outcome(OutcomeKind.ABORTED, txn, self._env.config.write_quorum, reason=error.sentence, sent=False)
         return outcome
 
     async def done_before(self, kind: ChangeKind, name: RepositoryName, key: str) -> Outcome | None:
@@ -222,6 +222,7 @@ class Writes:
             change=entry.change,
             certificate=certificate,
             rejections=record.rejections if record else (),
+            ref_codes=record.ref_codes if record else UNSET,
         )
 
     # ------------------------------------------------------------ shared with pushes

@@ -15,6 +15,7 @@ from node.protocol.model.change import Change
 from node.protocol.model.ids import Position
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.quorum import VoterSet
+from node.protocol.model.reasons import Sentence
 from node.protocol.recovery.epochs import JournalEpoch
 
 T = TypeVar("T")
@@ -91,6 +92,8 @@ def _decode(decoder: "msgspec.json.Decoder[T]", text: str) -> T:
 def _plain(value: Any) -> Any:
     if isinstance(value, Mapping):
         return dict(value)
+    if isinstance(value, Sentence):
+        return str(value)
     raise TypeError(f"{type(value).__name__} cannot be stored in the journal")
 
 

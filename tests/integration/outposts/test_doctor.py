@@ -79,7 +79,9 @@ async def test_the_suggested_command_unblocks_a_removal_after_a_region_is_lost(t
         await w.add_outpost()
         near, key, home = w.leader(), w.outpost().id, w.site.service
         await w.cut()
-        await w.wait_for(lambda: report(w).problem == Reason.HOME_UNREACHABLE.value and home.outposts.of(WEB)[0].report is None)
+        await w.wait_for(
+            lambda: report(w).problem == Reason.HOME_UNREACHABLE.sentence() and home.outposts.of(WEB)[0].report is None
+        )
         assert [(each.state, "cannot reach home" in each.detail) for each in await findings(w)] == [("note", True)]
         await home.names.delete(await resolved(w), by=OPERATOR, key=None)
         await w.site.create(WEB)
@@ -88,7 +90,7 @@ async def test_the_suggested_command_unblocks_a_removal_after_a_region_is_lost(t
 
         await home.nodes.update("operator", near, NodeUpdate(draining=True))
         own = w.cluster[A].runtime.cluster.outposts.own
-        await w.wait_for(lambda: key in own and own[key].problem == Reason.VOTERS_UNREACHABLE.value)
+        await w.wait_for(lambda: key in own and own[key].problem == Reason.VOTERS_UNREACHABLE.sentence())
         (found,) = await findings(w, [A])
         assert (found.state, f"the removal of {WEB}@eu waits" in found.detail) == ("problem", True)
         command = found.fix.partition("gitquorum ")[2]

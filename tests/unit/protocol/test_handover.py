@@ -96,7 +96,7 @@ def test_voters_and_label_survive_a_deletion_and_are_included_in_a_snapshot():
 
 def test_a_request_is_rejected_if_its_repository_list_is_older_than_the_label_of_the_repository():
     labeled = after(CREATED, ChangeKind.LABEL, label=Label(5))
-    assert formed(labeled, ChangeKind.DELETE, list_version=4) == Reason.RELABELED.value
+    assert formed(labeled, ChangeKind.DELETE, list_version=4) == Reason.RELABELED.sentence()
     assert formed(labeled, ChangeKind.DELETE, list_version=5).kind is ChangeKind.DELETE
     assert formed(labeled, ChangeKind.LABEL, label=Label(5)) == LABELED_ALREADY
 

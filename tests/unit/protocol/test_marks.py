@@ -42,9 +42,9 @@ def marked() -> Register:
 
 def test_a_change_is_refused_if_garbage_collection_began_after_its_validation(marked: Register) -> None:
     assert marked.refuses(push(marked, "e", 4)) is None
-    assert marked.refuses(push(marked, "e", 0)) == Reason.GC_BEGAN.value
-    assert marked.refuses(replacing(marked, ChangeKind.PACK, pack("c"), pack("d"), marked=0)) == Reason.GC_BEGAN.value
-    assert marked.refuses(change(marked, ChangeKind.MARK, replace(ASKED, keeps_from=1))) == Reason.GC_BEGAN.value
+    assert marked.refuses(push(marked, "e", 0)) == Reason.GC_BEGAN.sentence()
+    assert marked.refuses(replacing(marked, ChangeKind.PACK, pack("c"), pack("d"), marked=0)) == Reason.GC_BEGAN.sentence()
+    assert marked.refuses(change(marked, ChangeKind.MARK, replace(ASKED, keeps_from=1))) == Reason.GC_BEGAN.sentence()
     assert marked.refuses(change(marked, ChangeKind.UPDATE, replace(ASKED, head=update("b", "-", "b").ref))) is None
 
 

@@ -1,8 +1,13 @@
-"""Released nodes and commands compare these sentences, and old journals hold them, so they must never change."""
+"""Programs decide by a reason's code. Released nodes compare its sentence, and old journals hold it, so neither changes."""
 
+from dataclasses import replace
+
+import msgspec
 import pytest
 
-from node.protocol.model.reasons import Reason
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.reasons import Reason, received
+from node.protocol.unset import UNSET
 
 RELEASED = """\
 NO_VOTER this node is no voter of the repository; a voter can take the write
@@ -25,12 +30,64 @@ HOME_UNREACHABLE home is not reachable
 VOTERS_UNREACHABLE none of its voters answers
 SECRET_UNREADABLE hook.key cannot decrypt the hook's secret: restore the old hook.key, or set the secret again"""
 
+CODES = """\
+no-quorum waited-too-long overloaded disk-full no-voter superseded repository-absent repository-exists gc-began relabeled
+ref-absent ref-exists ref-moved head-moved objects-missing unrestored partly-checked added emptied reset home-unreachable
+voters-unreachable secret-unreadable"""
 
-def test_each_reason_keeps_its_released_sentence_and_is_recognized_by_it():
-    assert [f"{each.name} {each.sentence('a/b', 'a/b')}" for each in Reason] == RELEASED.splitlines()
-    assert all(Reason.of(each.sentence("a/b", "c", note=" (and why)")) is each for each in Reason)
+MAIN, TOPIC = "refs/heads/main", "refs/heads/topic"
 
 
-@pytest.mark.parametrize("text", ["", "cannot create 'refs/heads/a/b': 'refs/heads/a' exists", "no: repository does not exist"])
-def test_a_sentence_that_only_resembles_or_quotes_a_reason_has_no_code(text):
-    assert Reason.of(text) is None
+def over_the_wire(outcome, **changes):
+    sent = msgspec.to_builtins(outcome) | changes
+    return msgspec.convert({name: value for name, value in sent.items() if value is not UNSET}, Outcome).as_received()
+
+
+def test_each_reason_keeps_its_code():
+    assert [each.value for each in Reason] == CODES.split()
+
+
+@pytest.mark.parametrize("line", RELEASED.splitlines())
+def test_a_reason_keeps_its_released_sentence_and_is_recognized_by_it(line):
+    name, _, released = line.partition(" ")
+    reason = Reason[name]
+    assert reason.sentence("a/b", "a/b") == released
+    assert received(None, str(reason.sentence("a/b", "c", note=" (and why)"))) is reason
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ("quorum not reached (1/2): node-2 no answer, node-3 refused: disk full", Reason.NO_QUORUM),
+        ("quorum not reachable (1/2): node-2 unreachable, node-3 unreachable; nothing was sent", Reason.NO_QUORUM),
+        ("waited too long for other changes of this repository; nothing was sent", Reason.WAITED_TOO_LONG),
+        ("1024 requests are already waiting for this repository", Reason.OVERLOADED),
+        ("disk full: 3 MiB are free, 512 MiB are needed (free_bytes_min)", Reason.DISK_FULL),
+        ("", None),
+        ("cannot create 'refs/heads/a/b': 'refs/heads/a' exists", None),
+        ("no: repository does not exist", None),
+    ],
+)
+def test_the_text_of_an_older_node_has_a_reason_only_if_all_of_it_is_a_released_sentence(text, reason):
+    assert received(None, text) is reason
+
+
+def test_inside_a_process_the_code_decides_and_the_text_does_not():
+    assert Outcome(OutcomeKind.REJECTED, "t", reason=str(Reason.GC_BEGAN.sentence())).code is None
+    outcome = Outcome(OutcomeKind.REJECTED, "t", reason=Reason.GC_BEGAN.worded("any words"))
+    assert outcome.code is replace(outcome, reason="any words, and more").code is Reason.GC_BEGAN
+    assert outcome.with_reason("something else").code is None
+
+
+def test_each_refused_ref_keeps_its_code_when_rejections_are_merged_and_sent():
+    outcome = Outcome(OutcomeKind.REJECTED, "t", rejections=((MAIN, Reason.REF_MOVED.worded("new words")), ("x", "bad name")))
+    merged = over_the_wire(replace(outcome, rejections=((TOPIC, Reason.OBJECTS_MISSING.sentence()), *outcome.rejections)))
+    assert [merged.code_of(ref) for ref in (MAIN, TOPIC, "x")] == [Reason.REF_MOVED, Reason.OBJECTS_MISSING, None]
+
+
+def test_the_outcome_of_an_older_node_gets_its_codes_and_the_code_of_a_later_node_is_tolerated():
+    moved = Reason.REF_MOVED.sentence()
+    outcome = Outcome(OutcomeKind.REJECTED, "t", reason=moved, rejections=((MAIN, moved),))
+    assert over_the_wire(outcome, reason_code=UNSET, ref_codes=UNSET) == outcome
+    later = over_the_wire(outcome, reason_code="not-invented-yet", ref_codes=[[MAIN, "nor-this"]])
+    assert (later.code, later.code_of(MAIN), later.reason) == (None, None, "fetch first")

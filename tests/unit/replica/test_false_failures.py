@@ -49,7 +49,7 @@ async def test_the_abort_of_a_first_attempt_is_not_reported_for_a_push_whose_sec
             assert (await record_of(cluster, node, TXN)).outcome is COMMITTED
 
 
-@pytest.mark.parametrize("reason", [Reason.RELABELED.value, Reason.GC_BEGAN.value], ids=["renamed", "swept"])
+@pytest.mark.parametrize("reason", [Reason.RELABELED.sentence(), Reason.GC_BEGAN.sentence()], ids=["renamed", "swept"])
 @simulated
 async def test_a_push_that_is_checked_again_is_neither_reported_as_rejected_nor_delegated(reason, monkeypatch):
     """A late answer to the first delegation could be taken for the answer to a second one, because both have one ID."""

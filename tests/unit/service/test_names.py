@@ -237,7 +237,7 @@ async def test_a_push_is_checked_again_if_its_repository_is_renamed_meanwhile(mo
 
         monkeypatch.setattr(replica, "submit", overtaken)
         committed(await Client(cluster, B).push(WEB, 2, 1))
-        assert (reasons, await client.main(SITE)) == ([Reason.RELABELED.value, ""], 2)
+        assert (reasons, await client.main(SITE)) == ([Reason.RELABELED.sentence(), ""], 2)
 
 
 @simulated

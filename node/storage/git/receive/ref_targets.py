@@ -45,7 +45,7 @@ class ObjectLookup:
             try:
                 good.append(replace(update, peeled=self._check(update)))
             except _Refused as reason:
-                refused[update.ref] = str(reason)
+                refused[update.ref] = reason.args[0]
         return tuple(good), refused
 
     def _check(self, update: RefUpdate) -> Oid | None:

@@ -169,7 +169,7 @@ class SqliteEpochs:
         self.member_record = replace(self.member_record, founders=merge_founders(self.member_record.founders, founders))
 
     async def mark_rejoining(self, reason: str, at_ms: int) -> None:
-        rejoining = replace(self.member_record, state=MemberState.REJOINING, reason=reason, since_ms=at_ms)
+        rejoining = replace(self.member_record, state=MemberState.REJOINING, reason=str(reason), since_ms=at_ms)
         await self._stand(self.member_record if self.member_record.state is MemberState.REJOINING else rejoining)
 
     async def keep_attempt(self, incarnation: int) -> None:
