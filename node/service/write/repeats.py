@@ -18,7 +18,6 @@ from dataclasses import dataclass, replace
 
 from node.access.rules import Credential
 from node.catalog.repositories import Listing, Resolved, has_other_end, requested_name
-from node.peers.majority import TRIES_MAX
 from node.ports.errors import Busy, NodeError, ReadUnavailable, StorageError, TransportError
 from node.ports.journal import Journal
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -42,6 +41,7 @@ KEY_PREFIX = "push "
 """The prefix of a push's idempotency key. Clients' keys never contain a space."""
 DIGEST_DIGITS = 24
 QUERY_TIMEOUT_S = 1.0
+QUERY_TRIES_MAX = 30
 PAUSE_S, PAUSE_MAX_S = 0.1, 1.0
 """The pause between two searches while an earlier copy may still commit. It grows with the time waited."""
 SEARCHED_MAX = 4096
@@ -290,7 +290,7 @@ class Repeats:
 
     async def _report_of(self, peer: NodeId, query: PushQuery) -> PushReport | None:
         """Asks again if the report is late although the peer answers heartbeats."""
-        for _ in range(TRIES_MAX):
+        for _ in range(QUERY_TRIES_MAX):
             if not self._may_query or peer in self._peers.silent:
                 break
             asked_at = self._clock.now()
