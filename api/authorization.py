@@ -24,7 +24,7 @@ from node.ports.errors import AccessRefused
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.service.access.authorizer import Access
-from node.service.routing import require_local
+from node.service.routing import allow_stand_in, require_local
 
 
 class On(Enum):
@@ -168,6 +168,8 @@ class Authorizer:
         needs = self._routes.get((request.method, path))
         if needs is None:
             raise problem("forbidden", "The request is refused because no access rule is defined for this path.")
+        if needs is not EVERYBODY and needs.on is not On.CLUSTER:  # the other routes may be about this particular node
+            allow_stand_in(for_repository=needs.on is On.REPOSITORY)
         from_browser = "origin" in request.headers or "sec-fetch-site" in request.headers
         by = await access.credential(secret_of(authorizations(request), basic=not from_browser))
         request.state.by = by

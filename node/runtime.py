@@ -99,6 +99,7 @@ from node.service.cluster.problems import NodeProblems
 from node.service.cluster.readiness import NodeReadiness
 from node.service.cluster.shared_keys import SharedKeyService
 from node.service.cluster.status import DataStatus, NodeStatus
+from node.service.degradation import Degradation
 from node.service.departures.cleanup import Cleanup
 from node.service.departures.departures import Departures
 from node.service.disk import Disk
@@ -122,6 +123,7 @@ from node.service.repositories.names import NameService
 from node.service.repositories.owner_renames import OwnerRenames
 from node.service.repositories.snapshots import NodeSnapshots
 from node.service.routing import NodeRouting
+from node.service.slow_disk import SlowDisk
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.outcomes import Outcomes
 from node.service.write.protection import Protector
@@ -215,6 +217,7 @@ class Runtime:
         peers.heartbeats.subscribe(placement.lag_detector.since)
         peers.subscribe_to_suspicion(replicas.suspect)
         peers.subscribe_to_pongs(self.membership.on_heartbeat)
+        peers.subscribe_to_pongs(self.health.slow_disk.on_pong)
         for listener in self.adapters.host_keys, placement.access, placement.lag_detector, repairs.anti_entropy:
             if listener is not None:
                 peers.subscribe_to_pongs(listener.on_pong)
@@ -236,6 +239,7 @@ class Runtime:
         spawn(supervisor("the list of repositories", self.service.names.transitions.run))
         spawn(supervisor("the removal of dropped entries", self.admin.part_removal.run))
         spawn(supervisor("the disk monitor", self.base.disk.watch))
+        spawn(supervisor("the comparison of write delays", self.health.slow_disk.watch))
         spawn(supervisor("the journal file monitor", self._watch_journal))
         spawn(supervisor("read repair", self.repairs.read_repair.run))
         spawn(supervisor("the cluster level", self.membership.upgrade.run))
@@ -399,7 +403,11 @@ class Health:
     ) -> None:
         env, storage, cluster, activity = base.parts
         disk, membership, access, bucket = base.disk, replication.membership, placement.access, adapters.bucket
-        readiness = NodeReadiness(env.config, storage.fence, cluster, activity.transfers, disk, access, placement.lag_detector)
+        self.slow_disk, lag_detector = SlowDisk(env.clock, storage.journal, cluster.peers, base.tasks), placement.lag_detector
+        self.degradation = degradation = Degradation(cluster.peers, disk, self.slow_disk, access, lag_detector)
+        readiness = NodeReadiness(
+            env.config, storage.fence, cluster, activity.transfers, disk, access, lag_detector, degradation
+        )
         problems = NodeProblems(
             storage, cluster, activity, disk, membership, access, readiness, base.supervisor, adapters.certificate, bucket
         )
@@ -490,7 +498,7 @@ def _client_service(
         status=health.status,
         access=access,
         last_uses=placement.last_uses,
-        routing=NodeRouting(env, storage.fence, cluster, transfers, replicas, writes.limiter, disk),
+        routing=NodeRouting(env, storage.fence, cluster, transfers, replicas, writes.limiter, disk, health.degradation),
         reads=reads,
         fetches=FetchService(storage.store, replicas, repairs.read_repair, git.fetches),
         bundles=BundleCache(env, storage.store, cluster.nodes, replicas, contents, repairs.read_repair),
@@ -537,11 +545,12 @@ def _peer_service(
     env, storage, cluster, activity = base.parts
     config, disk, files, anti_entropy = env.config, base.disk, activity.files, repairs.anti_entropy
     replicas, membership, distributor = replication.replicas, replication.membership, replication.distributor
+    access, degradation = placement.access, health.degradation
     journal, transfers, readiness, packing = storage.journal, activity.transfers, health.readiness, housekeeping.packing
     return PeerService(
         storage.fence,
         PeerHeartbeats(
-            journal, cluster, transfers, disk, replicas, membership, anti_entropy, placement.access, readiness, host_keys
+            journal, cluster, transfers, disk, replicas, membership, anti_entropy, access, readiness, degradation, host_keys
         ),
         PeerHistory(config, storage, cluster, replicas, replication.records, anti_entropy, placement.last_uses, base.tasks),
         PeerTransfers(config, storage, cluster.nodes, files, disk, replicas, distributor, replication.relays, packing),

@@ -3,6 +3,9 @@
 Every request starts on the node that received it. Its handler checks the client's rights, and raises ``Elsewhere`` if the
 repository is not stored here. The original request then goes to a voter, which runs the same handler and checks the same
 credential. The voter never forwards it again. The voter counts and logs the request; this node logs only a failure to forward.
+
+A degraded node forwards in the same way, also before it has checked the rights, and while a read is already waiting. If no
+stand-in accepts the request, the handler is run again and serves it here.
 """
 
 import asyncio
@@ -18,6 +21,7 @@ from starlette.requests import ClientDisconnect
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from api.forwarding.upstream import CONTEXT_HEADER, OFFER_HEADER, PATH, SIGNATURE_HEADER, Outgoing, Upstream, VoterLost
+from api.freshness import CONSISTENCY_HEADER
 from api.git.exchange import LINGER_S, NO_CACHE
 from api.git.first_send import FIRST_SEND
 from api.git.pkt import FLUSH_PKT, pkt
@@ -28,9 +32,10 @@ from api.request_log import log_entry_of
 from api.server.connection import RELAYED
 from node.common.tasks import cancel_all
 from node.config import Config
+from node.peers.peers import repeating
 from node.ports.errors import ReadUnavailable
 from node.protocol.model.ids import RepoId
-from node.service.routing import Elsewhere, RoutedRequest
+from node.service.routing import WATCH_S, Elsewhere, RoutedRequest
 
 KEPT_BYTES_MAX = 64 * 1024
 
@@ -41,6 +46,8 @@ _HOP_BY_HOP = frozenset(
 _PRINTABLE = bytes(range(0x21, 0x7F)).replace(b"#", b"")
 _IN_A_PATH = "/:@!$&'()*+,;=\\"
 """The characters that stay unescaped in a forwarded path. They include the backslash, because voters refuse ``%5C``."""
+_LOCAL_READ = CONSISTENCY_HEADER.lower().encode(), b"local"
+"""A client that sends this header wants this node's copy, however old it is."""
 _END: Message = {"type": "http.request", "body": b"", "more_body": False}
 
 
@@ -55,6 +62,8 @@ class _Context(msgspec.Struct, frozen=True):
     consistency: str = ""
     first_send: bool = False
     """Whether a push is known not to be a repeat. Older releases neither send nor read this field."""
+    unchecked: bool = False
+    """Whether the name is still unresolved. If so, ``repository`` is ``gitquorum/access``. Never sent to older releases."""
 
 
 class HttpForwarding:
@@ -70,12 +79,16 @@ class HttpForwarding:
         async def routed(scope: Scope, receive: Receive, send: Send) -> None:
             if scope["type"] != "http":
                 return await app(scope, receive, send)
-            request = scope.get("forwarded") or RoutedRequest(self._upstream.routing)
+            reads = _only_reads(scope)
+            stays = reads and _LOCAL_READ in scope["headers"]
+            request = scope.get("forwarded") or RoutedRequest(self._upstream.routing, stays=stays)
             if request.repository is not None:
                 await self._upstream.consider(scope, request.repository)
             body = _Body(receive)
             try:
                 with request:
+                    if reads and request.via is None:
+                        return await _read_unless_degraded(app, request, scope, body, send)
                     return await app(scope, body.receive, send)
             except Elsewhere as elsewhere:
                 if request.via is not None:
@@ -85,8 +98,8 @@ class HttpForwarding:
                     raise problem("body-too-large", f"The request body must be at most {KEPT_BYTES_MAX} bytes.") from None
                 to = elsewhere.with_traceback(None)
             if failure := await _Relay(self._upstream, self._config, scope, body, send).run(to):
-                with RoutedRequest(request.routing, failure=failure):
-                    await app(scope, body.replay, send)
+                with RoutedRequest(request.routing, failure=None if to.stand_ins else failure, stays=True):
+                    await app(scope, body.replay(), send)
 
         return routed
 
@@ -94,7 +107,7 @@ class HttpForwarding:
         """Restores the client's original request from one that a peer has forwarded. Raises ``Problem``."""
         request, txn, signed = self._upstream.accept(scope)
         context = msgspec.json.decode(signed, type=_Context)
-        request.repository, request.consistency = context.repository, context.consistency
+        request.repository, request.consistency, request.unchecked = context.repository, context.consistency, context.unchecked
         headers = [pair for pair in scope["headers"] if pair[0] != b"host"]
         if context.host is not None:
             headers.append((b"host", context.host.encode("latin-1")))
@@ -126,6 +139,40 @@ class HttpForwarding:
         return original, receive_body, send_answer
 
 
+def _only_reads(scope: Scope) -> bool:
+    return scope["method"] in ("GET", "HEAD") or scope["path"].endswith(".git/git-upload-pack")
+
+
+async def _read_unless_degraded(app: ASGIApp, request: RoutedRequest, scope: Scope, body: "_Body", send: Send) -> None:
+    """Runs a read. Cancels it and raises ``Elsewhere`` if this node turns out to be degraded before the response has begun."""
+    clock = asyncio.get_running_loop().time
+    began_at = clock()
+    elsewhere: Elsewhere | None = None
+
+    def check() -> None:
+        nonlocal elsewhere
+        if not (elsewhere or body.lost) and (elsewhere := request.to_stand_in(clock() - began_at)):
+            deadline.reschedule(0)
+
+    async def answer(message: Message) -> None:
+        if elsewhere:  # the cancellation has not arrived yet
+            raise elsewhere
+        request.movable = False
+        await send(message)
+
+    stop_checking = repeating(WATCH_S, check)
+    try:
+        async with asyncio.timeout(None) as deadline:
+            await app(scope, body.receive, answer)
+    except Exception:
+        if elsewhere is None:
+            raise
+    finally:
+        stop_checking()
+    if elsewhere:
+        raise elsewhere
+
+
 class _Body:
     """Keeps a copy of a small request body. The create and fork handlers read the body before the request is forwarded."""
 
@@ -143,8 +190,21 @@ class _Body:
             self.ended = not message.get("more_body")
         return message
 
-    async def replay(self) -> Message:
-        return {**_END, "body": bytes(self.kept)} if self.ended else await self.next()
+    async def keep_if_small(self, scope: Scope) -> None:
+        """Reads a small body to its end, so that it can be sent to several nodes in turn."""
+        length = dict(scope["headers"]).get(b"content-length", b"")
+        while length.isdigit() and int(length) <= KEPT_BYTES_MAX and not self.ended:
+            if (await self.receive())["type"] != "http.request":
+                raise ClientDisconnect
+
+    def replay(self) -> Receive:
+        """Returns a ``receive`` function that yields the body from its start again."""
+        waiting = [{**_END, "body": bytes(self.kept), "more_body": not self.ended}] if self.kept or self.ended else []
+
+        async def receive() -> Message:
+            return waiting.pop() if waiting else await self.next()
+
+        return receive
 
 
 class _Relay:
@@ -164,6 +224,8 @@ class _Relay:
 
     async def run(self, to: Elsewhere) -> Problem | ReadUnavailable | None:
         """Returns the error to report, or ``None`` if the client has already received a response."""
+        if to.unchecked:  # a node that does not store the repository may read the body before it refuses the request
+            await self._body.keep_if_small(self._scope)
         self._scope["state"][RELAYED] = True
         relaying = asyncio.create_task(self._relay(self._outgoing(to)))
         watching = asyncio.create_task(self._client_gone())
@@ -174,6 +236,7 @@ class _Relay:
             await relaying
             self._log_entry.route = "peer"
         except ReadUnavailable as error:
+            del self._scope["state"][RELAYED]
             return error
         except VoterLost as lost:
             if not self._pushes:
@@ -204,6 +267,7 @@ class _Relay:
             to.repository,
             self._config.consistency,
             scope["state"].get(FIRST_SEND, False),
+            to.unchecked,
         )
         query = quote_from_bytes(scope["query_string"], _PRINTABLE)
         return Outgoing(
@@ -216,6 +280,7 @@ class _Relay:
             body=self._pieces if has_body else None,
             buffered=self._body.ended,
             node=to.node,
+            stand_ins=to.stand_ins,
         )
 
     async def _pieces(self) -> AsyncIterator[bytes]:

@@ -3,9 +3,10 @@
 The body is sent only after ``100 Continue``. So a voter that is down, frozen, overloaded or replaced never gets the body, and
 the next voter can be tried. Once a body has been sent, the outcome is unknown unless the voter answers.
 
-A request is first sent as an offer. A voter that is cut off from the others declines the offer before reading or doing
-anything. If no voter accepts, the request goes to the first voter that declined. That voter can still serve a local read, or
-report which nodes are missing from the quorum. Release 0.3.0 ignores the offer header and never sends it.
+A request is first sent as an offer. A voter that is cut off from the others, or degraded, declines the offer before reading or
+doing anything. If no voter accepts, the request goes to the first voter that declined, unless this node has a copy itself. That
+voter can still serve a local read, or report which nodes are missing from the quorum. Release 0.3.0 ignores the offer header
+and never sends it.
 """
 
 import asyncio
@@ -71,6 +72,8 @@ class Outgoing:
     """Whether ``body`` can be resent to the next voter after a voter reports that it did not process the request."""
     node: NodeId | None = None
     """If set, the only node to try."""
+    stand_ins: Sequence[NodeId] = ()
+    """If given, the only nodes to try. Each of them may decline."""
 
 
 class Upstream:
@@ -113,7 +116,9 @@ class Upstream:
         raise ReadUnavailable(f"no node that stores this repository accepted the request ({', '.join(failures)}); try again")
 
     async def _attempts(self, request: Outgoing) -> AsyncGenerator["_Attempt", None]:
-        if (last := request.node) is None:
+        for node in request.stand_ins:
+            yield _Attempt(self.routing, node, request, offer=True)
+        if (last := request.node) is None and not request.stand_ins:
             try:
                 async with aclosing(self.routing.voters(request.repository, write=request.write)) as voters:
                     async for node in voters:
@@ -137,11 +142,17 @@ class Upstream:
         return RoutedRequest(self.routing, via), txn, context
 
     async def consider(self, scope: Scope, repository: RepoId) -> None:
-        """Declines an offered request by raising ``Problem`` if this node is cut off. Call this method after ``accept``."""
-        offer = dict(scope["headers"]).get(OFFER_HEADER.encode())
-        if offer is not None and await self.routing.cut_off(repository, write=offer == b"write"):
-            log_entry_of(scope).route = "peer"
-            raise problem("not-a-voter", "This node is cut off from the other voters.", headers={OFFER_HEADER: "declined"})
+        """Declines an offered request by raising ``Problem`` if this node is cut off or degraded. Call it after ``accept``."""
+        if (offer := dict(scope["headers"]).get(OFFER_HEADER.encode())) is None:
+            return
+        if await self.routing.cut_off(repository, write=offer == b"write"):
+            reason = "This node is cut off from the other voters."
+        elif self.routing.stand_ins(repository):
+            reason = "This node is degraded, and another voter is not."
+        else:
+            return
+        log_entry_of(scope).route = "peer"
+        raise problem("not-a-voter", reason, headers={OFFER_HEADER: "declined"})
 
     def _connections(self, *, fresh: bool) -> aiohttp.ClientSession:
         """Returns the client session. Writes without a body need a ``fresh`` connection: a voter that is shutting down may

@@ -40,7 +40,7 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.service.read.reads import Consistency
-from node.service.routing import Elsewhere, require_local, require_node
+from node.service.routing import Elsewhere, allow_stand_in, require_local, require_node
 
 QUERY_FIELDS_MAX = 16
 
@@ -94,6 +94,7 @@ class SmartHttp:
             shows = service != "git-upload-pack" or _protocol_version(exchange) != 2
             if service == "git-receive-pack":
                 first_send.expect_push(scope, name.key)
+            allow_stand_in()
             name, by = await self._admit(exchange, scope, name, service, shows=shows)
             await self._advertise(exchange, name, service, by)
         elif what in GIT:
@@ -101,6 +102,7 @@ class SmartHttp:
             _check_method(exchange, "POST")
             _check_media_type(exchange, what)
             exchange.first_send = what != "git-receive-pack" or first_send.is_first_send(scope, name.key)
+            allow_stand_in()
             try:
                 name, by = await self._admit(exchange, scope, name, what)
             except AccessRefused as refused:

@@ -22,6 +22,7 @@ from node.common.text.printable import printable_lines
 from node.config import Config
 from node.facade import Service
 from node.protocol.model.names import RepositoryName
+from node.service.routing import allow_stand_in
 
 PATH = re.compile(r"/([^/]+)/([^/]+)\.git/info/lfs/(.*)", re.DOTALL)
 
@@ -65,6 +66,7 @@ class Lfs:
             if found := re.fullmatch(pattern, path[3]):
                 if exchange.method not in handlers:
                     raise problem("method-not-allowed", headers={"Allow": ", ".join(handlers)})
+                allow_stand_in()
                 by = await self._service.access.credential(secret_of(shown(scope), basic=True), tickets=True)
                 name = await self._service.access.resolve(name, by)
                 if pattern.startswith("objects/"):  # outposts serve files, but locks exist only in the home repository

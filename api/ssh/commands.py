@@ -29,11 +29,14 @@ _LFS = re.compile(r"""git-lfs-authenticate (['"]?)/?([^'" ]*?)(?:\.git)?/?\1 (do
 
 async def run(ssh_context: SshContext, command: Command, by: Credential, channel: Channel) -> None:
     try:
-        try:
-            with RoutedRequest(ssh_context.upstream.routing) if ssh_context.upstream else nullcontext():
-                await execute(ssh_context, command, by, channel)
-        except Elsewhere as elsewhere:
-            await forward(ssh_context, elsewhere, command, by, channel)
+        for movable in (True, False):  # if no stand-in accepts the command, a degraded node runs it itself
+            try:
+                with RoutedRequest(ssh_context.upstream.routing, movable=movable) if ssh_context.upstream else nullcontext():
+                    await execute(ssh_context, command, by, channel)
+                break
+            except Elsewhere as elsewhere:
+                if await forward(ssh_context, elsewhere, command, by, channel):
+                    break
     except Failed as failed:
         channel.exit(1, f"ERROR: {failed}")
     await channel.delivered()

@@ -50,8 +50,9 @@ class _Context(msgspec.Struct, frozen=True):
     """Older releases neither send nor read this field."""
 
 
-async def forward(ssh_context: SshContext, to: Elsewhere, command: ipc.Command, by: Credential, channel: Channel) -> None:
-    """Runs the command on a node that has a copy, and passes on its exit status. Raises ``Failed``."""
+async def forward(ssh_context: SshContext, to: Elsewhere, command: ipc.Command, by: Credential, channel: Channel) -> bool:
+    """Runs the command on a node that has a copy, and passes on its exit status. Returns false if all stand-ins refused the
+    command, which has then read no input. Raises ``Failed``."""
     assert ssh_context.upstream is not None
     pushes, spoke = command.line[4:].startswith("receive-pack"), False
 
@@ -68,17 +69,20 @@ async def forward(ssh_context: SshContext, to: Elsewhere, command: ipc.Command, 
     )
     context = json.dumps(msgspec.to_builtins(signed))
     try:
-        request = Outgoing(to.repository, "POST", "ssh?", context, write=not to.read, body=body)
+        request = Outgoing(to.repository, "POST", "ssh?", context, write=not to.read, body=body, stand_ins=to.stand_ins)
         async with ssh_context.upstream.exchange(request) as response:
             async for kind, data in _packets(response.content.iter_any()):
                 if kind == END:
                     status = msgspec.json.decode(data, type=ipc.Exit)
-                    return channel.exit(status.code, status.errors)
+                    channel.exit(status.code, status.errors)
+                    return True
                 await channel.write([data])
             raise ConnectionError("the response has no exit status")
     except VoterLost as lost:
         raise Failed(lost.for_push(ssh_context.config.client_url) if pushes and spoke else f"{lost}; try again") from lost
     except (ReadUnavailable, ClientStalled) as error:
+        if to.stand_ins and isinstance(error, ReadUnavailable):
+            return False
         raise Failed(str(error)) from error
 
 

@@ -23,7 +23,7 @@ from node.common.bounded_dict import BoundedDict
 from node.ports.errors import AccessRefused, ReadUnavailable
 from node.protocol.model.names import BadRepositoryName, RepositoryName
 from node.service.read.reads import Consistency
-from node.service.routing import require_local
+from node.service.routing import allow_stand_in, require_local
 
 MAJORITY_S = 0.3
 """How long a page waits for a majority. After the timeout, the page shows this node's local data with a notice."""
@@ -39,6 +39,8 @@ async def admit(req: PageRequest, address: Address | None, rate_limiter: RateLim
     access, scope = req.service.access, req.request.scope
     if req.request.method == "POST":
         _check_origin(req)
+    if address is not None and address.answer is not cluster.show:
+        allow_stand_in(for_repository=address.needs.on is On.REPOSITORY)
     await _identify(req, address)
     req.client = client_of(access, req.who, scope)
     log_entry_of(scope).account = req.who.name

@@ -140,6 +140,8 @@ class Heartbeats:
     ) -> None:
         self._since: Callable[[NodeId], int | Unset] = lambda peer: UNSET
         self.sent = 0
+        self.wants_measurements = False
+        """Whether pings ask the peers to measure their write delay."""
         self._announced_at = -math.inf
         self._nodes = nodes
         self._active_at: float | None = None
@@ -266,6 +268,7 @@ class Heartbeats:
             members=self._members,
             nodes_version=self._nodes.version,
             nodes=self._nodes.update_for(peer),
+            measure=self.wants_measurements or UNSET,
         )
 
     def doubt(self, node: NodeId, *, urgent: bool = False) -> None:

@@ -41,6 +41,7 @@ from node.protocol.messages import (
     AcceptorRecords,
     AnyDownload,
     CheckCopy,
+    Condition,
     CopyState,
     Delegate,
     Delegated,
@@ -181,6 +182,12 @@ class Peers:
     def late(self) -> frozenset[NodeId]:
         """The ``silent`` peers that do answer, but slowly. They are queried as a last resort if no other peer answers."""
         return self._breakers.open & self._breakers.late - self.heartbeats.unanswering
+
+    @property
+    def conditions(self) -> dict[NodeId, Condition]:
+        """The last reported condition of each peer that is not silent."""
+        live = self.others - self.silent
+        return {peer: pong.condition for peer, pong in self.pongs.items() if pong.condition and peer in live}
 
     @property
     def without_home_s(self) -> float:

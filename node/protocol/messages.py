@@ -412,6 +412,19 @@ class Ping(Struct, frozen=True):
     """Same as ``Summaries.since``. The reply may include the first page of summaries."""
     lost: tuple[NodeId, ...] | Unset = UNSET
     """The peers that have stopped answering the sender. The receiver pings them itself. Set only in a large cluster."""
+    measure: bool | Unset = UNSET
+    """Asks the receiver to measure its write delay, because the sender suspects that its own disk is slow."""
+
+
+class Condition(Struct, frozen=True):
+    """How well a node can serve clients."""
+
+    cause: str
+    """Why the node is degraded. It is empty for a healthy node."""
+    write_delay_s: float
+    """How long a durable write takes. The value is old if the node is idle."""
+    measured: bool
+    """Whether the node has just measured that delay."""
 
 
 class Pong(Struct, frozen=True):
@@ -465,6 +478,8 @@ class Pong(Struct, frozen=True):
     """The last version of ``gitquorum/access`` confirmed by a majority read, and the seconds since that read started."""
     time: tuple[int, int] | Unset = UNSET
     """The earliest and the latest time, if the answering node knows a majority of the clocks and they agree."""
+    condition: Condition | Unset = UNSET
+    """Tells degraded nodes where to forward their clients' requests. Releases before 0.6.0 do not send it."""
 
 
 class Enrol(Struct, frozen=True):

@@ -125,6 +125,7 @@ class CatchingUp:
         self._known_committed: set[Position] = set()
         self._running = False
         self._failures = 0
+        self._began_at = 0.0
 
     def to(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None = None) -> None:
         """Catch up to ``version`` in the background. Pass ``known_committed`` only if it comes from a verified message."""
@@ -135,7 +136,7 @@ class CatchingUp:
         self._target = max(self._target, version)
         self._holders = tuple(dict.fromkeys((*holders, *self._holders)))
         if not self._running:
-            self._running = True
+            self._running, self._began_at = True, self._env.clock.now()
             self._tasks.spawn(self._run())
 
     @property
@@ -146,6 +147,10 @@ class CatchingUp:
     def progresses(self) -> bool:
         """Whether a catch-up is running, and its latest attempts have not all failed."""
         return self._running and self._failures < FAILURES_TOLERATED
+
+    @property
+    def running_s(self) -> float:
+        return self._env.clock.now() - self._began_at if self._running else 0.0
 
     @property
     def _here(self) -> int:

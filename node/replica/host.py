@@ -411,6 +411,11 @@ class ReplicaHost:
         """Whether this replica has a sign of a change that it does not show yet."""
         return bool(self.lags or self.in_doubt or self._messaging.owed)
 
+    @property
+    def catching_up_s(self) -> float:
+        """The age of the running catch-up, or 0 if there is none."""
+        return self._catching_up.running_s
+
     def follow(self, later: Moved) -> None:
         """Catches up on the handovers that led to the voter set in ``later`` (P1)."""
         self.catch_up(later.committed.version, later.voters.others(self._env.config.me), later.committed)

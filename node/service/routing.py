@@ -1,8 +1,12 @@
-"""Decides whether this node serves a client's request or forwards it, and chooses the nodes to forward it to."""
+"""Decides whether this node serves a client's request or forwards it, and chooses the nodes to forward it to.
+
+A node without a copy must forward. A degraded node (``degradation.py``) prefers to: it offers the request to its *stand-ins*,
+the voters in a better condition, and serves the request itself if none accepts. A request is never forwarded twice.
+"""
 
 import asyncio
 import math
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Iterable, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from hashlib import sha256
@@ -20,6 +24,7 @@ from node.replica.host import ReplicaHost
 from node.replica.parts import ClusterView, Environment
 from node.replica.replicas import Replicas
 from node.replica.transfer.moves import Transfers
+from node.service.degradation import Cause, Degradation
 from node.service.disk import Disk
 
 TRIES = 3
@@ -38,11 +43,22 @@ class Elsewhere(Exception):
     """This node does not serve the repository. The front end catches this exception and forwards the whole request, so the
     handler's work so far must be safe to repeat. It is not a ``NodeError``, since handlers turn those into refusals."""
 
-    def __init__(self, repository: RepoId, *, read: bool = False, node: NodeId | None = None) -> None:
-        """``read`` means that a read replica can serve the request. If ``node`` is set, only that node can serve it."""
+    def __init__(
+        self,
+        repository: RepoId,
+        *,
+        read: bool = False,
+        node: NodeId | None = None,
+        stand_ins: Sequence[NodeId] = (),
+        unchecked: bool = False,
+    ) -> None:
+        """``read`` means that a read replica can serve the request. If ``node`` is set, only that node can serve it. If
+        ``stand_ins`` are given, only they are tried, and this node can still serve the request if they all refuse it.
+        ``unchecked`` means that this node has neither resolved the request's name nor checked its rights."""
         super().__init__(f"this node has no copy of {repository}")
         self.read = read
         self.node = node
+        self.stand_ins, self.unchecked = stand_ins, unchecked
         self.repository = repository
 
 
@@ -58,6 +74,7 @@ class NodeRouting:
         replicas: Replicas,
         writes: ConcurrencyLimiter,
         disk: Disk,
+        degradation: Degradation,
     ) -> None:
         self.stopping = False
         """Whether the node is shutting down. If so, it forwards new requests to other voters."""
@@ -65,7 +82,7 @@ class NodeRouting:
         self._locator = cluster.locator
         self._replicas = replicas
         self._writes = writes
-        self._disk = disk
+        self._disk, self._degradation = disk, degradation
         self._used = BoundedDict[str, None](USED_MAX)
 
     async def pin(self, repository: RepoId, *, read: bool = False) -> bool:
@@ -87,7 +104,7 @@ class NodeRouting:
         request = current()
         forwarded, listing = request is not None and request.via is not None, self._cluster.catalog.get(repository)
         if (
-            (listing is None and not forwarded)
+            (listing is None and (request is None or request.resolves_name))
             or repository == ACCESS_REPOSITORY.key
             or (listing and listing.state in ("erased", "abandoned"))
         ):
@@ -99,15 +116,36 @@ class NodeRouting:
             replica = await self._replicas.get(repository)
         except NodeError:
             return not forwarded
-        if self.stopping and not (request and request.pinned) and self._has_stand_in(replica):
+        if self.stopping and not (request and request.pinned) and self._has_live_peer(replica):
             return False
         if read and not replica.votes and self._cluster.catalog.keeps_read_replica(repository):
             stuck = self._disk.problem and not self._cluster.peers.silent.issuperset(replica.voters.nodes)
             return replica.has_copy and not (replica.aside or stuck or repository in self._transfers.incoming)
         return replica.votes and not (forwarded and (replica.aside or self._overloaded(repository)))
 
-    def _has_stand_in(self, replica: ReplicaHost) -> bool:
+    def _has_live_peer(self, replica: ReplicaHost) -> bool:
         return not self._cluster.peers.silent.issuperset(replica.voters.others(self._env.config.me))
+
+    def stand_ins(self, repository: RepoId, *, read: bool = False, waited_s: float = 0.0) -> list[NodeId]:
+        """Returns the nodes that would serve the repository better than this one, best first. A healthy node has none. Every
+        node has the access records. A read replica that is behind keeps its reads, as it must fetch the same data anyway."""
+        replica, catalog = self._replicas.peek(repository), self._cluster.catalog
+        if (cause := self._degradation.cause_for(replica, waited_s)) is None:
+            return []
+        if repository == ACCESS_REPOSITORY.key:
+            nodes, read = self._cluster.nodes.others, True
+        elif replica is None:
+            nodes = () if catalog.enabled else catalog.founders.nodes
+        else:
+            nodes = replica.voters.nodes if replica.votes or cause is not Cause.BEHIND else ()
+        return self._best_first(repository, self._degradation.better(cause, nodes), write=not read)
+
+    @property
+    def knows_rights(self) -> bool:
+        """Whether this node can resolve names and check rights without waiting for its disk."""
+        replica = self._replicas.peek(ACCESS_REPOSITORY.key)
+        current = self._cluster.catalog.source.known and replica is not None and not replica.may_be_outdated
+        return current and self._degradation.cause is not Cause.BUILDING_INDEX
 
     async def cut_off(self, repository: RepoId, *, write: bool) -> bool:
         """Whether too few voters are reachable. Heartbeats take seconds to reveal a partition, so silent voters are probed."""
@@ -167,8 +205,11 @@ class NodeRouting:
     def _in_order(self, repository: RepoId, write: bool) -> list[NodeId]:
         voters = self._locator.known.get(repository)
         live = (self._cluster.peers.others - self._cluster.peers.silent).intersection(voters.nodes if voters else ())
-        ranked = self._locator.ranked(repository, live)
-        return ranked if write else sorted(ranked, key=self._distance)
+        return self._best_first(repository, live, write=write)
+
+    def _best_first(self, repository: RepoId, nodes: Iterable[NodeId], *, write: bool) -> list[NodeId]:
+        ranked = self._locator.ranked(repository, nodes)
+        return sorted(ranked if write else sorted(ranked, key=self._distance), key=self._degradation.severity)
 
     def _nearby_read_replicas(self, repository: RepoId) -> list[NodeId]:
         """Returns the live read replicas that are closer to this node than the repository's home region is, closest first."""
@@ -229,6 +270,12 @@ class RoutedRequest:
     """The error from forwarding. The handler is rerun with this error, so that it can report the error in its own format."""
     repository: RepoId | None = None
     """The repository that a forwarded request is for. The forwarding node has already chosen its home or an outpost."""
+    unchecked: bool = False
+    """Whether the forwarding node has left it to this node to resolve the name."""
+    stays: bool = False
+    """Whether this node must serve the request even if it is degraded."""
+    movable: bool = False
+    """Whether the request may go to a stand-in. See ``allow_stand_in``."""
     consistency: str = ""
     """The default consistency level of the node that the client originally contacted."""
     outpost: str = ""
@@ -237,6 +284,19 @@ class RoutedRequest:
     """The pinned repositories, each with a flag that says whether it was pinned only for a read."""
     ended: bool = False
     """Whether the request is over. Tasks and connections that outlive the request still see this object in their context."""
+
+    @property
+    def resolves_name(self) -> bool:
+        """Whether this node is the first to resolve the request's name."""
+        return self.via is None or self.unchecked
+
+    def to_stand_in(self, waited_s: float = 0.0) -> Elsewhere | None:
+        """Returns where to forward the request if this node is degraded, unless the request already uses several copies."""
+        if not self.movable or len(self.pinned) > 1:
+            return None
+        repository, read = next(iter(self.pinned), (ACCESS_REPOSITORY.key, True))
+        stand_ins = self.routing.stand_ins(repository, read=read, waited_s=waited_s)
+        return Elsewhere(repository, read=read, stand_ins=stand_ins, unchecked=not self.pinned) if stand_ins else None
 
     def __enter__(self) -> Self:
         _current.set(self)
@@ -267,6 +327,21 @@ async def require_local(repository: RepoId, *, read: bool = False) -> None:
     if not await request.routing.pin(repository, read=read):
         raise Elsewhere(repository, read=read)
     request.pinned.add((repository, read))
+    if elsewhere := request.to_stand_in():
+        raise elsewhere
+
+
+def allow_stand_in(*, for_repository: bool = True) -> None:
+    """Declares that the request is not about this particular node, so that a degraded node may forward it. Call it before
+    checking the client's rights. Raises ``Elsewhere`` at once if any node can serve the request, or if the check would be slow
+    or impossible here. The stand-in then checks the rights. Otherwise ``require_local`` raises it, and names only voters."""
+    request = current()
+    if request is None or request.stays or request.via is not None or request.failure is not None:
+        return
+    request.movable = True
+    if (elsewhere := request.to_stand_in()) and not (for_repository and request.routing.knows_rights):
+        raise elsewhere
+    request.movable = for_repository
 
 
 def require_first(repository: RepoId) -> None:

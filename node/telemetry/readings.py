@@ -49,6 +49,8 @@ def of_state(
     yield Reading("member", 1, ("rejoining" if ready and storage.fence.restoring else membership.view().member_state,))
     levels = storage.journal.levels.current
     yield from each("level", {"supported": levels.supported, "prepared": levels.prepared, "active": levels.active})
+    if cause := readiness.degradation.cause:
+        yield Reading("degraded", 1, (cause.value,))
     yield Reading("behind_seconds", readiness.behind_s)
     yield Reading("doubt_seconds", replicas.doubt_s)
     yield Reading("clock_seconds", time.time())

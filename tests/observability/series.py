@@ -121,6 +121,7 @@ def _healthy(node: str) -> Iterator[tuple[str, dict[str, str], Value]]:
     yield from ((name, {}, value) for name, value in gauges.items())
     yield from (("ready", {"role": role}, 1) for role in ("read", "write"))
     yield from (("member", {"state": state}, state == "member") for state in ("member", "starting", "rejoining", "stopped"))
+    yield from (("degraded", {"cause": cause}, 0) for cause in ("disk_slow", "disk_full"))
     yield from (("peer_up", {"peer": peer}, 1) for peer in NODES if peer != node)
     yield from (("messages_refused_total", {"reason": reason}, 0) for reason in ("bad signature", "outdated"))
     yield from (("write_seconds_bucket", {"le": bucket}, 0) for bucket in BUCKETS)

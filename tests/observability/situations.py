@@ -191,6 +191,12 @@ def one_disk_is_86_percent_full_and_one_84(main: Scraped) -> None:
     main.set("disk_free_bytes", 16 * GB, MINUTE, node="node-2")
 
 
+@situation(16, "Degraded node-1")
+def one_disk_stays_slow_and_one_stalls_for_two_minutes(main: Scraped) -> None:
+    main.set("degraded", 1, MINUTE, node="node-1", cause="disk_slow")
+    main.set("degraded", 1, MINUTE, 3 * MINUTE, node="node-2", cause="disk_slow")
+
+
 @situation(14, "NodeCutOff node-3", "Behind node-3", "InDoubt node-3")
 def a_node_is_cut_off_in_the_middle_of_a_push(main: Scraped) -> None:
     main.set("peer_up", 0, MINUTE, peer="node-3")

@@ -28,6 +28,7 @@ ELSEWHERE = {
     "tests/integration/telemetry/test_readings.py": """access_age_seconds alarms behind_seconds
         certificate_end_timestamp_seconds disk_failed doubt_seconds gate_refused_total gate_waiting repository_bytes""",
     "tests/cluster/operations/test_metrics.py": "dropped_total",
+    "tests/unit/service/test_degradation.py": "degraded",
     "tests/unit/membership/test_upgrade.py": "level",
     "tests/cluster/clients/test_lfs.py": "lfs_missing",
     "tests/unit/replica/test_delegations.py": "requests_delegated_total",

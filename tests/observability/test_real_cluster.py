@@ -41,7 +41,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 def test_the_receiver_is_notified_of_the_start_and_end_of_each_fault(tmp_path: Path) -> None:
     night = wake(tmp_path, TIMES, one_in=2)
     sys.stdout.write("\n".join(night.lines) + "\n")
-    assert night.pushes["disk full"] > 0
+    assert night.pushes["no hook"] > 0
     assert night.pushes["ok"] > 0
 
 

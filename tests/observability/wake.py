@@ -3,8 +3,9 @@
     python -m tests.observability.wake                # the real durations: about 20 minutes, nearly all of it waiting
     python -m tests.observability.wake --times 15     # every duration divided by 15, as the test runs it
 
-The faults are: a node is down, there is no quorum, a disk is 90 % full, and one push in ``--one-in`` fails. Then everything is
-repaired, and the receiver must be told that the alerts are resolved. The disk is a small tmpfs, so this needs root.
+The faults are: a node is down, there is no quorum, a disk is 90 % full, and one push in ``--one-in`` fails for a missing
+pre-receive hook. Then everything is repaired, and the receiver must be told that the alerts are resolved. The disk is a small
+tmpfs, so this needs root.
 """
 
 import argparse
@@ -28,6 +29,7 @@ from tests.support.wire import push
 
 MIB = 1024**2
 DISK_BYTES, RESERVE_BYTES = 256 * MIB, 4 * MIB
+HOOK = "node-1/pre-receive"
 ALERTS = {"NodeDown node-3", "NoWriteQuorum", "DiskFilling node-1", "DiskRefuses node-1", "Failing"}
 
 
@@ -52,9 +54,11 @@ class AlertRun:
         self._cluster.start(2, 3)
         self._hear("DiskFilling node-1", filled_at)
         assert not {"Failing", "DiskRefuses node-1"} & set(self._watch.told()), "nothing has failed yet"
-        filled_at = self._fill(0.99)
-        self._hear("Failing", filled_at, meanwhile=self._push_round)
-        self._hear("DiskRefuses node-1", filled_at)
+        hook = self._cluster.home / HOOK
+        aside = hook.rename(hook.with_suffix(".aside"))
+        self._hear("Failing", time.time(), meanwhile=self._push_round)
+        aside.rename(hook)
+        self._hear("DiskRefuses node-1", self._fill(0.99))
         self._filler.unlink()
         wait(lambda: set(self._watch.told("resolved")) >= ALERTS, self._patience_s, "the end of every alert is heard", 0.5)
         self.lines.append(f"pushes: {dict(self.pushes)}; also heard: {sorted(set(self._watch.told()) - ALERTS)}")
@@ -67,14 +71,14 @@ class AlertRun:
         return time.time()
 
     def _push_round(self) -> None:
-        """Sends one round of pushes. The last push goes to the node whose disk is full. The pushes do not use git: on a busy
+        """Sends one round of pushes. The last push goes to the node that lacks its hook. The pushes do not use git: on a busy
         machine, git starts so slowly that too few pushes would fail within the alert rule's window."""
         for node in (*[2] * (self._one_in - 1), 1):
             branch = f"b{next(self._numbers)}"
             tip, pack = commit(ZERO, branch)
             report = push(self._cluster.url(node), self._name, [(ZERO, tip, f"refs/heads/{branch}")], pack)
             (said,) = report.refs.values()
-            self.pushes["ok" if said == "ok" else "disk full" if "disk full" in report.unpack + said else "other"] += 1
+            self.pushes["ok" if said == "ok" else "no hook" if "pre-receive" in report.unpack + said else "other"] += 1
 
     def _hear(self, alert: str, caused_at: float, meanwhile: Callable[[], None] = lambda: None) -> None:
         summary = wait(lambda: meanwhile() or self._watch.told().get(alert), self._patience_s, f"{alert} is heard", 0.4)
@@ -86,7 +90,10 @@ def wake(folder: Path, times: int, one_in: int) -> AlertRun:
     cluster = Cluster(folder, "direct", base_port=free_port_range(len(NODES)))
     cluster.cli("init", "--base-port", str(cluster.base_port))
     config = cluster.home / "node-1" / "node.toml"
-    config.write_text(f"free_bytes_min = {RESERVE_BYTES}\n{config.read_text()}")
+    hook = cluster.home / HOOK
+    hook.write_text("#!/bin/sh\n")
+    hook.chmod(0o755)
+    config.write_text(f"free_bytes_min = {RESERVE_BYTES}\npre_receive = '{hook}'\n{config.read_text()}")
     with _small_disk(config.with_name("data")), closing(cluster):
         cluster.up()
         with watched(cluster, folder, times) as watch:

@@ -83,6 +83,7 @@ class HealthRoutes:
             quorum=state.quorum,
             voters=list(state.voters),
             problem=state.problem,
+            degraded=state.degraded.value if state.degraded else "",
             standing=state.member_state,
             standing_reason=state.member_reason,
             standing_code=shown_code(None, state.member_reason),  # the journal stores only the sentence
@@ -127,6 +128,8 @@ class HealthRoutes:
             kind, reason = "not-ready", "no write quorum is reachable" if state.ready else "the node is starting"
         elif state.unrestored:
             kind, reason = "not-ready", "the node is restoring its repositories"
+        elif state.cannot_forward:
+            kind, reason = "not-ready", "the node is degraded, and cannot forward all requests"
         elif access.known or await access.probe():
             return answer(Ready(role=role))
         else:

@@ -63,6 +63,7 @@ class Health(BaseModel):
             "ready": True,
             "write_ready": True,
             "problem": "",
+            "degraded": "",
             "standing": "member",
             "standing_reason": "",
             "standing_since": TIME,
@@ -143,6 +144,9 @@ class Health(BaseModel):
     region: str = Field(default="", description="Empty if the cluster has only one.")
     read_replicas: int = Field(default=0, description="Repositories that this node keeps without a vote.")
     behind_s: float = Field(default=0, description="Upper bound on the age of this node's copies; 0 while it keeps up.")
+    degraded: str = Field(
+        default="", description="disk_failed, building_index, disk_full, disk_slow or behind. Empty for a healthy node."
+    )
     cluster_id: str = Field(default="", description="Identifies the founding of this node's cluster. Empty until it has one.")
     other_clusters: dict[str, str] = Field(default={}, description="Peers that belong to another cluster, with its ID.")
     lfs_missing: int | None = Field(default=0, description="Large files that are not on this disk yet. Null until counted.")

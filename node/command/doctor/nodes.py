@@ -14,6 +14,17 @@ from node.command.local.home import ClusterNode
 from node.common.platform.helm import helm_release
 from node.crypto.validity import RENEW, helm_remedy
 
+_DEGRADED = {
+    "disk_slow": (
+        "problem",
+        "run iostat -x 1 on its machine; stop what else uses the disk, or raise the volume's limits; "
+        "the node resumes by itself",
+    ),
+    "behind": ("note", "wait; if its versions in gitquorum status do not rise, check its network and log"),
+    "building_index": ("note", "wait; a restart begins the build again"),
+}
+"""The finding and the advice for each cause in /health. Full and failed disks have their own checks."""
+
 
 def nodes_reachable(statuses: Statuses) -> list[Check]:
     """Checks that each node is ready. Full disks and stopped local nodes are reported by other checks."""
@@ -31,6 +42,8 @@ def nodes_reachable(statuses: Statuses) -> list[Check]:
         elif Symptom.PERMISSION_DENIED.shown_by(state["reason"]):
             fix = "give the file back to the node's user; under systemd: chown -R gitquorum: /srv/gitquorum"
             found.append(Check("nodes", "problem", f"{node.id}: {state['reason']}", fix))
+        elif degraded := _degraded(node, state):
+            found.append(degraded)
         elif state["reason"]:
             found.append(Check("nodes", "note", f"{node.id} is ready to write, but: {state['reason']}"))
         else:
@@ -86,7 +99,16 @@ def _not_ready(node: ClusterNode, state: Mapping[str, Any]) -> Check:
         return problem(f"stop any other process of {node.id}, then: {restart}", _restart(node))
     if standing in ("new", "rejoining") or Symptom.RESTORING.shown_by(state["reason"]):
         return problem("wait for it (gitquorum status), unless another finding says that it needs help")
+    if (state["health"] or {}).get("write_ready") and (degraded := _degraded(node, state)):
+        return degraded
     return problem("bring back the other nodes, or the network between them; gitquorum status shows which are missing")
+
+
+def _degraded(node: ClusterNode, state: Mapping[str, Any]) -> Check | None:
+    if (cause := (state["health"] or {}).get("degraded")) not in _DEGRADED:
+        return None
+    kind, fix = _DEGRADED[cause]
+    return Check("nodes", kind, f"{node.id} is degraded ({cause}): {state['reason']}", fix)
 
 
 def _restart(node: ClusterNode) -> tuple[str, ...]:

@@ -68,6 +68,15 @@ groups:
           summary: "{{ $labels.cluster }}: the disk of {{ $labels.node }} is {{ $value | humanizePercentage }} full"
           runbook: docs/run/monitoring.md#diskfilling
 
+      # The average also catches a disk that keeps stalling. A full or failed disk raises DiskRefuses.
+      - alert: Degraded
+        expr: avg_over_time(gitquorum_degraded{cause!~"disk_full|disk_failed"}[5m]) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} is degraded: {{ $labels.cause }}"
+          runbook: docs/run/monitoring.md#degraded
+
       - alert: NodeDown
         expr: up{job="gitquorum"} == 0
         for: 2m

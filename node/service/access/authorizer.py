@@ -251,7 +251,7 @@ class Access:
         outpost = listing.outpost_in(self._cluster.nodes.region) if listing else None
         if outpost is None:
             return name
-        forwarded = request is not None and request.via is not None
+        forwarded = request is not None and not request.resolves_name
         if not (
             request.repository == outpost.id if request and forwarded else self._cluster.outposts.in_use(name.key, outpost)
         ):
@@ -309,6 +309,10 @@ class Access:
     def known(self) -> bool:
         """Whether the records are recent enough to base decisions on."""
         return self.open or self._age.acceptable
+
+    @property
+    def builds_index(self) -> bool:
+        return self._follower is not None and self._follower.builds
 
     @property
     def voters(self) -> VoterSet | None:

@@ -146,6 +146,12 @@ class ListFollower:
         return self._list is not None and self._list.damaged
 
     @property
+    def builds(self) -> bool:
+        """Whether names and rights cannot be followed until a running build has ended. A move to disk does not count."""
+        building, moving = (task is not None and not task.done() for task in (self._building, self._moving))
+        return building and not moving
+
+    @property
     def incomplete(self) -> bool:
         """Whether the blob of a record is lost. If so, each call of ``follow`` looks for it again."""
         return self._list is not None and bool(self._list.unread)

@@ -15,6 +15,7 @@ from node.replica.replicas import Replicas
 from node.replica.transfer.moves import Transfers
 from node.service.access.authorizer import Access
 from node.service.cluster.readiness import NodeReadiness
+from node.service.degradation import Degradation
 from node.service.disk import Disk
 
 
@@ -29,6 +30,7 @@ class PeerHeartbeats:
     anti_entropy: AntiEntropy
     access: Access
     readiness: NodeReadiness
+    degradation: Degradation
     host_keys: HostKeys | None
 
     async def pong(self, sender: NodeId, message: Ping) -> Pong:
@@ -41,6 +43,8 @@ class PeerHeartbeats:
         mine = peers.heartbeats.ping(sender)
         self.membership.on_heartbeat(sender, message)
         peers.heartbeats.on_ping(sender, message)
+        if message.measure:
+            self.degradation.slow_disk.on_asked()
         identity = self.journal.identity
         return Pong(
             identity.journal,
@@ -69,6 +73,7 @@ class PeerHeartbeats:
             host_keys=self.host_keys.fingerprints if self.host_keys else (),
             voucher=self.membership.vouchers.issue(sender),
             access=self.access.confirmation if mine.nodes_version and peers.heartbeats.large else UNSET,
+            condition=self.degradation.condition,
         )
 
     def _pong_to_stranger(self, sender: NodeId) -> Pong:

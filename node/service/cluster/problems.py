@@ -67,6 +67,7 @@ class NodeProblems:
         bucket = f"lfs_store is not used: {self.bucket.problem}" if self.bucket and self.bucket.problem else ""
         return (
             self.activity.alarms.last(self.cluster.catalog.lists)
+            or self.readiness.degradation.problem
             or self.access.problem
             or self.readiness.ssh.problem
             or certificate

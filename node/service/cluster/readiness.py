@@ -11,6 +11,7 @@ from node.protocol.model.quorum import VoterSet
 from node.replica.parts import ClusterView
 from node.replica.transfer.moves import Transfers
 from node.service.access.authorizer import Access
+from node.service.degradation import Degradation
 from node.service.disk import Disk
 
 
@@ -33,9 +34,11 @@ class NodeReadiness:
         disk: Disk,
         access: Access,
         lag: LagDetector,
+        degradation: Degradation,
     ) -> None:
         self.started = self.stopping = False
         self.ssh = SshState()
+        self.degradation = degradation
         self._config, self._fence, self._cluster, self._transfers = config, fence, cluster, transfers
         self._disk, self._access, self._lag_detector = disk, access, lag
 
@@ -53,7 +56,12 @@ class NodeReadiness:
 
     def passes_probe(self, role: str) -> bool:
         """Whether /readyz succeeds. It fails until all repositories are restored, so nodes can safely be replaced in turn."""
-        return self.accepts_clients(role) and not self._fence.restoring and not self.stopping
+        return self.accepts_clients(role) and not (self._fence.restoring or self.stopping or self.cannot_forward)
+
+    @property
+    def cannot_forward(self) -> bool:
+        """Whether this node is degraded, and cannot make up for that by forwarding its clients' requests."""
+        return self.degradation.should_be_avoided(self.voters.nodes)
 
     @property
     def behind_s(self) -> float:

@@ -17,6 +17,7 @@ from node.protocol.model.times import Now
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.service.cluster.problems import NodeProblems
 from node.service.cluster.readiness import NodeReadiness
+from node.service.degradation import Cause
 from node.service.disk import Disk
 
 
@@ -89,6 +90,9 @@ class NodeState:
     """The peers that belong to another cluster, with that cluster's ID."""
     stopping: bool = False
     """Whether the node is shutting down. It still votes and answers, but load balancers should stop using it."""
+    degraded: Cause | None = None
+    cannot_forward: bool = False
+    """Whether the node is degraded, and load balancers should use the others."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,5 +173,7 @@ class NodeStatus:
             cluster_id=peers.identity.id,
             other_clusters=tuple(peers.identity.conflicts(self.env.clock.now()).items()),
             stopping=self.readiness.stopping,
+            degraded=self.readiness.degradation.cause,
+            cannot_forward=self.readiness.cannot_forward,
         )
         return self.data.added_to(state)

@@ -1,4 +1,4 @@
-"""A node without a replica forwards all requests: git over HTTP or SSH, large files, REST and web pages."""
+"""A node without a replica, or a degraded one, forwards all requests: git over HTTP or SSH, large files, REST and web pages."""
 
 import asyncio
 import os
@@ -204,19 +204,19 @@ def cut_off(site, node):
     site.cluster.network.cut |= {frozenset((node, other)) for other in site.voters if other != node}
 
 
-async def requests_of_every_kind(site, branch):
+async def requests_of_every_kind(site, branch, node=None):
     """Sends one request of each kind. Returns their statuses, and the outcome of the push."""
     content = os.urandom(100_000)
     file = f"/{WEB}.git/info/lfs/objects/{sha256(content).hexdigest()}"
     answers = [
-        await call(site, "GET", f"/{WEB}.git/info/refs?service=git-upload-pack"),
-        await call(site, "GET", f"/repos/{WEB}/refs"),
-        await call(site, "GET", f"/api/v3/repos/{WEB}/branches"),
-        await call(site, "GET", f"/{WEB}/raw/main/README.md"),
-        await call(site, "PUT", file, content),
-        await call(site, "GET", file),
+        await call(site, "GET", f"/{WEB}.git/info/refs?service=git-upload-pack", node=node),
+        await call(site, "GET", f"/repos/{WEB}/refs", node=node),
+        await call(site, "GET", f"/api/v3/repos/{WEB}/branches", node=node),
+        await call(site, "GET", f"/{WEB}/raw/main/README.md", node=node),
+        await call(site, "PUT", file, content, node=node),
+        await call(site, "GET", file, node=node),
     ]
-    return {answer.status for answer in answers}, meaning((await push(site, push_body(branch))).body)[0]
+    return {answer.status for answer in answers}, meaning((await push(site, push_body(branch), node=node)).body)[0]
 
 
 async def test_requests_fail_over_to_another_voter_if_the_first_is_cut_off(site, monkeypatch):
@@ -281,13 +281,90 @@ async def test_a_lagging_voter_catches_up_before_it_advertises_refs_for_a_push(s
     def rule(sender, to, message):
         if sender == behind and isinstance(message, History):
             slow.append(message)
-            return 4 * READ_TO_PUSH_S
+            return 2 * READ_TO_PUSH_S
         return usual(sender, to, message)
 
     network.rule = rule
     network.down.clear()
     await until(lambda: slow, every_s=0.02)
     assert b"refs/heads/missed" in (await call(site, "GET", f"/{WEB}.git/info/refs?service=git-receive-pack", node=behind)).body
+
+
+async def fill_disk(site, node):
+    """Fills the node's disk, and waits until its peers know."""
+    site.cluster[node].store.free_bytes = lambda: 0
+    others = [site.cluster[other].runtime.cluster.peers for other in NODES if other != node]
+    await until(lambda: all(peers.pongs[node].condition.cause for peers in others), every_s=0.02)
+    site.forwarded.clear()
+
+
+async def refuse(app, scope, receive, send):
+    await send({"type": "http.response.start", "status": 421, "headers": []})
+    await send({"type": "http.response.body", "body": b""})
+
+
+async def test_a_full_voter_forwards_its_requests_and_gets_none_from_other_nodes(site):
+    full, second, third = site.voters
+    await fill_disk(site, full)
+    assert (await call(site, "GET", "/readyz", node=full)).status == 200
+    for node in (full, site.outsider):
+        assert await requests_of_every_kind(site, node, node) == ({200}, Fate.ACKNOWLEDGED)
+    assert site.forwarded == [second] * 14
+
+    again = push_body("twice")
+    assert [meaning((await push(site, again, node=node)).body)[0] for node in (third, full)] == [Fate.ACKNOWLEDGED] * 2
+    assert (await call(site, "POST", "/repos", node=full, json={"repo_id": "ada/new"})).status == 201
+
+    site.forwarded.clear()
+    assert (await call(site, "GET", f"/repos/{WEB}", node=full, token="wrong")).status == 401
+    assert (await call(site, "GET", f"/repos/{WEB}", node=full, X_Gitquorum_Consistency="local")).status == 200
+    assert not site.forwarded
+
+
+async def test_a_degraded_voter_declines_offers_and_serves_its_own_clients_if_all_others_refuse(site, monkeypatch):
+    first, second, third = site.voters
+    monkeypatch.setattr(site.cluster[first].runtime.health.slow_disk, "_slow", True)
+    monkeypatch.setattr(site.cluster[site.outsider].runtime.health.degradation, "severity", lambda _: 0)  # an old heartbeat
+    assert meaning((await push(site, push_body("one"))).body)[0] is Fate.ACKNOWLEDGED
+    assert site.forwarded == [first, second]
+
+    site.faults = dict.fromkeys(NODES, refuse)
+    site.forwarded.clear()
+    assert await requests_of_every_kind(site, "two", first) == ({200}, Fate.ACKNOWLEDGED)
+    assert site.forwarded == [second, third] * 7
+    assert (await call(site, "PATCH", "/access", node=first, json={WEB: {"about": "The shop"}})).status == 200
+
+
+async def test_a_waiting_read_is_forwarded_when_its_node_turns_out_to_be_degraded(site, monkeypatch):
+    first, second, _ = site.voters
+
+    async def stalled(*_, **__):
+        site.cluster[first].store.free_bytes = lambda: 0
+        await asyncio.Future()
+
+    monkeypatch.setattr(site.cluster[first].service.reads, "read", stalled)
+    body = pkt(b"command=ls-refs\n") + FLUSH_PKT
+    headers = {"Content_Type": "application/x-git-upload-pack-request", "Git_Protocol": "version=2"}
+    answer = await call(site, "POST", f"/{WEB}.git/git-upload-pack", body, node=first, **headers)
+    assert b"refs/heads/main" in answer.body
+    assert site.forwarded == [second]
+
+
+async def test_a_node_that_builds_its_index_lets_another_node_check_the_rights(site, monkeypatch):
+    node, eve = site.voters[0], await site.account("eve")
+    rights, follower = site.cluster[node].service.access, site.cluster[node].service.access._follower
+    monkeypatch.setattr(follower, "_building", building := asyncio.Future())
+    with monkeypatch.context() as patch:
+        for method in ("resolve", "decide"):
+            patch.setattr(rights, method, lambda *_: pytest.fail("the index was needed"))
+        assert await requests_of_every_kind(site, "one", node) == ({200}, Fate.ACKNOWLEDGED)
+        for name in ("ada/a", "ada/b", "ada/c"):
+            assert (await call(site, "POST", "/repos", node=node, json={"repo_id": name})).status == 201
+        for name, token, status in ((WEB, "", 401), (WEB, eve.token, 404), ("ada/absent", None, 404)):
+            assert (await call(site, "GET", f"/repos/{name}", node=node, token=token)).status == status
+    assert (await call(site, "GET", "/readyz", node=node)).status == 503, "SSH needs the index"
+    building.set_result(None)
+    assert (await call(site, "GET", "/readyz", node=node)).status == 200
 
 
 async def test_a_signature_is_valid_for_only_one_request_to_one_node(site):
@@ -363,8 +440,8 @@ async def test_access_rules_also_apply_to_forwarded_requests(site):
 
 
 @asynccontextmanager
-async def ssh_port(site):
-    context, states = site.ssh_contexts[site.outsider], []
+async def ssh_port(site, node=None):
+    context, states = site.ssh_contexts[node or site.outsider], []
     context.config.ssh_host_keys.touch(0o600)
     context.config.ssh_host_keys.write_text(new_pair())
     keys = HostKeys(context.config.ssh_host_keys)
@@ -411,3 +488,20 @@ async def test_git_requests_over_http_and_ssh_are_forwarded(site):
             assert "outcome unknown, transaction" in pushed.err
             assert "rejected" not in pushed.err
             assert voter in await branches(site)
+
+
+@pytest.mark.slow
+async def test_a_full_voter_forwards_ssh_commands_or_runs_them_if_all_others_refuse(site):
+    need("ssh")
+    work, (full, second, third) = site.folder / "work", site.voters
+
+    def run(*arguments, cwd=work):
+        return asyncio.to_thread(git, *arguments, cwd=cwd, GIT_SSH_COMMAND=ssh_command(site.folder))
+
+    async with ssh_port(site, full) as base:
+        await fill_disk(site, full)
+        await run("clone", f"{base}/{WEB}.git", str(work), cwd=site.folder)
+        await run("push", "origin", "main:forwarded")
+        site.faults = dict.fromkeys(NODES, refuse)
+        assert "refs/heads/main" in (await run("ls-remote")).out
+        assert site.forwarded == [second, second, second, third]

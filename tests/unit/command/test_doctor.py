@@ -38,6 +38,8 @@ def problems(node, capsys):
         ({"lfs_store_problem": ""}, {}),
         ({"lfs_store_problem": "403 InvalidAccessKeyId"}, {"bucket": "node-1: 403 InvalidAccessKeyId"}),
         ({"problem": "permission denied: HEAD"}, {"nodes": "node-1: permission denied: HEAD"}),
+        ({"degraded": "disk_slow", "problem": "disk slow"}, {"nodes": "node-1 is degraded (disk_slow): disk slow"}),
+        ({"degraded": "behind", "problem": "it lacks changes"}, {}),
         ({"ssh": "closed"}, {"ssh": "the SSH port is closed on node-1"}),
     ],
 )
