@@ -19,13 +19,14 @@ from tests.longruns.nemesis.faults import KINDS
 from tests.longruns.nemesis.faulty_cluster import is_renamed, missing
 from tests.longruns.nemesis.history import History, read
 from tests.longruns.nemesis.run import RunOptions, Summary, explained, new_folder, run, write
+from tests.longruns.nemesis.slow_disks import SLOW_KINDS
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.longruns.nemesis", description=__doc__)
     parser.add_argument("--minutes", type=float, default=10.0, help="of faults; starting and judging come on top (10)")
     parser.add_argument("--seed", type=int, default=None, help="which faults strike, and what clients want (from the clock)")
-    faults = [*(kind.name for kind in KINDS), *(drop.value for drop in Drop)]
+    faults = [*(kind.name for kind in (*KINDS, *SLOW_KINDS)), *(drop.value for drop in Drop)]
     parser.add_argument("--faults", default="all", help=f"all, or some of: {', '.join(faults)}")
     parser.add_argument("--placement", action="store_true", help="five nodes, three copies, renames, and changing members")
     parser.add_argument(
@@ -88,7 +89,8 @@ def main() -> int:
         shutil.rmtree(folder)
     else:
         sys.stderr.write(
-            f"data: {folder} (history.jsonl, changes.jsonl, summary.json, cluster/node-*/log; disks are images to mount)\n"
+            f"data: {folder} (history.jsonl, changes.jsonl, outages.jsonl, summary.json, cluster/node-*/log; "
+            "disks are images to mount)\n"
         )
     return 0 if summary.good else 1
 

@@ -61,7 +61,10 @@ class Balancer:
     def kinds(self) -> list[Kind]:
         """The drops after which git reports no outcome are rarer, because unknown outcomes show less."""
         times = {Drop.ANSWER: 4, Drop.IN_FLIGHT: 4}
-        return [Kind(drop.value, "clients", partial(self._lose_answers, drop), times=times.get(drop, 1)) for drop in Drop]
+        return [
+            Kind(drop.value, "clients", partial(self._lose_answers, drop), times=times.get(drop, 1), silences=False)
+            for drop in Drop
+        ]
 
     async def _lose_answers(self, drop: Drop, scene: Scene) -> int:
         """Loses answers for a few seconds. A drop that curl can repeat counts only if the repeat has reached another node."""

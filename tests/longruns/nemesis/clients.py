@@ -18,9 +18,11 @@ import aiohttp
 
 from tests.longruns.nemesis.history import History, Kind, Operation, Outcome, Post, Update, Value, refs
 from tests.support.regions.commits import format_of
-from tests.support.regions.git_session import PUSH_CAPABILITIES, TIMEOUT_S, ls_refs
+from tests.support.regions.git_session import PUSH_CAPABILITIES, ls_refs
 from tests.support.wire import PUSH_TYPE, bands_of, packets, push_body, report_of
 
+TIMEOUT_S = 75.0
+"""A client outwaits the 60 s for which a node may wait for slow voters."""
 LOCAL = {"X-Gitquorum-Consistency": "local"}
 
 _REMARK = re.compile(r"gitquorum: version (\d+) committed on \d+/\d+ \(quorum \d+\) tx (\S+)")
@@ -157,12 +159,15 @@ class Client:
         start, listing = self._recorder.now(), f"{self._urls[node]}/{repository}.git/info/refs?service=git-receive-pack"
         async with _one_connection(self._recorder.authorization) as session:
             try:
-                async with session.get(listing, raise_for_status=True) as answer:
-                    await answer.read()
+                async with session.get(listing) as answer:
+                    listed = await answer.read()
+                problem = "" if answer.ok else refusal_of(answer.status, listed).reason
+                if answer.status == 500:
+                    self._recorder.odd.append(f"node-{node} GET {listing}: {problem}")
             except (aiohttp.ClientError, TimeoutError, OSError, _ConnectionClosed) as error:
-                if isinstance(error, aiohttp.ClientResponseError) and error.status == 500:
-                    self._recorder.odd.append(f"node-{node} GET {listing}: {error}")
-                told = ParsedResponse(Outcome.UNSENT, f"the refs were not listed: {type(error).__name__}: {error}")
+                problem = f"{type(error).__name__}: {error}"
+            if problem:
+                told = ParsedResponse(Outcome.UNSENT, f"the refs were not listed: {problem}")
                 return self._recorder.add(self.name, Kind.PUSH, repository, node, start, told, "raw", updates)
             return await send(session=session)
 

@@ -15,7 +15,7 @@ import tempfile
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import asynccontextmanager, closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from random import Random
@@ -49,9 +49,13 @@ class Scene:
 
     cluster: FaultyCluster
     rng: Random
+    victims: set[int] = field(default_factory=set)
+    """The nodes that the fault may make silent. A fault that names none may affect them all."""
 
     def node(self) -> int:
-        return self.rng.choice(self.cluster.members)
+        """Chooses a victim."""
+        self.victims.add(number := self.rng.choice(self.cluster.members))
+        return number
 
     async def hold(self, low_s: float = HOLD_S[0], high_s: float = HOLD_S[1]) -> None:
         await asyncio.sleep(self.rng.uniform(low_s, high_s))
@@ -68,9 +72,11 @@ class Kind:
     group: str
     act: Act
     needs: str = ""
-    """The ``FaultyCluster`` feature required for this kind of fault: ``disks`` or ``clocks``."""
+    """The ``FaultyCluster`` feature required for this kind of fault: ``disks`` or ``compiler``."""
     times: int = 2
     """The relative frequency of this fault. It is lower if the fault stops all writes or is slow, like a broker restart."""
+    silences: bool = True
+    """Whether the fault is an outage of its victims, which may justify a refusal (``checks/refusals.py``)."""
 
 
 # ---------------------------------------------------------------- nodes
@@ -87,6 +93,7 @@ async def kill_majority(scene: Scene) -> int:
 
 
 async def _killed(scene: Scene, *numbers: int) -> int:
+    scene.victims.update(numbers)
     await scene.cluster.kill(*numbers)
     struck = sum(not scene.cluster.nodes[number].alive for number in numbers)
     await scene.hold(0.2, 4.0)
@@ -108,6 +115,7 @@ async def pause_majority(scene: Scene) -> int:
 
 async def _paused(scene: Scene, *numbers: int) -> int:
     cluster = scene.cluster
+    scene.victims.update(numbers)
     try:
         for number in numbers:
             cluster.pause(number)
@@ -124,7 +132,7 @@ def dies_at(point: FaultPoint) -> Act:
     """Returns a fault that restarts a node with the fault point ``point`` enabled. A push that reaches it kills the node."""
 
     async def act(scene: Scene) -> int:
-        number = scene.rng.choice(scene.cluster.at_home)
+        scene.victims.add(number := scene.rng.choice(scene.cluster.at_home))
         cluster, node = scene.cluster, scene.cluster.nodes[number]
         said = f"fault {point.value} fired"
         before = node.log().count(said)
@@ -509,25 +517,26 @@ async def _cut(scene: Scene, links: list[Link], *ways: Way) -> int:
 
 async def isolate(scene: Scene) -> int:
     """Cuts one node off from all peers and from the broker, in both directions."""
-    name, *others = _shuffled(scene)
+    name, *others = _shuffled(scene, victims=1)
     return await _cut(scene, scene.cluster.network.between(name, name, *others, BROKER), *Way)
 
 
 async def cut_pair(scene: Scene) -> int:
     """Cuts the link between two nodes. The other nodes still reach both."""
-    one, other, *_ = _shuffled(scene)
+    one, other, *_ = _shuffled(scene, victims=2)
     return await _cut(scene, scene.cluster.network.between(one, other), *Way)
 
 
 async def cut_broker(scene: Scene) -> int:
     """Cuts one or two nodes off from the broker."""
-    names = _shuffled(scene)[: scene.rng.choice((1, 2))]
+    count = scene.rng.choice((1, 2))
+    names = _shuffled(scene, victims=count)[:count]
     return await _cut(scene, [scene.cluster.network.link(name, BROKER) for name in names], *Way)
 
 
 async def one_way(scene: Scene) -> int:
     """Blocks either all outgoing or all incoming traffic of one node."""
-    name, *others = _shuffled(scene)
+    name, *others = _shuffled(scene, victims=1)
     links = scene.cluster.network.between(name, name, *others, BROKER)
     deaf = scene.rng.random() < 0.5
     before = sum(link.counts["held"] for link in links)
@@ -540,7 +549,7 @@ async def one_way(scene: Scene) -> int:
 
 async def delay(scene: Scene) -> int:
     """Delays all traffic between one node and its peers."""
-    name, *others = _shuffled(scene)
+    name, *others = _shuffled(scene, victims=1)
     return await _delayed(scene, scene.cluster.network.between(name, name, *others), scene.rng.uniform(0.02, 1.0))
 
 
@@ -569,10 +578,11 @@ async def reset(scene: Scene) -> int:
     return network.count("reset") - before
 
 
-def _shuffled(scene: Scene) -> list[str]:
-    names = [f"node-{number}" for number in scene.cluster.members]
-    scene.rng.shuffle(names)
-    return names
+def _shuffled(scene: Scene, victims: int) -> list[str]:
+    """Returns the names of all members, beginning with the victims."""
+    numbers = scene.rng.sample(scene.cluster.members, len(scene.cluster.members))
+    scene.victims.update(numbers[:victims])
+    return [f"node-{number}" for number in numbers]
 
 
 KINDS = (
@@ -585,7 +595,7 @@ KINDS = (
     Kind("die-after-accept", "nodes", dies_at(FaultPoint.AFTER_ACCEPT)),
     Kind("disk-watermark", "nodes", disk_watermark, "disks"),
     Kind("disk-full", "nodes", disk_full, "disks"),
-    Kind("clock-jump", "nodes", clock_jump, "clocks"),
+    Kind("clock-jump", "nodes", clock_jump, "compiler", silences=False),
     Kind("flip", "nodes", flip),
     Kind("damage-under-readers", "nodes", damage_under_readers),
     Kind("wipe", "nodes", wipe),

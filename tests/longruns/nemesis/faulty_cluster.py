@@ -1,8 +1,8 @@
 """The cluster under test: node processes, a private RabbitMQ, and a network between them that can be cut.
 
 Where permitted, each node has its own file system (ext4 on a loop device), so that one disk can be filled. If there is a C
-compiler, each node also has its own wall clock (``wall_clock.c``, preloaded). Processes are tracked and killed only by their
-process IDs.
+compiler, each node also has its own wall clock, and its syncs can be delayed (``wall_clock.c`` and ``slow_syncs.c``,
+preloaded). Processes are tracked and killed only by their process IDs.
 """
 
 import asyncio
@@ -34,6 +34,7 @@ from node.common.text.files import read_toml
 from node.crypto.host_keys import read_host_keys
 from node.protocol.model.ids import NodeId
 from tests.longruns.nemesis.proxy import BROKER, Network
+from tests.support.cluster import slow_syncs
 from tests.support.cluster.brokers import ADMIN, rabbitmqctl
 from tests.support.cluster.harness import free_port_range
 from tests.support.cluster.management import Management, word
@@ -125,7 +126,7 @@ class FaultyCluster:
 
     folder: Path
     disks: bool = field(default_factory=own_disks)
-    clocks: bool = field(default_factory=lambda: compiler() is not None)
+    compiler: bool = field(default_factory=lambda: compiler() is not None)
     nodes: dict[int, Node] = field(default_factory=dict)
     closed: bool = False
     """Whether the cluster has accounts, which SSH and the load balancer's faults require."""
@@ -150,7 +151,7 @@ class FaultyCluster:
         """How many requests each process has delegated to other nodes, as last polled. The key is (node number, process ID)."""
         self.urls: dict[int, str] = {}
         self.ssh_urls: dict[int, str] = {}
-        self.fault_groups = {group: asyncio.Lock() for group in ("nodes", "wires", "members", "clients")}
+        self.fault_groups = {group: asyncio.Lock() for group in ("nodes", "wires", "disks", "members", "clients")}
         """A lock for each group of faults, held while one of its faults runs."""
         self.network = Network((f"node-{each}" for each in self.members), (f"node-{each}" for each in self.far))
         self.rabbit = PrivateRabbitmq(self.folder / "broker")
@@ -158,6 +159,7 @@ class FaultyCluster:
         self._home = Home(self.folder / "cluster")
         self._wallet = CredentialStore(self._home)
         self._amqp_port = 0
+        self._libraries = ""
         self._admin = Management("", "", "")
 
     @property
@@ -168,8 +170,8 @@ class FaultyCluster:
 
     async def open(self) -> None:
         self._cluster = await asyncio.to_thread(self._make)
-        if self.clocks:
-            await asyncio.to_thread(self._build_clock)
+        if self.compiler:
+            await asyncio.to_thread(self._build_libraries)
         for number, member in zip(self.members, read_toml(self._cluster.nodes[0].config)["members"], strict=True):
             self.nodes[number] = Node(number, self._cluster.node(str(number)), member["public_keys"][0])
         await self.broker_start()
@@ -212,13 +214,11 @@ class FaultyCluster:
     def authorization(self) -> dict[str, str]:
         return {"Authorization": f"Bearer {self.token}"} if self.token else {}
 
-    @property
-    def _library(self) -> Path:
-        return self.folder / "wall_clock.so"
-
-    def _build_clock(self) -> None:
-        command = [compiler() or "cc", "-O2", "-shared", "-fPIC", "-o", str(self._library), str(WALL_CLOCK)]
+    def _build_libraries(self) -> None:
+        clock = self.folder / "wall_clock.so"
+        command = [compiler() or "cc", "-O2", "-shared", "-fPIC", "-o", str(clock), str(WALL_CLOCK)]
         subprocess.run(command, check=True, capture_output=True)
+        self._libraries = f"{clock} {slow_syncs.build(self.folder)}"
 
     def _make(self) -> Cluster:
         access = "tokens" if self.closed else "open"
@@ -351,12 +351,12 @@ class FaultyCluster:
                 stdout=log,
                 stderr=subprocess.STDOUT,
                 cwd=node.place.folder,
-                env={**node_environment(kept), **MAINTENANCE, **self.settings, **self._clock_environment(node), **env},
+                env={**node_environment(kept), **MAINTENANCE, **self.settings, **self._preloads(node), **env},
                 start_new_session=True,
             )
 
-    def _clock_environment(self, node: Node) -> dict[str, str]:
-        return {"LD_PRELOAD": str(self._library), "WALL_CLOCK_FILE": str(node.clock)} if self.clocks else {}
+    def _preloads(self, node: Node) -> dict[str, str]:
+        return {"LD_PRELOAD": self._libraries, "WALL_CLOCK_FILE": str(node.clock)} if self.compiler else {}
 
     def set_clock(self, number: int, offset_s: int) -> None:
         """Sets the offset of a node's wall clock. The change is immediate, because the node memory-maps the offset file."""

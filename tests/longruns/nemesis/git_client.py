@@ -15,13 +15,12 @@ from random import Random
 
 from node.protocol.model.object_format import ObjectFormat
 from tests.longruns.nemesis.balancer import Balancer, Frontend
-from tests.longruns.nemesis.clients import ParsedResponse, Recorder, told_committed, told_refused
+from tests.longruns.nemesis.clients import TIMEOUT_S, ParsedResponse, Recorder, told_committed, told_refused
 from tests.longruns.nemesis.history import ZERO, Kind, Operation, Outcome, Update, refs
 from tests.support.cluster.harness import GIT, git, git_environment, refs_of
 from tests.support.regions.commits import format_of
 from tests.support.values.ssh import ssh_command
 
-TIMEOUT_S = 20.0
 LARGE_EVERY, LARGE_BYTES = 12, (256 * 1024, 1280 * 1024)
 """Every twelfth push has a blob in this range of sizes. Curl can repeat a POST of up to 1 MiB, and git streams a larger one."""
 

@@ -1,8 +1,8 @@
 """Chooses the order of faults from a seed. The choice is reproducible, but the timing is not.
 
-Three groups of faults run concurrently, so that a node may die during a partition: one on nodes and disks, one on the broker
-and network, and one on the answers to stock git. Each group runs all of its fault kinds in random order before repeating, so a
-short run covers every kind. With placement, a fourth group changes the members.
+Four groups of faults run concurrently, so that a node may die during a partition: one on nodes and their data, one on the
+broker and network, one on the speed of disks, and one on the answers to stock git. Each group runs all of its fault kinds in
+random order before repeating, so a short run covers every kind. With placement, a fifth group changes the members.
 """
 
 import asyncio
@@ -10,12 +10,15 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from math import inf
 from random import Random
 
+from tests.longruns.nemesis.checks.refusals import Outage
 from tests.longruns.nemesis.faults import KINDS, Kind, Scene
 from tests.longruns.nemesis.faulty_cluster import FaultyCluster
 from tests.longruns.nemesis.members import MEMBER_KINDS
 from tests.longruns.nemesis.regions import REGION_KINDS
+from tests.longruns.nemesis.slow_disks import SLOW_KINDS
 
 PAUSE_S = (1.0, 5.0)
 """The pause between two faults of one group. During it, clients may see a healthy cluster."""
@@ -34,6 +37,9 @@ class Tally:
     effect: Counter[str] = field(default_factory=Counter)
     broken: list[str] = field(default_factory=list)
     """The faults from which the cluster did not recover."""
+    outages: list[Outage] = field(default_factory=list)
+    now: Callable[[], float] = time.monotonic
+    """The clock of the outages."""
 
     def silent(self, kinds: Sequence[Kind]) -> list[str]:
         """Returns the kinds that never took effect."""
@@ -42,14 +48,14 @@ class Tally:
 
 def chosen(names: Sequence[str], cluster: FaultyCluster, more: Sequence[Kind] = ()) -> tuple[list[Kind], list[str]]:
     """Returns the requested fault kinds that this machine supports, and the reason for skipping each of the others."""
-    known = (*KINDS, *MEMBER_KINDS * cluster.placed, *REGION_KINDS * cluster.regions, *more)
+    known = (*KINDS, *SLOW_KINDS, *MEMBER_KINDS * cluster.placed, *REGION_KINDS * cluster.regions, *more)
     wanted = [kind for kind in known if "all" in names or kind.name in names]
     unknown = set(names) - {"all"} - {kind.name for kind in known}
     if unknown:
         raise ValueError(f"no such fault: {', '.join(sorted(unknown))}; there are {', '.join(kind.name for kind in known)}")
     reasons = {
         "disks": "" if cluster.disks else "needs root, mkfs.ext4 and loop devices",
-        "clocks": "" if cluster.clocks else "needs a C compiler, for wall_clock.c",
+        "compiler": "" if cluster.compiler else "needs a C compiler",
     }
     possible = [kind for kind in wanted if not reasons.get(kind.needs)]
     return possible, [f"{kind.name}: {reasons[kind.needs]}" for kind in wanted if kind not in possible]
@@ -83,7 +89,7 @@ async def strike(
         tally.tried[kind.name] += 1
         try:
             async with cluster.fault_groups[group]:
-                effect = await kind.act(Scene(cluster, Random(f"{seed}/{kind.name}/{tally.tried[kind.name]}")))
+                effect = await _act(kind, Scene(cluster, Random(f"{seed}/{kind.name}/{tally.tried[kind.name]}")), tally)
         except RuntimeError as error:  # the cluster did not recover; the history so far is still checked
             tally.broken.append(f"{kind.name}: {error}")
             say(tally.broken[-1])
@@ -91,3 +97,15 @@ async def strike(
         tally.fired[kind.name] += effect > 0
         tally.effect[kind.name] += effect
         say(f"{kind.name} ({effect}), {time.monotonic() - began:.1f} s")
+
+
+async def _act(kind: Kind, scene: Scene, tally: Tally) -> int:
+    """Runs one fault, and records its outage. That of a fault from which the cluster did not recover has no end."""
+    start, end = tally.now(), inf
+    try:
+        effect = await kind.act(scene)
+        end = tally.now()
+        return effect
+    finally:
+        if kind.silences:
+            tally.outages.append(Outage(kind.name, start, end, tuple(sorted(scene.victims))))

@@ -21,6 +21,7 @@ async def cut_region_one_way(scene: Scene) -> int:
 async def kill_region(scene: Scene) -> int:
     """All nodes of the second region die at once."""
     cluster = scene.cluster
+    scene.victims.update(cluster.far)
     await cluster.kill(*cluster.far)
     struck = sum(not cluster.nodes[number].alive for number in cluster.far)
     await scene.hold()

@@ -177,6 +177,7 @@ class Renames:
             enough.set()
             if crowd.done() or owner not in cluster.members:
                 return 0
+            scene.victims.add(owner)
             await cluster.kill(owner)
         await cluster.start(owner)
         return 1

@@ -19,6 +19,7 @@ from tests.longruns.nemesis.checks.chains import Fault, Violation, check_chains,
 from tests.longruns.nemesis.checks.linearizability import CONFIGURATIONS_MAX, Finding, Verdict, check
 from tests.longruns.nemesis.checks.names import FamilyFindings, check_family
 from tests.longruns.nemesis.checks.pushes import check_pushes
+from tests.longruns.nemesis.checks.refusals import Outage, check_refusals
 from tests.longruns.nemesis.checks.repository_model import RepositoryModel, calls_of
 from tests.longruns.nemesis.clients import Client, Recorder
 from tests.longruns.nemesis.faulty_cluster import FAR, FaultyCluster, is_renamed
@@ -116,6 +117,12 @@ class Summary:
     faults_not_possible: list[str] = field(default_factory=list)
     upkeep: dict[str, int] = field(default_factory=dict)
     """How often each event in ``MAINTENANCE`` was logged."""
+    had_to_succeed: int = 0
+    """The number of requests during which no fault could justify a refusal."""
+    refusals_justified: int = 0
+    refusals_at_limit: int = 0
+    """How many of the justified refusals had no excuse but a wait of a minute."""
+    refusals_unjustified: int = 0
     refused_but_visible: int = 0
     applied_twice: int = 0
     lost: int = 0
@@ -176,7 +183,7 @@ async def run(options: RunOptions, say: Say) -> Summary:
     summary = Summary(options.seed, _git_commit(), faults_not_possible=impossible)
     for each in impossible:
         say(f"not possible here: {each}")
-    tally = Tally()
+    tally = Tally(now=recorder.now)
     repositories = Repositories()
     try:
         say(f"seed {options.seed}, {options.seconds:g} s, {len(kinds)} kinds of faults, data in {options.folder}")
@@ -228,6 +235,7 @@ async def run(options: RunOptions, say: Say) -> Summary:
     say("judging: histories")
     _count(summary, recorder, tally, kinds)
     _count_repeats(summary, recorder)
+    _judge_refusals(summary, recorder, tally.outages, options.folder / "outages.jsonl")
     _judge(summary, options, recorder, seen, unsettled, families)
     if options.placement:
         _judge_renames(summary, cluster, recorder)
@@ -451,6 +459,16 @@ def _judge(
     summary.bad += [*map(str, pushes), *map(str, violations), *seen.unequal, *seen.corrupt, *unsettled]
     if not summary.acknowledged or not summary.reads or (options.ssh_users and not summary.acknowledged_over_ssh):
         summary.bad.append("nothing was acknowledged, or nothing read: this run shows nothing")
+
+
+def _judge_refusals(summary: Summary, recorder: Recorder, outages: Sequence[Outage], file: Path) -> None:
+    file.write_text("".join(json.dumps(asdict(each)) + "\n" for each in outages))
+    found = check_refusals(recorder.history.operations, outages)
+    summary.had_to_succeed, summary.refusals_unjustified = found.had_to_succeed, len(found.unjustified)
+    summary.refusals_justified, summary.refusals_at_limit = found.justified, found.at_limit
+    summary.bad += [f"unjustified refusal: {each}: {each.reason}" for each in found.unjustified[:20]]
+    if "slow-disks-alone" in summary.faults and not found.had_to_succeed:
+        summary.bad.append("every request had an excuse: this run shows nothing about refusals")
 
 
 def _check_family(family: Family, recorder: Recorder, seen: replicas.FinalChecks) -> FamilyFindings:

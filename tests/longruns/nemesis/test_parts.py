@@ -12,6 +12,7 @@ from tests.longruns.nemesis.faulty_cluster import FaultyCluster
 from tests.longruns.nemesis.history import ZERO, History, Outcome, Update
 from tests.longruns.nemesis.plan import Tally, chosen
 from tests.longruns.nemesis.run import _is_ours
+from tests.longruns.nemesis.slow_disks import SLOW_KINDS
 
 
 @pytest.mark.parametrize(
@@ -30,9 +31,9 @@ def test_a_log_line_fails_a_run_only_if_it_indicates_a_bug(line: str, ours: bool
 
 
 def test_unsupported_faults_are_skipped_and_reported(tmp_path: Path) -> None:
-    kinds, said = chosen(["all"], FaultyCluster(tmp_path, disks=False, clocks=False))
+    kinds, said = chosen(["all"], FaultyCluster(tmp_path, disks=False, compiler=False))
     assert {kind.needs for kind in kinds} == {""}
-    assert {each.partition(":")[0] for each in said} == {kind.name for kind in KINDS if kind.needs}
+    assert {each.partition(":")[0] for each in said} == {kind.name for kind in (*KINDS, *SLOW_KINDS) if kind.needs}
     with pytest.raises(ValueError, match="no such fault: earthquake"):
         chosen(["earthquake"], FaultyCluster(tmp_path))
 
