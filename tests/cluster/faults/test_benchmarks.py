@@ -16,6 +16,7 @@ import pytest
 from tests import ROOT
 from tests.support.cluster.harness import Work
 from tests.support.cluster.sources import sources
+from tests.support.cluster.wall_clock import compiler
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.long]
 
@@ -50,6 +51,13 @@ def test_availability_benchmark_counts_every_attempt() -> None:
     assert case["attempts"] - case["acknowledged"] == len(case["others"])
     assert case["acknowledged"] > 10
     assert case["lost"] == 0
+
+
+def test_no_command_fails_in_the_benchmark_with_slow_disks() -> None:
+    if compiler() is None:
+        pytest.skip("needs a C compiler")
+    commands = bench("busy", "disk-300ms", "--broker", "direct")["cases"]["disk-300ms"]["commands"]
+    assert {kind: (each["count"], each["failed"]) for kind, each in commands.items()} == {"push": (24, 0), "read": (24, 0)}
 
 
 def test_broker_faults_benchmark_has_no_refused_or_lost_pushes() -> None:
