@@ -140,6 +140,9 @@ class NodeRouting:
             nodes = replica.voters.nodes if replica.votes or cause is not Cause.BEHIND else ()
         return self._best_first(repository, self._degradation.better(cause, nodes), write=not read)
 
+    async def wait_while_stalled(self) -> None:
+        await self._degradation.slow_disk.wait_while_stalled()
+
     @property
     def knows_rights(self) -> bool:
         """Whether this node can resolve names and check rights without waiting for its disk."""
@@ -327,6 +330,8 @@ async def require_local(repository: RepoId, *, read: bool = False) -> None:
     if not await request.routing.pin(repository, read=read):
         raise Elsewhere(repository, read=read)
     request.pinned.add((repository, read))
+    if request.movable and not read:
+        await request.routing.wait_while_stalled()
     if elsewhere := request.to_stand_in():
         raise elsewhere
 

@@ -27,6 +27,8 @@ SLOW_S, SLOW_FACTOR = 0.5, 4
 RECOVERY_S = 3.0
 """A slow disk has recovered once it has stayed below half of that limit for this long."""
 WATCH_S = 0.1
+STALL_S, STALL_POLL_S, STALL_WAIT_S = 0.02, 0.01, 1.5
+"""A running sync may be the start of a stall once it is ``STALL_S`` old. A new write waits up to ``STALL_WAIT_S`` for it."""
 HURRY_S, HURRIED_PEERS = 2.0, 2
 """For this long after a suspicion has arisen, the fastest peers get extra heartbeats."""
 FRESH_S = 1.5
@@ -64,6 +66,14 @@ class SlowDisk:
     def is_measured(self) -> bool:
         """Whether ``delay_s`` includes a new measurement."""
         return self._clock.now() - self._measured_at <= FRESH_S
+
+    async def wait_while_stalled(self) -> None:
+        """Waits until an unusually long sync has ended, or the disk is known to be slow. A write would wait for that sync in
+        any case, and can no longer be forwarded once it has begun."""
+        give_up_at, before_s = self._clock.now() + STALL_WAIT_S, 0.0
+        while self.delay_s > before_s and self._faster_peers(STALL_S) and not self.slow and self._clock.now() < give_up_at:
+            before_s = self.delay_s
+            await asyncio.sleep(STALL_POLL_S)
 
     def on_pong(self, peer: NodeId, pong: Pong) -> None:
         if not self.slow and pong.condition and pong.condition.measured:
@@ -110,16 +120,16 @@ class SlowDisk:
         slow_at = self._clock.now()
         while self._clock.now() - slow_at < RECOVERY_S:
             await asyncio.sleep(WATCH_S)
-            if self._faster_peers(share=0.5):
+            if self._faster_peers(SLOW_S / 2, SLOW_FACTOR / 2):
                 slow_at = self._clock.now()
                 self._measure()
 
-    def _faster_peers(self, share: float = 1.0) -> list[NodeId]:
-        """Returns the live peers beside which this disk exceeds ``share`` of the limit, fastest first."""
-        if (own_s := self.delay_s / share) < SLOW_S or self._journal.failed:
+    def _faster_peers(self, at_least_s: float = SLOW_S, factor: float = SLOW_FACTOR) -> list[NodeId]:
+        """Returns the live peers that write ``factor`` times as fast, fastest first, if a write takes ``at_least_s`` here."""
+        if (own_s := self.delay_s) < at_least_s or self._journal.failed:
             return []
         delays_s = {peer: condition.write_delay_s for peer, condition in self._peers.conditions.items()}
-        return sorted((peer for peer in delays_s if own_s >= SLOW_FACTOR * delays_s[peer]), key=delays_s.__getitem__)
+        return sorted((peer for peer in delays_s if own_s >= factor * delays_s[peer]), key=delays_s.__getitem__)
 
     def _measure(self) -> None:
         if (self._measuring is None or self._measuring.done()) and self._clock.now() >= self._measure_at:

@@ -1,6 +1,7 @@
 """When a node counts as degraded, where it forwards requests, and when it fails its probe."""
 
 import asyncio
+from contextlib import nullcontext
 
 import pytest
 from msgspec import structs
@@ -10,6 +11,7 @@ from node.protocol.messages import History
 from node.protocol.unset import UNSET
 from node.service.cluster.peer_heartbeats import PeerHeartbeats
 from node.service.degradation import Cause
+from node.service.routing import Elsewhere, RoutedRequest, require_local
 from tests.support.in_process.runtime import NAME, A, B, C, cluster_with_repository, simulated
 from tests.support.metrics import Figures
 from tests.support.waiting import until
@@ -67,6 +69,20 @@ async def test_a_stalled_disk_is_noticed_before_its_write_ends_and_recovers_in_a
         made.clear()
         await asyncio.sleep(IDLE_S)
         assert not made
+
+
+@pytest.mark.parametrize(("write_s", "forwarded"), [(0.2, False), (5.0, True)])
+@simulated
+async def test_a_new_write_waits_to_see_whether_the_running_sync_is_a_stall(write_s, forwarded):
+    async with cluster_with_repository(settle_s=IDLE_S) as cluster:
+        cluster[C].journal.write_s, clock = write_s, cluster[C].clock
+        pushing = asyncio.create_task(cluster.push(A, 1))
+        await until(lambda: cluster[C].journal.write_delay_s > 0.05, 1.0, 0.01)
+        began_at = clock.now()
+        with RoutedRequest(cluster[C].service.routing, movable=True), pytest.raises(Elsewhere) if forwarded else nullcontext():
+            await require_local(NAME.key)
+        assert 0.1 < clock.now() - began_at < min(write_s, 1.0)
+        await pushing
 
 
 @pytest.mark.parametrize("write_s", [0.3, 0.6, 1.5, 5.0])
