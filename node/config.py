@@ -354,13 +354,13 @@ class Config(BaseSettings):
 
     prepare_timeout_s: Positive = Field(
         default=2.0,
-        description="Time in which a write of up to 2,500 refs must get its quorum. Larger writes get proportionally more.",
+        description="How long a write's quorum may be silent. Writes of more than 2,500 refs get proportionally more.",
     )
     abort_timeout_s: Positive = Field(
         default=0.6, description="Extra time for the abort. After it, the client is told that the outcome is unknown."
     )
     read_timeout_s: Positive = Field(
-        default=5.0, description="How long a linearizable read waits for a majority, or for a change in doubt."
+        default=5.0, description="How long a linearizable read waits without progress. With progress, it waits up to 60 s."
     )
     heartbeat_s: Positive = Field(default=0.5, description="Interval between heartbeats; ten times longer in an idle cluster.")
     suspect_after_s: Positive = Field(default=1.5, description="Silence after which the node no longer waits for a peer.")
