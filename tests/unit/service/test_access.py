@@ -145,6 +145,28 @@ async def test_clients_that_queue_behind_a_failing_query_do_not_wait_twice() -> 
         assert clock.now() - began_at == pytest.approx(QUERY_TIMEOUT_S, abs=0.01)
 
 
+@pytest.mark.parametrize("write_s", [1.5, 4.0])
+@simulated
+async def test_names_and_rights_are_written_and_confirmed_on_slow_disks(write_s: float) -> None:
+    async with closed(trash_days=7) as cluster:
+        await edit(cluster, ADA)
+        for box in cluster.boxes.values():
+            box.journal.write_s = write_s
+        ada, began_at = Credential.of("ada-all"), cluster[A].clock.now()
+
+        async def work(node: Any) -> None:
+            service, name = cluster[node].service, RepositoryName("ada", node)
+            assert await answer(cluster, node, "eve-read") is Ruling.UNIDENTIFIED
+            assert (await service.names.create(name, by=ada, head=None, key=None)).kind is OutcomeKind.COMMITTED
+            await edit(cluster, {f"user-{node}": user(node)}, node, ada)
+            found = await service.access.resolve(name, ada)
+            renamed = await service.names.rename(found, RepositoryName("ada", f"{node}-new"), by=ada)
+            assert renamed.kind is OutcomeKind.COMMITTED
+
+        await asyncio.gather(*map(work, (A, B, C)))
+        assert cluster[A].clock.now() - began_at > 4 * write_s
+
+
 @simulated
 async def test_concurrent_edits_do_not_undo_each_other() -> None:
     async with closed() as cluster:
