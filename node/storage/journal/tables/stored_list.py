@@ -63,10 +63,13 @@ class Totals(NamedTuple):
 class Moment:
     """A thread-safe view of the repository list's rows between two transactions. Implements ``stored_refs.Rows``."""
 
-    __slots__ = ("_list", "later", "overwritten")
+    __slots__ = ("_gap", "_list", "later", "overwritten")
 
     def __init__(self, stored_list: "StoredList") -> None:
         self._list = stored_list
+        self._gap = "", ""
+        """Two names between which the last failed lookup found no row. A row that was added or removed there since this moment
+        is in ``overwritten``. The tags of a new part share one gap, so checking thousands of them takes a few queries."""
         self.overwritten: dict[RefName, Row | None] = {}
         """The old content of the rows changed by the next transaction. ``None`` means that the row did not exist."""
         self.later: Moment | None = None
@@ -76,18 +79,31 @@ class Moment:
         return self._list.now
 
     def get(self, name: RefName) -> Ref | None:
-        row = next(iter(self._list.query(f"{_ROWS} = ?", name)), None)
+        in_gap = self._in_gap(name, name)
+        row = None if in_gap else next(iter(self._list.query(f"{_ROWS} = ?", name)), None)
         for moment in self._onward():
             if name in moment.overwritten:
                 return (row := moment.overwritten[name]) and self._list.verified(row)
-        if row is None:  # a corrupt name may have misled the search; if so, that name is in a neighbouring row
-            for neighbour in self._list.query(_NEIGHBOURS, name):
-                self._list.verified(neighbour)
+        if row is None and not in_gap:
+            self._find_gap(name)
         return row and self._list.verified(row)
+
+    def _find_gap(self, absent: RefName) -> None:
+        """A corrupt name may have misled the search. If so, that name is in a neighbouring row."""
+        for neighbour in (neighbours := self._list.query(_NEIGHBOURS, absent)):
+            self._list.verified(neighbour)
+        if names := [each[0] for each in neighbours]:
+            below, above = (each for each in names if each < absent), (each for each in names if each > absent)
+            self._gap = next(below, ""), next(above, ON_DISK_BEFORE)
+
+    def _in_gap(self, first: str, last: str) -> bool:
+        below, above = self._gap
+        return below < first and last < above
 
     def page(self, folder: str, after: str) -> tuple[dict[RefName, Ref], str | None]:
         end = f"{folder[:-1]}0"  # the upper bound: "0" follows "/" in ASCII
-        fetched = self._list.query(f"{_ROWS} > ? AND name < ? ORDER BY name LIMIT ?", after, end, PAGE)
+        statement = f"{_ROWS} > ? AND name < ? ORDER BY name LIMIT ?"
+        fetched = [] if self._in_gap(after, end) else self._list.query(statement, after, end, PAGE)
         last = fetched[-1][0] if len(fetched) == PAGE else None
         rows: dict[RefName, Row | None] = {row[0]: row for row in fetched}
         for moment in reversed(list(self._onward())):

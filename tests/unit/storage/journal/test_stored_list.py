@@ -280,6 +280,24 @@ async def test_a_new_node_does_not_load_a_received_list_into_memory(tmp_path, mo
         await node.stop()
 
 
+async def test_adjacent_new_tags_are_checked_with_a_few_queries(tmp_path, monkeypatch):
+    async with node_with_stored_list(tmp_path) as node:
+        stored, queries = node.journal._list, []
+        monkeypatch.setattr(stored, "read", lambda *query, read=stored.read: queries.append(query) or read(*query))
+        tags = [entry_tag(f"a-c/{number}") for number in range(500)]
+        before = node.register.refs
+        draft = Draft(before, "")
+        for tag in tags:
+            creation = RefUpdate(tag, ZERO_OID, oid(1))
+            assert draft.refuses(creation) is None
+            draft.apply(creation)
+        assert 0 < len(queries) < 20
+        await node.write(tags[:9])
+        await node.load()
+        assert [node.register.refs.get(tag) for tag in tags[:9]] == [node.model.refs.get(tag) for tag in tags[:9]]
+        assert not any(map(before.get, tags))
+
+
 async def test_an_entry_with_a_damaged_name_is_not_reported_as_absent(tmp_path):
     async with node_with_stored_list(tmp_path) as node:
         tag = next(tag for tag in node.model.refs if key_of(tag))
