@@ -34,6 +34,8 @@ from node.ports.errors import UnsupportedEnvironment
 from node.storage.environment import check_environment
 
 READY_TIMEOUT_S = 60.0
+TIMEOUTS_MAX = 5
+"""While the nodes make progress, as they do on slow disks, a wait may last this many timeouts."""
 POLL_S = 0.1
 NODES_AT_ONCE = 6
 """Above this number of nodes, the timeout and the polling interval are scaled up, because all nodes share one machine."""
@@ -265,9 +267,10 @@ def _slowdown(nodes: tuple[ClusterNode, ...]) -> float:
 
 def _wait_listed(nodes: tuple[ClusterNode, ...], timeout_s: float) -> None:
     """Waits until a new cluster has written its node list and its repository list. Writing them requires all nodes."""
-    node, give_up_at = nodes[0], time.monotonic() + timeout_s
+    node, began_at = nodes[0], time.monotonic()
     while _is_founding(node):
-        if time.monotonic() >= give_up_at:
+        waited_s = time.monotonic() - began_at
+        if waited_s >= timeout_s and (waited_s >= TIMEOUTS_MAX * timeout_s or not all(map(processes.running, nodes))):
             raise CommandError(f"the nodes have not finished founding the cluster; see {node.log}", Exit.UNAVAILABLE)
         time.sleep(POLL_S * _slowdown(nodes))
 
@@ -306,26 +309,29 @@ def _ports(node: ClusterNode) -> list[int]:
 
 
 def wait_ready(nodes: tuple[ClusterNode, ...], timeout_s: float, probe: str = WRITE_PROBE) -> None:
-    """Waits until all of ``nodes`` pass the probe.
+    """Waits until all of ``nodes`` pass the probe. The timeout starts again when a node passes, or gives a new reason.
 
     Raises:
         CommandError: FAILED with the last log line of a node that exited; UNAVAILABLE if it takes too long.
     """
-    give_up_at = time.monotonic() + timeout_s
-    waiting = {node.id: node for node in nodes}
+    began_at = news_at = time.monotonic()
+    waiting, seen = {node.id: node for node in nodes}, set[tuple[str, str | None]]()
     reasons: dict[str, str] = {}
     while waiting:
         asked = list(waiting.values())
         for node, reason in zip(asked, at_once(lambda node: why_not_ready(node, probe), asked), strict=True):
+            if (node.id, reason) not in seen:
+                seen.add((node.id, reason))
+                news_at = time.monotonic()
             if reason is None:
                 del waiting[node.id]
                 continue
             reasons[node.id] = reason
             if processes.running(node) is None:
                 raise CommandError(f"{node.id} exited: {_log_tail(node)} (log: {node.log})")
-        if waiting and time.monotonic() >= give_up_at:
+        if waiting and (now := time.monotonic()) >= min(news_at + timeout_s, began_at + TIMEOUTS_MAX * timeout_s):
             told = "; ".join(f"{name}: {reasons[name]}" for name in waiting)
-            raise CommandError(f"not ready after {timeout_s:.0f} s: {told}; see: gitquorum status", Exit.UNAVAILABLE)
+            raise CommandError(f"not ready after {now - began_at:.0f} s: {told}; see: gitquorum status", Exit.UNAVAILABLE)
         if waiting:
             time.sleep(POLL_S * _slowdown(nodes))
 
