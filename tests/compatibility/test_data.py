@@ -161,10 +161,8 @@ def check_restore(old, folder):
     for each in old.expected["repositories"].values():
         each["refs"] = {ref.replace("refs/conflicts/", "refs/recovered/"): oid for ref, oid in each["refs"].items()}
     folder.mkdir()
-    # A restore writes hundreds of records in one change. On shared cores, that can take the voters more than the default 2 s.
-    settings = receiver.SETTINGS | {"GITQUORUM_PREPARE_TIMEOUT_S": "6"}
     cluster = Installation(
-        folder, base_port=free_port_range(len(NODES)), token=old.token, expected=old.expected, settings=settings
+        folder, base_port=free_port_range(len(NODES)), token=old.token, expected=old.expected, settings=receiver.SETTINGS
     )
     with receiver.receiving() as deliveries, closing(cluster):
         cluster.cli("init", "--base-port", str(cluster.base_port))

@@ -7,7 +7,6 @@ from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.names import RepositoryName
 from node.service.write.command import Command
 from tests.support.asgi import ask
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import OPERATOR, A, push_to
 from tests.support.in_process.site import site
 from tests.support.in_process.ssh_listener import ssh_site

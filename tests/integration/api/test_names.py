@@ -10,7 +10,6 @@ from node.command.output import Exit
 from tests.support.asgi import ask
 from tests.support.in_process.git_node import git
 from tests.support.in_process.names import Client, committed
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import BROWSER, site, words
 from tests.support.in_process.ssh_listener import ssh_site

@@ -19,7 +19,6 @@ from node.storage.list_index import SqliteIndexFolder
 from tests.support.github import Api
 from tests.support.in_process import runtime
 from tests.support.in_process.forwarding import forwarding_site
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import WebSite
 from tests.support.in_process.terminal import Terminal

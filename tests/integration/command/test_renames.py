@@ -10,7 +10,6 @@ from node.command.client import acting_with
 from node.command.doctor import renames
 from node.service.repositories import owner_renames
 from tests.support.github import Api
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import OPERATOR
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal

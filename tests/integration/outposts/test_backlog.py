@@ -10,7 +10,6 @@ from node.outposts.large_files import FileSync
 from node.ports.errors import ReadUnavailable
 from node.protocol import repack
 from tests.support.in_process.outposts import MAIN, WEB, world
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import A
 from tests.support.values.lfs import pointer
 

@@ -14,7 +14,6 @@ from node.ports.errors import Busy
 from node.protocol.model.names import RepositoryName
 from node.service.departures import departures
 from node.service.read.reads import Consistency
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.site import site, words
 from tests.support.in_process.terminal import terminal
 from tests.support.values.access import group, tokens

@@ -10,7 +10,6 @@ from node.protocol.levels import Levels
 from tests.support.asgi import ask
 from tests.support.github import Api, validate
 from tests.support.in_process.forwarding import forwarding_site
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal

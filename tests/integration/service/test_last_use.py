@@ -10,7 +10,6 @@ from node.ports.errors import StorageError
 from node.ports.uses import Coverage
 from node.storage.uses import FILE, SqliteUses
 from tests.support.github import Api
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
 from tests.support.values.access import tokens

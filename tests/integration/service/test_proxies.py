@@ -18,7 +18,6 @@ from node.storage.lfs.bucket import S3Bucket
 from tests.support.fakes.issuer import issuer
 from tests.support.fakes.s3 import bucket
 from tests.support.in_process.company import World
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import A, InProcessCluster
 from tests.support.in_process.site import site, words
 from tests.support.values.certificates import certify

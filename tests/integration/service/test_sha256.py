@@ -29,7 +29,6 @@ from tests.support.in_process.insides import replicas
 from tests.support.in_process.moves import node_ids
 from tests.support.in_process.operator_terminal import OperatorTerminal
 from tests.support.in_process.outposts import world
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site
 from tests.support.in_process.ssh_listener import ssh_site

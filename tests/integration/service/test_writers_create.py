@@ -3,7 +3,6 @@
 import json
 
 from tests.support.github import Api
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
 from tests.support.values.access import group, tokens, user

@@ -22,7 +22,6 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from api.github.root import EXCLUDED
 from node.service.admin.access_edits import TokenRequest
 from tests.support.in_process.forwarding import forwarding_site
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import OPERATOR
 from tests.support.values.certificates import certify
 from tests.support.waiting import until

@@ -6,7 +6,6 @@ from urllib.parse import quote
 
 from tests.support.github import WEB, Api, file
 from tests.support.in_process.git_node import git
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import OPERATOR
 from tests.support.in_process.site import HOST, site
 from tests.support.values.ssh import public_line

@@ -12,7 +12,6 @@ from api.web.sign_in import COOKIE
 from node.service.read import directory
 from tests.support.github import Api, validate
 from tests.support.in_process.forwarding import forwarding_site
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import A
 from tests.support.waiting import until
 

@@ -28,7 +28,6 @@ from tests.support.in_process.forwarding import forwarding_site
 from tests.support.in_process.git_node import git
 from tests.support.in_process.operator_terminal import OperatorTerminal
 from tests.support.in_process.outposts import world
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import OPERATOR, A
 from tests.support.in_process.site import site
 from tests.support.waiting import until

@@ -14,7 +14,6 @@ from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from tests.support.github import NATIVE, WEB, Api, file, files
 from tests.support.in_process.outposts import MAIN, world
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import A, B, C, push_to
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal

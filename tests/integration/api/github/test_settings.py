@@ -18,7 +18,6 @@ from node.crypto.hook_keys import new_hook_key
 from node.ports.errors import AccessRefused
 from tests.support.fakes.hooks import KEY
 from tests.support.github import WEB, Api, file, validate
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site
 from tests.support.values.access import group, user

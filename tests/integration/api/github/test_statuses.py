@@ -21,7 +21,6 @@ from node.service.write.command import Command
 from tests.support.asgi import ask
 from tests.support.github import WEB, Api, file, validate
 from tests.support.in_process.git_node import git
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import OPERATOR, A, B, C, push_to
 from tests.support.in_process.site import site
 
@@ -134,7 +133,7 @@ async def test_commit_statuses_appear_in_the_api_and_on_web_pages(tmp_path, monk
 
 async def test_concurrent_writers_on_three_nodes_lose_no_status(tmp_path, monkeypatch):
     monkeypatch.setattr(chains, "DEPTH_MAX", 3)
-    async with site(tmp_path, (A, B, C), access="open", turn_wait_s=120.0) as here:
+    async with site(tmp_path, (A, B, C), access="open") as here:
         commits = [await here.create(WEB, {"a": "1"}), await here.commit(WEB, {"a": "2"}, branch="topic")]
         before = (await here.service.reads.read(NAME, Consistency.LINEARIZABLE)).position.version
         for node in here.cluster.nodes:

@@ -17,7 +17,6 @@ from node.service.read.reads import Consistency
 from node.storage.git.packs import repacker
 from tests.support.github import NATIVE, WEB, Api, file, files
 from tests.support.in_process.git_node import git
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import OPERATOR, A, B, C
 from tests.support.in_process.site import site
 

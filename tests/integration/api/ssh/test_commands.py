@@ -15,7 +15,6 @@ from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import RepositoryName
 from node.service.metadata import statuses
 from tests.support.cluster.harness import git
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import OPERATOR, A
 from tests.support.in_process.ssh_listener import WEB, SshSite, children, ssh_site, started, wait_for
 from tests.support.values.git import history, pack_of

@@ -23,7 +23,6 @@ from api.ssh import listener, negotiation
 from api.ssh.connection_limiter import ConnectionLimiter, network_of
 from node.protocol.model.ids import ZERO_OID, NodeId
 from node.ssh import ipc
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.ssh_listener import WEB, SshSite, children, ssh_site, started, wait_for
 from tests.support.values.git import pack_of
 from tests.support.values.ssh import new_key

@@ -14,7 +14,6 @@ from node.access.records import Removed
 from node.config import Issuer
 from node.service.admin.access_edits import TokenRequest
 from tests.support.asgi import Answer
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import OPERATOR
 from tests.support.in_process.site import Visitor, WebSite, site, words
 

@@ -18,7 +18,6 @@ from node.service.admin import sign_ins
 from node.service.read.reads import Consistency
 from tests.support.fakes.issuer import other_key
 from tests.support.in_process.company import GROUPS, PUBLIC, SECRET, world
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import OPERATOR, A, B, C
 from tests.support.in_process.site import words
 

@@ -13,7 +13,6 @@ from node.workers import pool
 from tests.support.asgi import ask
 from tests.support.github import WEB, Api
 from tests.support.in_process.forwarding import forwarding_site
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site
 from tests.support.values.lfs import file_of

@@ -1,7 +1,6 @@
 """The pages through which a repository's admins manage each other's webhooks."""
 
 from tests.integration.api.web.test_admin import HOOK, HOOKS, SETTINGS, TARGET, confirm, here  # noqa: F401
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 
 
 async def test_a_second_admin_sees_a_webhook_and_the_refs_that_it_is_limited_to(here):  # noqa: F811

@@ -11,7 +11,6 @@ from structlog.testing import capture_logs
 from tests.support.asgi import ask
 from tests.support.fakes.issuer import issuer, other_key
 from tests.support.in_process.company import GROUPS, world
-from tests.support.in_process.patience import _wait_for_records  # noqa: F401
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import BROWSER, words
 from tests.support.in_process.terminal import terminal
