@@ -41,7 +41,7 @@ KEY_PREFIX = "push "
 """The prefix of a push's idempotency key. Clients' keys never contain a space."""
 DIGEST_DIGITS = 24
 QUERY_TIMEOUT_S = 1.0
-QUERY_TRIES_MAX = 30
+"""How long to wait for the report of a voter that answers no heartbeats."""
 PAUSE_S, PAUSE_MAX_S = 0.1, 1.0
 """The pause between two searches while an earlier copy may still commit. It grows with the time waited."""
 SEARCHED_MAX = 4096
@@ -289,15 +289,10 @@ class Repeats:
         return [replica.report(query), *others]
 
     async def _report_of(self, peer: NodeId, query: PushQuery) -> PushReport | None:
-        """Asks again if the report is late although the peer answers heartbeats."""
-        for _ in range(QUERY_TRIES_MAX):
-            if not self._may_query or peer in self._peers.silent:
-                break
-            asked_at = self._clock.now()
+        if self._may_query and peer not in self._peers.silent:
             with suppress(TransportError):
-                return await self._peers.request(peer, query, timeout_s=QUERY_TIMEOUT_S)
-            if not self._peers.heartbeats.answered_since(peer, asked_at + QUERY_TIMEOUT_S / 2):
-                break
+                async with self._peers.while_alive(peer, QUERY_TIMEOUT_S, limit_s := self._config.timing.limit_s):
+                    return await self._peers.request(peer, query, timeout_s=limit_s)
         return None
 
 

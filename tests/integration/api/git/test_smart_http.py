@@ -241,7 +241,7 @@ async def test_an_invalid_request_is_refused_with_a_problem_document(
     problem = json.loads(answer.body)
     assert problem["status"] == status
     assert problem["detail"]
-    assert set(service.calls) <= {"check", "expect", "read"}
+    assert set(service.calls) <= {"check", "expect", "read", "unless_silent"}
 
 
 @pytest.mark.parametrize("lonely", [False, True], ids=["others are slow", "no majority"])
@@ -518,24 +518,28 @@ async def test_a_duplicated_ref_is_refused_without_affecting_other_refs(app: Sma
     assert pkt(b"ok refs/heads/y\n") in said
 
 
-async def test_a_long_wait_sends_keepalives_and_progress(
-    app: SmartHttp, service: GitNode, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("quiet", [False, True])
+async def test_a_long_wait_sends_progress_or_else_keepalives(
+    app: SmartHttp, service: GitNode, monkeypatch: pytest.MonkeyPatch, quiet: bool
 ) -> None:
     monkeypatch.setattr(side_band, "KEEPALIVE_S", 0.02)
     heard = asyncio.Event()
 
     async def watch(event: dict[str, Any]) -> None:
-        if event.get("body") == side_band.KEEPALIVE_PKT:
+        if (side_band.KEEPALIVE_PKT if quiet else b"\x02gitquorum: the push waits for ") in event.get("body", b""):
             heard.set()
 
     async def wait(progress: Callable[[str], None]) -> None:
-        await heard.wait()
+        await asyncio.wait_for(heard.wait(), 30)
         progress("staged on node-2")
 
     delay(service, wait)
-    answer = await push(app, push_of(service, "refs/heads/x"), sent=watch)
+    answer = await push(
+        app, push_of(service, "refs/heads/x", capabilities=CAPABILITIES + (" quiet" if quiet else "")), sent=watch
+    )
     said = bands(answer)
-    assert said[2].startswith(b"staged on node-2\ngitquorum: version 3")
+    assert b"gitquorum: version 3" in said[2]
+    assert [b"staged on node-2\n" in said[2], b"waits for" in said[2]] == [not quiet] * 2
     assert b"ok refs/heads/x" in said[1]
     assert "content-length" not in answer.headers
     assert answer.complete
