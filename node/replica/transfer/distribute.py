@@ -21,6 +21,8 @@ from node.replica.parts import ClusterView, Environment
 
 TRANSFER_TIMEOUT_S = 3600.0
 STRAGGLERS_S = 0.25
+SYNCS = 3
+"""A peer syncs the pack, its index and their folder."""
 CHECKED_BYTES_PER_S = 25e6
 """How fast a peer with a slow disk checks and syncs a pack after downloading it. The stall timeout allows for this work."""
 REPACK_S, REPACK_BYTES_PER_S = 300.0, 1e5
@@ -102,6 +104,11 @@ class Distributor:
         _, pending = await asyncio.wait(tasks, timeout=STRAGGLERS_S)
         return bool(pending)
 
+    def _syncs_s(self, peer: NodeId) -> float:
+        """How long the peer may need to sync a pack, which shows no progress. Its disk may be slow or stalled."""
+        condition = self._peers.conditions.get(peer)
+        return min(SYNCS * condition.write_delay_s, self._config.timing.limit_s) if condition else 0.0
+
     async def _stage_on(self, peer: NodeId, message: Stage, copied: Callable[[int], None]) -> str:
         """Stage the packs on ``peer``, and return "" or an error. Give up if the transfer stalls or the peer is silent."""
         packs, size = message.packs, sum(pack.size_bytes for pack in message.packs)
@@ -117,7 +124,9 @@ class Distributor:
                 await asyncio.wait({asking}, timeout=0.5)
                 now = self._clock.now()
                 heard_at = max(heard_at, transfer.moved_at) if peer in self._peers.silent else now
-                if not asking.done() and (now - transfer.moved_at > patience_s or now - heard_at > stall_s):
+                if not asking.done() and (
+                    now - transfer.moved_at > patience_s + self._syncs_s(peer) or now - heard_at > stall_s
+                ):
                     return f"{peer} staged nothing for {now - transfer.moved_at:.0f} s"
             reply = asking.result()
         except TransportError as error:
