@@ -267,7 +267,7 @@ class ListFollower:
         if unread is None:
             unread = set(map(RefName, Snapshot(index=FrozenIndex(known.index)).names(Term.UNREADABLE)))
         moves = {tag: (oid, oid) for tag in unread - moves.keys() if (oid := _oid(refs.get(tag)))} | moves
-        held = {oid: known.blob(oid) for pair in moves.values() for oid in pair if oid}
+        held = {oid: known.blob(oid) for oid in {oid for pair in moves.values() for oid in pair if oid}}
         wanted = {(tag, oid) for tag, pair in moves.items() for oid in pair if oid and not held[oid]}
         new, lost = await self._read(register, wanted)
         blobs = {**held, **new}
