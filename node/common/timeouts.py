@@ -14,6 +14,7 @@ async def timeout_without_progress(timeout_s: float, limit_s: float, progresses:
     starts again if this process was not running at its end, because the awaited result may be waiting to be read."""
     loop = asyncio.get_running_loop()
     limit_at = loop.time() + limit_s
+    timer: asyncio.TimerHandle
 
     def check(due_at: float) -> None:
         nonlocal timer

@@ -10,14 +10,12 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator,
 from hashlib import sha256
 
 from node.common.bounded_dict import BoundedDict
-from node.common.tasks import cancel_all
 from node.config import Config
 from node.peers.catalog import Catalog
 from node.peers.nodes import Nodes
 from node.peers.peers import Peers
 from node.ports.errors import NodeError, ReadUnavailable
 from node.protocol.location_queries import LOCATIONS_MAX, Locate, Location, Locations
-from node.protocol.messages import DirectReply
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 
@@ -117,23 +115,9 @@ class Locator:
         try:
             if node == self._config.me:
                 return (await self.answer(question)).found
-            if question.fresh:
-                answer = await self._read_at(node, question)
-            else:
-                answer = await self._peers.request(node, question, timeout_s=QUERY_TIMEOUT_S)
+            limit_s = QUERY_TIMEOUT_S + (self._config.timing.limit_s if question.fresh else self._config.read_timeout_s)
+            async with self._peers.while_alive(node, QUERY_TIMEOUT_S, limit_s):  # a fresh answer may wait for slow voters
+                answer = await self._peers.request(node, question, timeout_s=limit_s)
         except NodeError:
             return ()
         return answer.found if isinstance(answer, Locations) else ()
-
-    async def _read_at(self, node: NodeId, question: Locate) -> DirectReply | None:
-        """Waits for a peer's linearizable read, which may wait for slow voters, until that peer falls silent."""
-        timeout_s = QUERY_TIMEOUT_S + self._config.timing.limit_s
-        asking = asyncio.create_task(self._peers.request(node, question, timeout_s=timeout_s))
-        try:
-            while not (await asyncio.wait([asking], timeout=QUERY_TIMEOUT_S))[0]:
-                if node in self._peers.silent:
-                    return None
-                self._peers.doubt(node)
-            return asking.result()
-        finally:
-            await cancel_all([asking])

@@ -320,11 +320,13 @@ class Peers:
         began_at = self.clock.now()
 
         def is_alive() -> bool:
+            now = self.clock.now()
+            self.heartbeats.mark_active()  # an idle or a large cluster would ping the peer too seldom
             self.heartbeats.watch(peer)
-            return self.heartbeats.answered_since(peer, self.clock.now() - silence_s * 0.75)
+            return now - began_at < silence_s * 0.9 or self.heartbeats.answered_since(peer, now - silence_s * 0.9)
 
         try:
-            async with timeout_without_progress(silence_s, limit_s, is_alive):
+            async with timeout_without_progress(silence_s / 4, limit_s, is_alive):
                 yield
         except TimeoutError as error:
             raise NoAnswer(f"no answer from {peer} within {self.clock.now() - began_at:.1f} s") from error
@@ -379,16 +381,11 @@ class Peers:
         if not self._breakers.admits(to):
             raise PeerUnreachable(f"{to} is skipped for now: {self._breakers.reason(to) or 'its circuit breaker is half-open'}")
 
-    def _on_slow(self, to: NodeId, began_at: float, *, ping: bool) -> None:
-        self._breakers.slow(to, began_at, self.clock.now())
-        if not ping:
-            self.heartbeats.mark_active()  # heartbeats at the full rate show whether the peer is slow or silent
-
     @contextmanager
     def _watched(self, to: NodeId, *, quick: bool, ping: bool) -> Iterator[None]:
         """Reports the duration and result of one query to the circuit breakers."""
         breakers, began_at = self._breakers, self.clock.now()
-        slow = repeating(SLOW_S, lambda: self._on_slow(to, began_at, ping=ping)) if quick else None
+        slow = repeating(SLOW_S, lambda: breakers.slow(to, began_at, self.clock.now())) if quick else None
         overdue = repeating(DOUBT_S, lambda: self.heartbeats.check(to)) if self.heartbeats.large and not ping else None
         if not ping:
             breakers.began(to)

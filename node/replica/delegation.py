@@ -113,7 +113,6 @@ async def _send(config: Config, peers: Peers, peer: NodeId, message: Delegate) -
     timing = config.timing.of(message.request)
     usual_s = 2 * timing.prepare_s + timing.abort_s
     limit_s = STAGE_S + timing.limit_s + usual_s
-    peers.heartbeats.watch(peer)
     async with peers.while_alive(peer, usual_s, limit_s):
         return await peers.request(peer, message, timeout_s=limit_s)
 

@@ -34,7 +34,7 @@ class Promises:
     def __len__(self) -> int:
         return len(self._of)
 
-    def __contains__(self, node: NodeId) -> bool:
+    def __contains__(self, node: object) -> bool:
         return node in self._of
 
     def __repr__(self) -> str:

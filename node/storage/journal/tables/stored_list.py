@@ -96,6 +96,9 @@ class Moment:
             below, above = (each for each in names if each < absent), (each for each in names if each > absent)
             self._gap = next(below, ""), next(above, ON_DISK_BEFORE)
 
+    def forget_gap(self) -> None:
+        self._gap = "", ""
+
     def _in_gap(self, first: str, last: str) -> bool:
         below, above = self._gap
         return below < first and last < above
@@ -169,6 +172,7 @@ class StoredList:
         newer than the snapshot of ``db``. Recomputed totals are passed to ``computed``. Raises ``JournalDamaged``."""
         if not _is_on_disk(db):
             return None
+        moment.forget_gap()  # a repair restores rows without starting a new moment
         below, above = (db.execute(f"{_ROWS} {side} ?", (ACCESS_REPOSITORY.key, name)).fetchall() for side, name in _OUTSIDE)
         wanted = row.refs_sum
         for each in (*below, *above):
