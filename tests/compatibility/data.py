@@ -8,12 +8,12 @@ import random
 import re
 import tarfile
 
-from tests.compatibility import level_3, receiver
+from tests.compatibility import level_3, level_4, receiver
 from tests.compatibility.fixtures import FAR_NODE, GROWN_BASE_PORT, NODES, TIMEOUT_S
 from tests.support.cluster.harness import Work, free_port_range, git, refs_of, run
 from tests.support.waiting import wait
 
-ARCHIVE_BYTES_MAX = 560_000
+ARCHIVE_BYTES_MAX = 1_000_000
 LARGE_BYTES = 118_000
 """A file of this size makes a pack of more than 64 KiB, which a page of history does not include."""
 MISSED_CHANGES = 270
@@ -87,6 +87,8 @@ def _found(cluster, base_port, founders):
         _level_2(cluster, work)
     if has_command(cluster, "ca"):
         level_3.fill(cluster)
+    if has_command(cluster, "setup"):
+        level_4.fill(cluster)
     return work
 
 

@@ -5,9 +5,10 @@
     grown.tar.xz    Only for releases that can add nodes. The cluster began with node-1, and node-2 and node-3 joined. node-4
                     joined and was removed. node-5 is in a second region, and its outpost has an unsent push.
     listed.tar.xz   From level 3. Like clean.tar.xz, but with so many records that the list of repositories is on disk.
+    setup.tar.xz    From 0.5.0. The files of three machines and a user's laptop; ``machines.py`` describes them.
 
-Each archive contains ``.gitquorum/`` and ``expected.json``, in which the release describes its own data. The keys and tokens
-were generated for these archives and protect nothing.
+Each other archive contains ``.gitquorum/`` and ``expected.json``, in which the release describes its own data. The keys and
+tokens were generated for these archives and protect nothing.
 """
 
 import json
@@ -28,7 +29,7 @@ from tests.support.cluster.harness import Cluster, free_port_range, run, run_git
 from tests.support.waiting import wait
 
 FOLDER = Path(__file__).parent / "releases"
-RELEASES = ("c5eb477", "bc91165", "0252c061", "9500abfe")
+RELEASES = ("c5eb477", "bc91165", "0252c061", "9500abfe", "7146d9fd")
 """The commits of all releases, oldest first."""
 LATEST = RELEASES[-1]
 STATES = ("clean", "killed")
@@ -140,9 +141,7 @@ def long_unless_latest(releases):
 
 def unpack(release, state, folder):
     """Unpacks a stopped cluster into ``folder/.gitquorum``. Assigns free ports, except for the "grown" fixture."""
-    folder.mkdir(parents=True, exist_ok=True)
-    run(["tar", "--no-same-owner", "-xpf", "-"], os.environ, folder, stdin=_archive(release, state))
-    expected = json.loads((folder / "expected.json").read_text())
+    expected = extract(release, state, folder)
     base_port = expected["base_port"] if state == "grown" else free_port_range(len(NODES))
     cluster = Installation(folder, base_port=base_port, token=expected["token"], expected=expected)
     shift = cluster.base_port - expected["base_port"]
@@ -153,8 +152,12 @@ def unpack(release, state, folder):
     return cluster
 
 
-def _archive(release, state):
-    return lzma.decompress((FOLDER / release / f"{state}.tar.xz").read_bytes())
+def extract(release, state, folder):
+    """Extracts an archive, and returns the content of its ``expected.json``."""
+    folder.mkdir(parents=True, exist_ok=True)
+    archive = lzma.decompress((FOLDER / release / f"{state}.tar.xz").read_bytes())
+    run(["tar", "--no-same-owner", "-xpf", "-"], os.environ, folder, stdin=archive)
+    return json.loads((folder / "expected.json").read_text())
 
 
 def restricted(found, expected):

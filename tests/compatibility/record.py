@@ -11,7 +11,7 @@ import tempfile
 from contextlib import closing
 from pathlib import Path
 
-from tests.compatibility import data, interface, receiver
+from tests.compatibility import data, interface, machines, receiver
 from tests.compatibility.checkout import check_runs_own_source
 from tests.compatibility.fixtures import FOLDER, RELEASES, STATES, Installation, having, richest, unpack
 
@@ -30,6 +30,8 @@ def record(release, checkout, scratch):
         if data.has_command(cluster, command) and release not in having(state):
             with receiver.receiving(), closing(cluster):
                 record_state(cluster, target)
+    if data.has_command(cluster, "setup") and release not in having("setup"):
+        machines.record(python, target, scratch / "setup")
     _write(target / "declared.txt", interface.declared(python, checkout) | interface.documented_events(checkout))
     cluster = unpack(release, richest(release), scratch / "interface")
     cluster.python = python

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from standardwebhooks import Webhook
 
-from tests.compatibility import interface, metadata, receiver
+from tests.compatibility import interface, level_4, machines, metadata, receiver
 from tests.compatibility.fixtures import (
     FAR_NODE,
     FOLDER,
@@ -59,6 +59,37 @@ def test_a_stopped_cluster_has_all_its_data_before_and_after_it_is_finalized(rel
         check_no_data_was_given_up(cluster)
         check_webhooks(cluster, deliveries, push(cluster))
         check_undelete(cluster)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("release", having("setup"))
+@pytest.mark.xdist_group("webhook port")
+def test_the_machines_of_setup_start_are_finalized_and_accept_the_old_login(release, tmp_path):
+    def run(machine, *words):
+        result = machine.run(*words)
+        assert result.code == 0, result.err
+        return result
+
+    with machines.unpacked(release, tmp_path) as (servers, laptop, expected):
+        for machine in servers:
+            machine.start()
+        for machine in (*servers, laptop):
+            wait(lambda machine=machine: machine.run("repo", "show", machines.REPOSITORY).code == 0, TIMEOUT_S, "a read", 1)
+        summary = machines.summary_of(servers[-1])
+        assert summary.keys() >= expected["summary"].keys()
+        assert all(
+            summary[key] == expected["summary"][key] for key in ("config", "nodes", "ca_fingerprint", "ssh_url", "token")
+        )
+        work = machines.clone(laptop, servers[1], tmp_path / "work")
+        assert work.tip() == expected["main"]
+
+        wait(lambda: servers[0].run("upgrade", "finalize").code == 0, TIMEOUT_S, "the cluster is finalized", 1)
+        commit = work.commit()
+        work.git("push", **machines.login_of(laptop))
+        assert machines.clone(laptop, servers[2], tmp_path / "copy").tip() == commit
+        assert [node["health"]["incarnation"] for node in run(laptop, "status", "--json").json["nodes"]] == [1, 2, 2]
+        for command in ("renew-certificate", "audit", "verify"):
+            run(servers[2], command)
 
 
 @pytest.mark.long
@@ -176,6 +207,7 @@ def check_restore(old, folder):
         check_rights(cluster, 2)
         check_quotas(cluster, 2)
         check_records(cluster, 2)
+        check_owners(cluster, 2)
         check_logins(cluster, 2)
         check_metadata(cluster, 2)
         write_metadata(cluster, "restored")
@@ -231,6 +263,11 @@ def check_node(cluster, node):
         check_names(cluster, node)
         check_quotas(cluster, node)
         check_job_token(cluster, node)
+    if "last_use" in cluster.expected:
+        check_owners(cluster, node)
+        for former, name in cluster.expected["renamed_with_owner"].items():
+            assert cluster.read(node, f"/repos/{former}")["repo_id"] == name
+        assert cluster.read(node, level_4.LAST_USE)["credentials"][0]["last_used"] == cluster.expected["last_use"]
     check_metadata(cluster, node)
 
 
@@ -239,6 +276,20 @@ def check_records(cluster, node):
     assert restricted(cluster.records(node), access) == access
     for path, expected in cluster.expected.get("settings", {}).items():
         assert restricted(metadata.portable(cluster.read(node, f"/api/v3{path}")), expected) == expected, path
+
+
+def check_owners(cluster, node):
+    """Checks that the rights in parts, the internal repository and the owner's rule apply."""
+    if not (tokens := cluster.expected.get("tokens_in_parts")):
+        return
+    readers = {"works/site": {"member", "grantee"}, "erika/handbook": {*tokens}}
+    for name, allowed in readers.items():
+        for holder, token in {**tokens, "guest": ""}.items():
+            response = cluster.served(node, f"/repos/{name}/refs", {"Authorization": f"Bearer {token}" if token else ""})
+            assert (response.status == 200) == (holder in allowed), (name, holder, response.body)
+    work = clone(cluster, node, "works/site")
+    work.commit()
+    assert "ci/build" in work.git("push", cluster.remote(node, "works/site", tokens["member"]), "main", ok=False).err
 
 
 def check_logins(cluster, node):
@@ -342,6 +393,12 @@ def check_webhooks(cluster, deliveries, commit):
     if "hook_formats" in cluster.expected:
         assert json.loads(receiver.announcement(deliveries, "github", commit)[1])["after"] == commit
         assert "alice/project" in json.loads(receiver.announcement(deliveries, "slack", commit)[1])["text"]
+    if secret := cluster.expected.get("site_secret"):
+        work = clone(cluster, 1, "works/site")
+        bypassing = work.commit()
+        work.git("push")
+        headers, body = receiver.announcement(deliveries, "site", bypassing)
+        assert Webhook(secret).verify(body, headers)["data"]["repository"] == "works/site"
     check_chosen_secret(cluster, deliveries, commit)
 
 

@@ -11,7 +11,6 @@ from tests.longruns.rolling_upgrade import SHORT, upgrade_from
 def test_a_cluster_is_upgraded_downgraded_and_finalized_under_load_without_losing_a_write(tmp_path):
     if reason := checkout.why_unavailable(LATEST):
         pytest.skip(reason)
-    pytest.importorskip("chardetng_py", reason="release 0.4.0 needs a library that is installed only for Python 3.13 and older")
     results = list(upgrade_from(checkout.extract(LATEST, tmp_path / "release"), tmp_path, SHORT))
     assert [each["stage"] for each in results] == ["before", *SHORT.stages]
     assert all(each["acknowledged"] and each["statuses_and_releases"]["acknowledged"] for each in results), results

@@ -25,6 +25,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from node import __version__
+from node.command.backup.folder import format_at
 from node.command.client import acting_with
 from node.command.credential_store import CredentialStore
 from node.command.drill.push import ZERO, Fate, commit
@@ -215,6 +216,8 @@ class RollingUpgrade:
         gitquorum(NEW, self.home, "backup", self.backups)
         if self.old_level == LOWEST:
             assert "`format`" in gitquorum(self.old, self.home, "backup", "verify", self.backups, code=1)
+        elif format_at(self.old_level) == format_at(HIGHEST):
+            gitquorum(self.old, self.home, "backup", "verify", self.backups)
         gitquorum(NEW, self.home, "backup", "verify", self.backups)
 
     def old_program(self):

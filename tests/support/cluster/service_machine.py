@@ -18,6 +18,7 @@ from unittest.mock import patch
 import psutil
 
 from node.__main__ import main
+from tests.support.cluster.harness import run
 from tests.support.processes import is_alive
 from tests.support.waiting import wait
 
@@ -25,6 +26,7 @@ IS_ROOT = os.geteuid() == 0
 UID, GID = (65_534, 65_534) if IS_ROOT else (os.getuid(), os.getgid())
 _AS_USER = f"setpriv --reuid {UID} --regid {GID} --clear-groups" if IS_ROOT else ""
 
+_GITQUORUM = "opt/gitquorum/bin/gitquorum"
 _PROGRAMS = {
     "bin/getent": 'cat "$root/etc/$1"',
     "bin/useradd": f'echo gitquorum:x:{UID}:{GID}:: > "$root/etc/passwd"',
@@ -38,7 +40,6 @@ _PROGRAMS = {
         env -i PATH="$PATH" {_AS_USER} $command >> "$root/log" 2>&1 &
         echo $! > "$root/pid" ;;
 esac""",
-    "opt/gitquorum/bin/gitquorum": f'exec {shlex.quote(sys.executable)} -P -m node "$@"',
 }
 
 
@@ -55,10 +56,10 @@ class Result:
 
 
 class ServiceMachine:
-    """One machine. Its commands run in the test's process."""
+    """One machine. Its commands run in the test's process, unless ``python`` selects another installation of gitquorum."""
 
-    def __init__(self, url: str = "") -> None:
-        self.url = url
+    def __init__(self, url: str = "", python: str = sys.executable) -> None:
+        self.url, self._python = url, python
         self.root = Path(tempfile.mkdtemp(prefix="gitquorum-machine-"))  # the service's user cannot enter pytest's folders
         self.folder, self.unit = self.root / "srv/gitquorum", self.root / "etc/systemd/system/gitquorum.service"
         self.home = self.root / "root"
@@ -66,6 +67,7 @@ class ServiceMachine:
             folder.mkdir(parents=True)
         for name, script in _PROGRAMS.items():
             self.add_program(name, script)
+        self.add_program(_GITQUORUM, f'exec {shlex.quote(python)} -P -m node "$@"')
         for path in (self.root, *self.root.rglob("*")):
             path.chmod(0o755)
 
@@ -80,6 +82,10 @@ class ServiceMachine:
         return {"PATH": path, "HOME": str(self.home), "GITQUORUM_SYSTEM_ROOT": str(self.root), "GIT_CONFIG_NOSYSTEM": "1"}
 
     def run(self, *words: str, stdin: str = "", **environment: str) -> Result:
+        if self._python != sys.executable:
+            command = [str(self.root / _GITQUORUM), *words]
+            ran = run(command, self.environment | environment, self.home, ok=False, stdin=stdin.encode())
+            return Result(ran.code, ran.out, ran.err)
         out, err = io.StringIO(), io.StringIO()
         with (
             patch.dict(os.environ, self.environment | environment, clear=True),
@@ -89,6 +95,10 @@ class ServiceMachine:
             redirect_stderr(err),
         ):
             return Result(main(list(words)), out.getvalue(), err.getvalue())
+
+    def start(self) -> None:
+        """Starts the service, as a boot does."""
+        run(["systemctl", "enable", "--now", "gitquorum"], self.environment, self.root)
 
     def files(self) -> dict[Path, bytes | None]:
         return {path: path.read_bytes() if path.is_file() else None for path in self.root.rglob("*")}
