@@ -240,6 +240,21 @@ SCENARIOS: dict[str, str] = {
         supply node-3
         run 8
     """,
+    # node-1 sends t1 while it is writing a promise to node-2, so its own acceptance is refused. node-3 has accepted t1, and
+    # node-1's next claim finds it there. t1 must not have been queued again meanwhile.
+    "overtaken while writing": """
+        cluster 3
+        push node-1 t9 main - a
+        run 2
+        drop claim node-2 node-3
+        push node-2 t2 topic - b
+        run 0.0105
+        crash node-2
+        push node-1 t1 other - c
+        run 3
+        answered t1
+        start node-2
+    """,
     # node-3's claims fail until the network recovers. On its next push, node-3 is outbid by a node that proposes nothing.
     # node-3 must wait only until that node's turn ends. The earlier failures must not add a second of backoff.
     "old contention": """

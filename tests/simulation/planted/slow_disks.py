@@ -41,7 +41,7 @@ SLOW_DISKS = (
         "C15",
         "a change that was sent stays in doubt, even if the coordinator could not accept it",
         (rewritten(Coordinator, "_on_own_acceptance", ("unsent = self.state is State.ISSUING", "unsent = True")),),
-        profile="storm",
+        scenario="overtaken while writing",
     ),
     Mutation(
         "slow_voter_is_silent",
