@@ -153,6 +153,10 @@ PROBES = frozenset({"/livez", "/readyz", "/health", "/whoami"})
 log = structlog.get_logger(__name__)
 
 
+USES_HOOK_KEY = frozenset({("GET", "/hooks"), ("POST", "/hooks/{hook}/test")})
+"""These routes show whether this node's ``hook.key`` works, so no other node may answer them."""
+
+
 class Authorizer:
     """Authorizes a request and stores ``by`` and ``who`` in its state. Every REST route depends on it."""
 
@@ -168,7 +172,8 @@ class Authorizer:
         needs = self._routes.get((request.method, path))
         if needs is None:
             raise problem("forbidden", "The request is refused because no access rule is defined for this path.")
-        if needs is not EVERYBODY and needs.on is not On.CLUSTER:  # the other routes may be about this particular node
+        about_this_node = needs is EVERYBODY or needs.on is On.CLUSTER or (request.method, path) in USES_HOOK_KEY
+        if not about_this_node:
             allow_stand_in(for_repository=needs.on is On.REPOSITORY)
         from_browser = "origin" in request.headers or "sec-fetch-site" in request.headers
         by = await access.credential(secret_of(authorizations(request), basic=not from_browser))

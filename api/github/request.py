@@ -37,6 +37,7 @@ from node.facade import Service
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import HIDDEN_PREFIX, RepositoryName
 from node.protocol.model.register import Register
+from node.protocol.timing import Timing
 from node.service.read.reads import Consistency
 from node.workers.objects.calls import Body, Call, CallResult, Refused, decoded
 from node.workers.pool import Workers
@@ -83,7 +84,10 @@ class Backend:
     def __init__(self, service: Service, config: Config, workers: Workers | None) -> None:
         """``workers`` is ``None`` only in an application that has no storage."""
         self.service, self.config, self.workers = service, config, workers
-        self.turns = ConcurrencyLimiter("REST writes", at_once=64, at_once_each=1, waiting=512, wait_s=10.0, each="ref")
+        self.turns = ConcurrencyLimiter(
+            "REST writes", at_once=64, at_once_each=1, waiting=512, wait_s=Timing().limit_s, each="ref"
+        )
+        """A write waits for the one before it, which gives up by itself if the voters are silent."""
         self.lists = ConcurrencyLimiter("lists", at_once=4, at_once_each=2, waiting=512, wait_s=10.0, each="client")
         self.queries = ConcurrencyLimiter("GraphQL queries", at_once=8, at_once_each=2, waiting=512, wait_s=10.0, each="client")
         self.numbers = BoundedDict[str, RepoId](NUMBERS_MAX)

@@ -26,6 +26,7 @@ from node.command.output import CommandError, Exit
 from node.command.patient_response import PatientResponse
 from node.command.remote import trust
 from node.command.repeats import Repeats
+from node.protocol.model.reasons import Reason
 
 ANSWER_BYTES_MAX = 16 * 1024 * 1024
 BLOCK_BYTES = 256 * 1024
@@ -186,7 +187,8 @@ def repeating(send: Callable[[], NodeAnswer], repeats: Repeats, *, idempotent: b
 def has_quorum(base_url: str, *, verify: bool = True) -> bool:
     """Whether the node serves clients, and reaches enough nodes for a write. If not, a repeat would only delay the error."""
     with suppress(NodeSilent):
-        return request(base_url, "GET", "/readyz?role=write", timeout_s=PROBE_S, unknown=True, verify=verify).ok
+        probe = request(base_url, "GET", "/readyz?role=write", timeout_s=PROBE_S, unknown=True, verify=verify)
+        return probe.ok or probe.body.get("code") == Reason.DISK_FULL.value  # such a node forwards its writes
     return False
 
 

@@ -40,7 +40,7 @@ from node.protocol.messages import (
     Vote,
     refused,
 )
-from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.ids import Ballot, NodeId, RepoId
 
 WAITING_MAX = 4096
 """The maximum number of outgoing requests awaiting a reply. Further requests are not sent."""
@@ -74,6 +74,7 @@ class _Request:
 
     to: NodeId
     repository: RepoId
+    ballot: Ballot
     sent_at: float
     wait_s: float
     deadline_at: float
@@ -136,7 +137,7 @@ class Outbox:
 
     # ------------------------------------------------------------ sending
 
-    def send(self, to: NodeId, message: TransportRequest, wait_s: float) -> None:
+    def send(self, to: NodeId, message: Claim | Prepare | Abort, wait_s: float) -> None:
         """Sends a request. The reply is accepted only if the peer is never silent for longer than ``wait_s``."""
         if len(self._waiting) >= WAITING_MAX or not self._breakers.admits(to):
             self.counters["refused"] += 1
@@ -144,7 +145,7 @@ class Outbox:
         self._budget.earn()
         self._breakers.began(to)
         tagged, now = TaggedMessage(self._epochs.next_id(), message), self._clock.now()
-        self._waiting[tagged.id] = _Request(to, message.repository, now, wait_s, now + wait_s)
+        self._waiting[tagged.id] = _Request(to, message.repository, message.ballot, now, wait_s, now + wait_s)
         self._watch()
         self._heartbeats.watch(to)
         self._put(self._requests, to, tagged)
@@ -252,11 +253,11 @@ class Outbox:
                 self._breakers.ended(to)
         self._heartbeats.doubt(to, urgent=True)
 
-    def on_keepalives(self, sender: NodeId, repositories: Container[RepoId]) -> None:
-        """Keeps waiting for the replies of a peer that is still working on these repositories (C14)."""
+    def on_keepalives(self, sender: NodeId, ballots: Container[tuple[RepoId, Ballot]]) -> None:
+        """Keeps waiting for the replies of a peer that is still working on these ballots (C14)."""
         now = self._clock.now()
         for request in self._waiting.values():
-            if request.to == sender and request.repository in repositories:
+            if request.to == sender and (request.repository, request.ballot) in ballots:
                 request.deadline_at = now + request.wait_s
                 self._breakers.answered(sender, 0.0, now)
 

@@ -52,6 +52,7 @@ class Feature(Enum):
     WRITERS_CREATE = 4, "letting a group's writers create repositories"
 
     KEEPALIVES = 5, "waiting for voters that are slow but working"
+    PARALLEL_WRITES = 5, "one sync in a row for a push"
     LARGE_DELEGATIONS = 5, "delegating large pushes"
 
     def __init__(self, level: int, description: str) -> None:

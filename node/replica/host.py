@@ -70,6 +70,7 @@ from node.protocol.events import (
     Tick,
     Withdrawn,
 )
+from node.protocol.features import Feature
 from node.protocol.messages import (
     Commit,
     Moved,
@@ -253,7 +254,8 @@ class ReplicaHost:
     def report(self, query: PushQuery) -> PushReport:
         """Returns what this node knows about earlier copies of a push, apart from its history (D3, D4)."""
         key, doubt = query.key, self.voter.record.in_doubt
-        in_doubt = doubt is not None and any(request.key == key for request in doubt.requests)
+        changes = (*self._messaging.preparing, *([doubt] if doubt else ()))  # their coordinator may have no record (C15)
+        in_doubt = any(request.key == key for change in changes for request in change.requests)
         pending = key in self._receiving or self._answers.has_key(key) or in_doubt
         return PushReport(pending, self.advertisements.shown_to(query.client), self.advertisements.forgotten_to)
 
@@ -327,6 +329,8 @@ class ReplicaHost:
             from_peer = submitted.in_round is not None
             self._activity.transactions.begin(self.repository, submitted.kind, submitted.request, watch, from_peer=from_peer)
             self._note_delay()
+            if not self._storage.journal.levels.current.allows(Feature.PARALLEL_WRITES):
+                submitted = replace(submitted, write_first=True)
             self.feed(submitted)
         except BaseException:
             self._answers.forget(txn)
@@ -341,7 +345,7 @@ class ReplicaHost:
             self.feed(Delayed(delay_s))
 
     def withdraw(self, txn: TxnId) -> None:
-        """Refuses a request that is still queued. A request that was proposed or delegated runs to its outcome."""
+        """Refuses a request that is still queued, and recalls a delegated one. A proposal runs to its outcome."""
         self.feed(Withdrawn(txn))
 
     def waits_for(self, txn: TxnId) -> str:

@@ -71,6 +71,11 @@ class Messaging:
         """The number of requests from peers that are not answered yet."""
         return len(self._requests)
 
+    @property
+    def preparing(self) -> list[Change]:
+        """The changes that peers have sent, and on which this node has not voted yet."""
+        return [each.message.change for each in self._requests.values() if isinstance(each.message, Prepare)]
+
     # ------------------------------------------------------------ requests from this node
 
     def send(self, to: NodeId, message: TransportRequest) -> None:

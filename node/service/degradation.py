@@ -108,7 +108,9 @@ class Degradation:
 
     def should_be_avoided(self, voters: Iterable[NodeId]) -> bool:
         """Whether load balancers should avoid this node, because it is degraded and cannot forward all requests. That is so if
-        no other voter reports, or if a better one does but SSH keys cannot be looked up here. Equally degraded nodes stay."""
-        if (cause := self.cause) is None or not (others := self._peers.others.intersection(voters)):
+        no other voter reports, or if a better one does but SSH keys cannot be looked up here. Equally degraded nodes stay,
+        and so does a node that is only slow or behind, because it can still serve every request."""
+        cause, others = self.cause, self._peers.others.intersection(voters)
+        if cause is None or cause in (Cause.BEHIND, Cause.DISK_SLOW) or not others:
             return False
         return others.isdisjoint(self._peers.conditions) or (cause is Cause.BUILDING_INDEX and bool(self.better(cause, others)))

@@ -133,7 +133,8 @@ class NodeRouting:
         if (cause := self._degradation.cause_for(replica, waited_s)) is None:
             return []
         if repository == ACCESS_REPOSITORY.key:
-            nodes, read = self._cluster.nodes.others, True
+            # The node that resolves a name chooses between home and an outpost by its own region.
+            nodes, read = self._cluster.nodes.members_of(self._cluster.nodes.region), True
         elif replica is None:
             nodes = () if catalog.enabled else catalog.founders.nodes
         else:

@@ -15,7 +15,7 @@ from random import Random
 
 from node.protocol.consensus.coordinator_states import State as Doing
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.events import Announced
+from node.protocol.events import Announced, Withdrawn
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import ZERO_OID, NodeId, RefName, TxnId
 from node.protocol.model.lfs import LfsUpdate, Lock
@@ -93,6 +93,7 @@ class Schedule:
         self._names = self.sim.members.nodes
         self._spare = len(first.nodes) - first.majority
         self._submitted: dict[TxnId, tuple[NodeId, int, float]] = {}
+        self._withdrawn: set[TxnId] = set()
         self._strained: set[NodeId] = set()
         """Nodes whose clients may have to wait longer, because the node is paused or its clock is wrong."""
         self._slept: set[NodeId] = set()
@@ -233,6 +234,15 @@ class Schedule:
             self.sim.after(begins_s + lasts_s * rng.random(), self._crash_owner)
         for _ in range(rng.choice((0, 0, 1, 3))):
             self.sim.after(begins_s + (lasts_s + 0.3) * rng.random(), self._look_up)
+        for _ in range(rng.choice((0, 0, 2))):
+            self.sim.after(begins_s + lasts_s * rng.random(), self._withdraw)
+
+    def _withdraw(self) -> None:
+        if waiting := [txn for txn in self._submitted if txn not in self.sim.invariants.outcomes]:
+            txn = self._crowd_rng.choice(waiting)
+            if (node := self.sim.nodes[self._submitted[txn][0]]).awake:
+                self._withdrawn.add(txn)
+                node.feed(Withdrawn(txn))
 
     def _look_up(self) -> None:
         node = self.sim.nodes[self._crowd_rng.choice(self._names)]
@@ -636,7 +646,7 @@ class Schedule:
                 raise Broken(f"{txn} waited {longest_s:.3f} s for its first answer, and nothing happened meanwhile")
             if name not in self._strained and at - submitted_at > timing.limit_s + timing.abort_s + 0.2:
                 raise Broken(f"{txn} waited {at - submitted_at:.3f} s for its first answer")
-            from_client = txn in self.sim.invariants.judged  # a handover is repeated by the rebalancer
+            from_client = txn in self.sim.invariants.judged.keys() - self._withdrawn  # the rebalancer repeats a handover
             if self.sim.keepalives and from_client and txn not in self.sim.invariants.skipped:
                 self.sim.refusals.check(txn, name, submitted_at, at, self.sim.invariants.outcomes[txn][0])
 

@@ -21,7 +21,9 @@ from api.rest.schemas.problems import ProblemKind
 from node.common.platform.machine import Sampler
 from node.common.platform.system import VERSION
 from node.facade import Service
+from node.protocol.model.reasons import Reason
 from node.service.cluster.status import NodeState
+from node.service.degradation import Cause
 
 Role = Annotated[Literal["read", "write"], Query(description="read checks that this node serves; write also needs a quorum.")]
 
@@ -124,6 +126,9 @@ class HealthRoutes:
         state, access = self._service.status.state(), self._service.access
         if state.stopping:
             kind, reason = "not-ready", "the node is stopping"
+        elif state.ready and role == "write" and state.degraded is Cause.DISK_FULL and not state.cannot_forward:
+            detail = "The disk is full, so the node forwards writes. Ask another node."
+            raise problem("not-ready", detail, role=role, code=Reason.DISK_FULL.value)
         elif not state.ready or (role == "write" and not state.write_ready):
             kind, reason = "not-ready", "no write quorum is reachable" if state.ready else "the node is starting"
         elif state.unrestored:

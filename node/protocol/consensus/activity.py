@@ -65,8 +65,10 @@ class Activity:
         timing = self._timing
         if waits_for_peers:
             alive = now < max(heard_at, self._quorum_at) + self._trusted_s
+        elif self._reach.has_spare:
+            alive = now < self._answered_at + 2 * self.answer_s + self._trusted_s
         else:
-            alive = not self._reach.has_spare or now < self._answered_at + 2 * self.answer_s + self._trusted_s
+            alive = now < self._answered_at + timing.limit_s / 2  # the peers may reach a voter that this node cannot
         self.keepalive_at = now + (timing.keepalive_s if alive or now < self._began_at + self._trusted_s else timing.resend_s)
         return alive
 

@@ -19,7 +19,7 @@ from node.protocol.model.change import (
     RefUpdate,
     Request,
 )
-from node.protocol.model.ids import RefName, TxnId
+from node.protocol.model.ids import NodeId, RefName, TxnId
 from node.protocol.model.reasons import Reason
 from node.protocol.model.refs import Draft
 from node.protocol.model.register import Register
@@ -48,6 +48,8 @@ class Pending:
     answered: bool = False
     """Whether the client was already told ``unknown``. If so, the final outcome is recorded but not sent."""
     rejections: tuple[tuple[RefName, str], ...] = ()
+    withdrawn: bool = False
+    """Whether the request must not be proposed again, because its client has left or lost its right."""
     delegated_in: int = 0
     """The most recent round in which this node delegated the request to the round's owner."""
 
@@ -55,6 +57,10 @@ class Pending:
     def from_peer(self) -> bool:
         """Whether another voter has delegated the request to this node. Only that voter may try it again (C10)."""
         return self.submitted.in_round is not None
+
+    def writes_first(self, me: NodeId) -> bool:
+        """Whether the coordinator must have this request in its journal before any peer receives it (C15)."""
+        return self.submitted.write_first or (self.submitted.request.node != me and not self.from_peer)
 
     @classmethod
     def of(cls, submitted: Submitted) -> "Pending":

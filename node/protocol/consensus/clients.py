@@ -136,8 +136,13 @@ class Clients:
         return taken
 
     def withdraw(self, txn: TxnId) -> list[Answer]:
-        """Refuses a queued request whose client has left."""
-        taken = self.take(lambda each: each.submitted.request.txn == txn)
+        """Refuses a queued request whose client has left. If it is in doubt, it is refused when it returns to the queue."""
+        for pending in chain(self._queue, self.doubt.pendings if self.doubt else ()):
+            pending.withdrawn |= pending.submitted.request.txn == txn
+        return self._refuse_withdrawn()
+
+    def _refuse_withdrawn(self) -> list[Answer]:
+        taken = self.take(lambda each: each.withdrawn)
         return [self.refuse(pending, "the request was withdrawn; nothing was sent") for pending in taken]
 
     def proposes(self, txn: TxnId) -> bool:
@@ -146,13 +151,13 @@ class Clients:
 
     def retry(self, pending: Pending) -> list[Answer]:
         """Queues a retry of a request that was delegated but not committed."""
-        return self.add(pending) + self.fail_fast()
+        return self.add(pending) + self._refuse_withdrawn() + self.fail_fast()
 
     def next_batch(self, register: Register, now: float) -> tuple[Batch, list[Answer]]:
         """Forms the next change from the queue, and refuses requests that cannot be part of it (C1)."""
-        least_s = self._timing.prepare_s * 0.2
+        least_s, answers = self._timing.prepare_s * 0.2, self._refuse_withdrawn()
         fresh, late = _split(self._queue, lambda pending: pending.submitted.deadline_at - now >= least_s)
-        answers = [self.refuse(each, _LATE) for each in late]
+        answers += (self.refuse(each, _LATE) for each in late)
         for pending in fresh:  # a batch uses its earliest deadline, and a large request needs its own deadline
             pending.alone |= pending.submitted.request.update_count > self._timing.updates_in_time
         batch = form(register, fresh)

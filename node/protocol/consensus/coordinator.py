@@ -125,7 +125,7 @@ class Coordinator:
         self._claim_deadline_at = 0.0
         self._claim_resend_at = 0.0
         self._disk_refuses = False
-        """Whether this node's journal refused its last write. Such a node writes before it sends (C15)."""
+        """Whether this node's journal has refused a write, and accepted nothing since. Such a node writes first (C15)."""
         self._extended_at = -math.inf
         self._resume_at = 0.0
         self._pauses = 0
@@ -149,6 +149,7 @@ class Coordinator:
             case Keepalive():
                 self._on_keepalive(event, now)
             case Withdrawn(txn):
+                self._delegations.withdraw(txn)
                 self._out += self._clients.withdraw(txn)
             case Delayed(delay_s):
                 self._activity.delay_s = min(delay_s, self._timing.prepare_s)
@@ -200,6 +201,11 @@ class Coordinator:
     def last_round(self) -> int:
         """No round that this node has claimed is higher than this one. All its future claims use higher rounds."""
         return self._ballot.round
+
+    @property
+    def last_ballot(self) -> Ballot:
+        """No ballot that this node has sent is higher than this one. It may not be in the journal yet (C15)."""
+        return self._ballot
 
     def progresses(self, now: float) -> bool:
         """Whether a round is known to be working, so that waiting for its change is worthwhile (C14)."""
@@ -334,8 +340,8 @@ class Coordinator:
             if (handover := batch.change.requests[0].handover) and not self._ready(batch.included[0], handover.new, now):
                 return
             deadline_at = min(pending.submitted.deadline_at for pending in batch.included)
-            passed_on = any(each.submitted.request.node != self.me and not each.from_peer for each in batch.included)
-            proposal = self._issue(ProposalKind.NEW, batch.change.base, batch.change, deadline_at, now, write_first=passed_on)
+            write_first = any(each.writes_first(self.me) for each in batch.included)
+            proposal = self._issue(ProposalKind.NEW, batch.change.base, batch.change, deadline_at, now, write_first=write_first)
             self._clients.on_proposed(batch.change, batch.included, proposal)
 
     def _ready(self, pending: Pending, new: VoterSet, now: float) -> bool:
@@ -411,7 +417,8 @@ class Coordinator:
         self._promises.add(sender, promise)
         if self.me in self._promises and len(self._promises) >= self.register.voters.majority:
             self._activity.on_quorum(now)
-            self._extend_deadlines(now)
+            if not self._disk_refuses:  # a round that this node cannot use is no progress
+                self._extend_deadlines(now)
             self._learn(now)
 
     def _learn(self, now: float) -> None:
@@ -581,7 +588,8 @@ class Coordinator:
     def _on_written(self, event: Written, now: float) -> None:
         self.record = self.record.updated(event.record)
         if isinstance(event.op, PromiseOp | AcceptOp):
-            self._disk_refuses = event.verdict is WriteVerdict.REFUSED and event.record.promised <= event.op.ballot
+            refused = event.verdict is WriteVerdict.REFUSED and event.record.promised <= event.op.ballot
+            self._disk_refuses = refused or (self._disk_refuses and isinstance(event.op, PromiseOp))
         if event.verdict is WriteVerdict.DIVERGENT:
             self._alarm(f"{event.op.repository}: one ballot or one version has two values")
         elif isinstance(event.op, PromiseOp) and event.op.ballot == self._ballot and self.state is State.CLAIMING:

@@ -73,7 +73,7 @@ class Delegations:
         if self.recalling or len(self._delegated) >= QUEUE_MAX:
             return []
         taken = self._clients.take(
-            lambda each: each.submitted.may_delegate and each.delegated_in < owner.round and not each.alone
+            lambda each: each.submitted.may_delegate and each.delegated_in < owner.round and not (each.alone or each.withdrawn)
         )
         for pending in taken:
             recall_at = self._recall_at(now) + self._timing.extra_s(pending.submitted.request)
@@ -96,6 +96,12 @@ class Delegations:
         for each in self._delegated:
             each.recall_by = max(self._recall_at(now), now + self._timing.prepare_s)
         self.on_progress(now)
+
+    def withdraw(self, txn: TxnId) -> None:
+        """Recalls a request whose client has left, because the owner would otherwise still propose it."""
+        for each in self._delegated:
+            if each.pending.submitted.request.txn == txn:
+                each.recalled = each.pending.withdrawn = True
 
     def owner_of(self, txn: TxnId) -> NodeId | None:
         """Returns the node to which this request is delegated, unless it is being recalled."""

@@ -20,6 +20,7 @@ class Reason(Enum):
     WAITED_TOO_LONG = "waited-too-long"
     OVERLOADED = "overloaded"
     DISK_FULL = "disk-full"
+    RIGHTS_UNCONFIRMED = "rights-unconfirmed"
 
     # Why a request, or one of its refs, was refused.
     NO_VOTER = "no-voter"

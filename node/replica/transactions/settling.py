@@ -79,7 +79,7 @@ class Settling:
             replica.readers -= 1
 
     async def _fate(self, replica: ReplicaHost, txn: TxnId, base: int, may_settle: bool) -> Fate:
-        promised = replica.voter.record.promised
+        promised = max(replica.voter.record.promised, replica.coordinator.last_ballot)
         while replica.register.position.version <= base:
             if (await self._reader.linearizable(replica, base)).position.version > base:
                 break

@@ -91,7 +91,7 @@ class PeerHistory:
 
     def keepalives(self, sender: NodeId, message: Keepalives) -> KeepalivesSeen:
         """Passes keepalives to the replicas that are in memory. No other replica is waiting for anything (C14)."""
-        self._cluster.peers.outbox.on_keepalives(sender, {repository for repository, _ in message.ballots})
+        self._cluster.peers.outbox.on_keepalives(sender, set(message.ballots))
         for repository, ballot in message.ballots:
             if (replica := self._replicas.peek(repository)) is not None:
                 replica.keepalive(sender, ballot)

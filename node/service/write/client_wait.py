@@ -1,8 +1,8 @@
 """Connects a waiting write with its client. The transport asks what the write waits for, and reports if the client leaves.
 
 Leaving ends only a wait that is safe to end: for a slot, for the check or the copy of a pack, or in the coordinator's queue. A
-request that was proposed or delegated runs to its outcome. A withdrawn request is aborted like any other, so a repeat of it
-that reaches another node is simply the only copy (D4).
+delegated request is recalled, and a proposed one runs to its outcome. A withdrawn request is aborted like any other, so a
+repeat of it that reaches another node is simply the only copy (D4).
 """
 
 import asyncio

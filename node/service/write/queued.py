@@ -11,6 +11,7 @@ from node.common.tasks import cancel_all
 from node.ports.errors import NodeError
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.events import Submitted
+from node.protocol.model.reasons import Reason
 from node.replica.host import ReplicaHost
 from node.service.write.request import WriteRequest
 
@@ -25,6 +26,7 @@ class QueuedWrite:
         self._withdraw = partial(replica.withdraw, write.request.txn)
         self._rechecks: list[asyncio.Task[None]] = []
         self._refusal: NodeError | None = None
+        self._unconfirmed = False
 
     async def submit(self, submitted: Submitted) -> Outcome:
         """Returns the outcome. If nothing was written, may instead raise ``ClientLeft`` or what ``admit`` has raised."""
@@ -42,19 +44,22 @@ class QueuedWrite:
             wait.require_client()
             if self._refusal:
                 raise self._refusal
+            if self._unconfirmed:
+                return outcome.with_reason(Reason.RIGHTS_UNCONFIRMED.worded("the right to write was not confirmed in time"))
         return outcome
 
     def _start_rechecks(self) -> None:
         self._rechecks.append(asyncio.create_task(self._recheck()))
 
     async def _recheck(self) -> None:
-        """Keeps trying to withdraw, because a request returns to the queue if its change is aborted."""
-        while True:
-            if not (self._write.wait.left or self._refusal):
-                try:
+        """A check that has to wait may end in a refusal, so the request must not be proposed meanwhile."""
+        try:
+            while True:
+                async with asyncio.timeout(RECHECK_S):
                     await self._write.admit()
-                except NodeError as error:
-                    self._refusal = error
-            if self._write.wait.left or self._refusal:
-                self._withdraw()
-            await asyncio.sleep(RECHECK_S)
+                await asyncio.sleep(RECHECK_S)
+        except NodeError as error:
+            self._refusal = error
+        except TimeoutError:
+            self._unconfirmed = True
+        self._withdraw()

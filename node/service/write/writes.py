@@ -258,11 +258,12 @@ class Writes:
         """Submits a write, and returns its outcome. A ``NodeError`` means that nothing was written.
 
         This is the only place that resubmits. It does so if the coordinator has rejected the request because its checks are
-        outdated: by a new name or state of the repository (N5), or by a sweep (K3). All submissions share one time limit."""
+        outdated: by a new name or state of the repository (N5), or by a sweep (K3). It also does so after withdrawing a
+        request whose rights had to be confirmed again. All submissions share one time limit."""
         began_at = self._env.clock.now()
         outcome = await self._submit_once(write, began_at, first=True)
         for _ in range(SUBMISSIONS_MAX - 1):
-            if outcome.code is Reason.RELABELED and write.admit is not always:
+            if outcome.code in (Reason.RELABELED, Reason.RIGHTS_UNCONFIRMED) and write.admit is not always:
                 write = await self._with_next_txn(write, outcome)
                 await self._cluster.catalog.refresh()
             elif outcome.code is Reason.GC_BEGAN and outcome.kind is OutcomeKind.REJECTED and (revalidate := write.revalidate):

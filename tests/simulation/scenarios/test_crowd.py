@@ -22,7 +22,7 @@ HOPS = 1500
 
 
 class Uneven(Conditions):
-    """A message takes about ``hop_s``, and a write ``sync_s`` or else half as long. Messages between two nodes stay in order."""
+    """A message takes about ``hop_s``, and a write ``sync_s`` or else half as long. Messages stay in order."""
 
     fragile = False
 

@@ -3,7 +3,7 @@
 import pytest
 
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.events import Announced, Delayed, Withdrawn
+from node.protocol.events import Announced, Withdrawn
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import NodeId, TxnId
 from node.protocol.model.quorum import VoterSet
@@ -107,6 +107,31 @@ def test_a_withdrawn_request_is_refused_only_while_it_is_queued():
     sim.run(5.0)
     told = {txn: outcomes[0].kind for txn, outcomes in sim.invariants.outcomes.items()}
     assert told == {"proposed": OutcomeKind.COMMITTED, "queued": OutcomeKind.ABORTED}
+
+
+def test_a_withdrawn_request_is_recalled_from_the_owners_queue():
+    sim = cluster(0.001, 0.001, 0.001)
+    sim.delegations = True
+    push(sim, A, "first")
+    sim.conditions.sync_s = dict.fromkeys(VOTERS, 5.0)
+    submit(sim, A, "slow")
+    sim.run(sim.now + 0.5)
+    submit(sim, B, "left")
+    sim.run(sim.now + 0.5)
+    assert sim.nodes[B].coordinator.waits_for("left").startswith("node-1")
+    sim.nodes[B].feed(Withdrawn(TxnId("left")))
+    sim.run(sim.now + 59)
+    assert sim.invariants.outcomes["slow"][0].kind is OutcomeKind.COMMITTED
+    assert sim.invariants.outcomes["left"][0].kind is OutcomeKind.ABORTED
+
+
+def test_a_hung_coordinator_that_misses_a_voter_gives_way_before_the_limit():
+    sim = cluster(0.001, 0.001, 0.001)
+    sim.nodes[A].suspect(frozenset({C}))
+    submit(sim, A, "hung")
+    sim.conditions.sync_s[A] = 1000.0  # its claim succeeds, and its next write hangs
+    sim.run(sim.now + 1)
+    assert push(sim, B, "other") == (OutcomeKind.COMMITTED, pytest.approx(Timing().limit_s / 2, abs=2))
 
 
 @pytest.mark.parametrize("delegations", [True, False])

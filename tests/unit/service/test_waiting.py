@@ -7,13 +7,16 @@ import pytest
 from node.access.rules import Credential
 from node.ports.errors import AccessRefused, Busy
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.messages import Commit, Query, Vote
-from node.protocol.model.ids import RefName
+from node.protocol.events import Submitted
+from node.protocol.messages import Commit, PushQuery, Query, Vote
+from node.protocol.model.change import ChangeKind, RefUpdate, Request
+from node.protocol.model.ids import RefName, TxnId
 from node.service.read.reads import Consistency
 from node.service.write.client_wait import ClientLeft, ClientWait
 from node.service.write.command import Command
 from node.service.write.queued import QueuedWrite
 from tests.support.in_process.runtime import (
+    MAIN,
     NAME,
     OPERATOR,
     A,
@@ -142,6 +145,28 @@ async def test_a_queued_push_is_withdrawn_if_its_right_is_revoked():
 
 
 @simulated
+async def test_a_queued_push_is_not_proposed_while_its_rights_are_being_confirmed(monkeypatch):
+    async with cluster_with_repository(prepare_timeout_s=10.0) as cluster:
+        delay_votes(cluster, 4)
+        proposed, _ = start_push(cluster, "proposed")
+        await asyncio.sleep(0.1)
+        queued, _ = start_push(cluster, "queued")
+        await asyncio.sleep(0.5)
+        access, confirmed = cluster[A].service.access, asyncio.Event()
+        require = access.require
+
+        async def slowly(*arguments):
+            await confirmed.wait()
+            return await require(*arguments)
+
+        monkeypatch.setattr(access, "require", slowly)
+        await asyncio.sleep(20)
+        assert await branches(cluster) == {"proposed"}
+        confirmed.set()
+        assert [(await each).kind for each in (proposed, queued)] == [OutcomeKind.COMMITTED] * 2
+
+
+@simulated
 async def test_a_quick_push_starts_no_task_to_check_its_rights_again(monkeypatch):
     started = []
     monkeypatch.setattr(QueuedWrite, "_start_rechecks", lambda self: started.append(self))
@@ -152,3 +177,32 @@ async def test_a_quick_push_starts_no_task_to_check_its_rights_again(monkeypatch
         delay_votes(cluster, 1.5)
         await cluster.push(A, 2, 1)
         assert len(started) == 1
+
+
+@simulated
+async def test_a_voter_reports_a_push_as_pending_while_it_is_writing_it():
+    """The coordinator may crash before it has any record of the push (C15, D4)."""
+    async with cluster_with_repository() as cluster:
+        await cluster.push(A, 1)
+        await cluster.settle(2)
+        cluster[B].journal.write_s = 5.0
+        replica = await cluster[B].replica()
+        request = Request(TxnId("t"), "ada", A, 0, (RefUpdate(MAIN, oid(1), oid(2)),), key="push 1")
+        await (await cluster[A].replica()).submit(Submitted(ChangeKind.UPDATE, request, cluster[A].clock.now() + 2))
+        assert not replica.in_doubt
+        assert replica.report(PushQuery(NAME.key, "push 1", "client")).pending
+
+
+@simulated
+async def test_a_lookup_does_not_count_an_abort_that_was_sent_before_it_arrived():
+    async with cluster_with_repository() as cluster:
+        version = (await cluster.push(A, 1)).position.version
+        await cluster.settle(2)
+        replica, outcomes = await cluster[A].replica(), cluster[A].service.outcomes
+        cluster[A].journal.write_s = 0.3
+        replica.settle(version)
+        earlier = replica.coordinator.last_ballot
+        assert replica.voter.record.promised < earlier
+        fate = await outcomes._settling.fate(replica, TxnId("t"), version, may_settle=True)
+        assert fate.kind is OutcomeKind.ABORTED
+        assert replica.voter.record.accepted_ballot > earlier

@@ -180,11 +180,11 @@ async def test_a_client_is_answered_in_time_if_any_local_write_fails(op: str, er
         assert asyncio.get_running_loop().time() - began <= LONGEST_S
         if op == "CommitOp":
             assert outcome.kind is COMMITTED, "a quorum has accepted it (J1)"
-        else:
+        elif op != "AcceptOp":  # the peers accept beside the failing node, and may finish the change (C15)
             assert outcome.kind in (ABORTED, UNKNOWN)
         # The other nodes continue without the failed node, and agree on the outcome of the push.
         main = await cluster.main(B)
-        assert main in ((2,) if op == "CommitOp" else (1, 2))
+        assert main in {COMMITTED: (2,), ABORTED: (1,), UNKNOWN: (1, 2)}[outcome.kind]
         assert (await cluster.push(B, 3, main, content=b"third")).kind is COMMITTED
         await cluster.settle()
         assert await cluster.main(C) == 3
