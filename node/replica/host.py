@@ -165,6 +165,8 @@ class ReplicaHost:
         self._closed: SetAside | None = None
         self._settling = False
         self._delay_s = 0.0
+        self._delegations: dict[TxnId, asyncio.Task[None]] = {}
+        """The tasks that wait for an owner's reply, by submitted ID. A recall may end a request before that reply comes."""
         self.packs = Packs(env.config, storage, cluster, activity.transfers, repository, lambda: self.peers)
         self._messaging = Messaging(env, storage, cluster.peers, activity.report, repository, self.packs, self._tasks)
         self._applier = Applier(storage, activity.alarms, self, loaded, self.packs, self._tasks)
@@ -559,13 +561,12 @@ class ReplicaHost:
                 self._tasks.spawn(self._storage.store.discard(change))
             case Aborted(change, reason):
                 self._tasks.spawn(self._activity.transactions.settle(change, OutcomeKind.ABORTED, reason))
-            case Answer(submitted, outcome) if not outcome.sent and outcome.moved and self._cluster.nodes.from_list:
-                self._tasks.spawn(self._delegate(submitted, outcome))
             case Answer(submitted, outcome):
-                self._answers.answer_when_visible(submitted, outcome)
+                self._answer(submitted, outcome)
             case DelegateToOwner():
                 self._activity.transactions.delegated_to_owner(effect.txn, self.register.position.version)
-                self._tasks.spawn(self._delegate_to_owner(effect))
+                self._end_delegation(txn := effect.submitted.request.txn)
+                self._delegations[txn] = self._tasks.spawn(self._delegate_to_owner(effect))
             case RoundsEnded():
                 self.rounds_ended = effect
             case Settle():
@@ -586,6 +587,17 @@ class ReplicaHost:
                 self._on_crash(error)
             case Note(reason):
                 log.debug("nothing done", repository=self.repository, reason=reason)
+
+    def _answer(self, txn: TxnId, outcome: Outcome) -> None:
+        self._end_delegation(txn)
+        if outcome.moved and self._cluster.nodes.from_list:
+            self._tasks.spawn(self._delegate(txn, outcome))
+        else:
+            self._answers.answer_when_visible(txn, outcome)
+
+    def _end_delegation(self, txn: TxnId) -> None:
+        if waiting := self._delegations.pop(txn, None):
+            waiting.cancel()
 
     async def _delegate(self, txn: TxnId, outcome: Outcome) -> None:
         """Passes a request to the current voters (P15). Most maintenance is not passed on: the voters do it themselves.
@@ -608,6 +620,7 @@ class ReplicaHost:
         reply = await delegate_to_owner(self._env.config, self._storage.store, self._cluster.peers, self.register, effect)
         if reply.version and reply.outcome and reply.outcome.kind is OutcomeKind.REJECTED:
             await self.wait_applied(reply.version, self._env.config.timing.recall_s)
+        self._delegations.pop(effect.submitted.request.txn, None)
         self.feed(Returned(effect.txn, reply.outcome and reply.outcome.as_received()))
 
     def _wake(self, at: float) -> None:

@@ -93,7 +93,6 @@ class Schedule:
         self._names = self.sim.members.nodes
         self._spare = len(first.nodes) - first.majority
         self._submitted: dict[TxnId, tuple[NodeId, int, float]] = {}
-        self._withdrawn: set[TxnId] = set()
         self._strained: set[NodeId] = set()
         """Nodes whose clients may have to wait longer, because the node is paused or its clock is wrong."""
         self._slept: set[NodeId] = set()
@@ -241,7 +240,7 @@ class Schedule:
         if waiting := [txn for txn in self._submitted if txn not in self.sim.invariants.outcomes]:
             txn = self._crowd_rng.choice(waiting)
             if (node := self.sim.nodes[self._submitted[txn][0]]).awake:
-                self._withdrawn.add(txn)
+                self.sim.refusals.exempt.add(txn)
                 node.feed(Withdrawn(txn))
 
     def _look_up(self) -> None:
@@ -646,8 +645,7 @@ class Schedule:
                 raise Broken(f"{txn} waited {longest_s:.3f} s for its first answer, and nothing happened meanwhile")
             if name not in self._strained and at - submitted_at > timing.limit_s + timing.abort_s + 0.2:
                 raise Broken(f"{txn} waited {at - submitted_at:.3f} s for its first answer")
-            from_client = txn in self.sim.invariants.judged.keys() - self._withdrawn  # the rebalancer repeats a handover
-            if self.sim.keepalives and from_client and txn not in self.sim.invariants.skipped:
+            if self.sim.keepalives and txn not in self.sim.invariants.skipped:
                 self.sim.refusals.check(txn, name, submitted_at, at, self.sim.invariants.outcomes[txn][0])
 
     def _check_alive(self, names: list[NodeId]) -> None:

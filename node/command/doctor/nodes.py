@@ -105,7 +105,7 @@ def _not_ready(node: ClusterNode, state: Mapping[str, Any]) -> Check:
 
 
 def _degraded(node: ClusterNode, state: Mapping[str, Any]) -> Check | None:
-    if (cause := (state["health"] or {}).get("degraded")) not in _DEGRADED:
+    if (cause := (state.get("health") or {}).get("degraded")) not in _DEGRADED:
         return None
     kind, fix = _DEGRADED[cause]
     return Check("nodes", kind, f"{node.id} is degraded ({cause}): {state['reason']}", fix)

@@ -26,6 +26,7 @@ class Mover:
 
     def hand_over(self, txn: TxnId, nodes: Iterable[NodeId], listed: int = 0) -> None:
         old = self._node.register.voters
+        self._node.sim.refusals.exempt.add(txn)
         self._node.submit(txn, ChangeKind.HANDOVER, (), handover=Handover(old, old.successor(nodes, listed)))
 
     def check_readiness(self, effect: CheckReadiness) -> None:

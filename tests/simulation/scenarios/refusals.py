@@ -36,7 +36,8 @@ class Refusals:
         self._sim = sim
         self._troubles: list[Trouble] = []
         self._down: dict[NodeId, Trouble] = {}
-        self.judged = 0
+        self.exempt: set[TxnId] = set()
+        """Withdrawn requests, and handovers, which the rebalancer repeats."""
 
     def silent(self, *nodes: NodeId, lasts_s: float = 0.0) -> None:
         self._troubles.append(Trouble(nodes, self._sim.now, self._sim.now + lasts_s, silence=True))
@@ -56,9 +57,8 @@ class Refusals:
     def check(self, txn: TxnId, node: NodeId, submitted_at: float, answered_at: float, outcome: Outcome) -> None:
         """Raises ``Broken`` unless the first answer to a request was justified."""
         sim = self._sim
-        if outcome.kind not in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN) or outcome.moved:
+        if outcome.kind not in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN) or outcome.moved or txn in self.exempt:
             return
-        self.judged += 1
         if answered_at - submitted_at >= sim.timing.limit_s - sim.timing.prepare_s:
             return
         troubles = [
