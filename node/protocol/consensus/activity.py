@@ -38,7 +38,7 @@ class Activity:
         self._working = {}
 
     def on_answer(self, now: float) -> None:
-        self._answered_at, self.answer_s = now, now - self._began_at
+        self._answered_at, self.answer_s = now, max(now - self._began_at, 0.0)
 
     def on_quorum(self, now: float) -> None:
         self._quorum_at = now
