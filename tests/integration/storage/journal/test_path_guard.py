@@ -237,6 +237,7 @@ async def test_a_log_is_not_checkpointed_into_an_older_database(tmp_path: Path) 
 
 async def test_repeated_checkpoints_are_not_mistaken_for_an_older_copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The files can be copied after any write and are still trusted, even if the scrub and VACUUM are running."""
+    monkeypatch.setattr(wal_guard, "BUSY_FACTOR", 1)
     monkeypatch.setattr(wal_guard, "CHECKPOINT_PAGES", 20)
     monkeypatch.setattr(wal_guard, "RETRY_PAGES", 5)
     data = tmp_path / "data"
