@@ -50,7 +50,7 @@ class HookUpkeep:
 
     async def run(self) -> None:
         """Runs until cancelled."""
-        expiry_round = EXPIRY_ROUNDS
+        expired_round = 0
         for number in count(1):
             await asyncio.sleep(ROUND_S)
             alive = {self._me, *self._peers.others} - self._peers.suspected
@@ -59,9 +59,9 @@ class HookUpkeep:
                 continue
             try:
                 await self._edit_all("unmigrated", _migrated)
-                if number >= expiry_round:
+                if number >= expired_round + EXPIRY_ROUNDS:
                     await self.expire()
-                    expiry_round = number + EXPIRY_ROUNDS
+                    expired_round = number
             except NodeError as error:
                 log.debug("hooks are tried again in the next round", error=str(error))
 

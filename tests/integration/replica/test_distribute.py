@@ -22,7 +22,7 @@ async def checked(takes_s: float, silent: frozenset[NodeId] = frozenset()) -> tu
         return Staged(message.repository, True)
 
     now = asyncio.get_running_loop().time
-    peers = SimpleNamespace(request=ask, suspected=frozenset(), silent=silent)
+    peers = SimpleNamespace(request=ask, suspected=frozenset(), silent=silent, conditions={})
     env = SimpleNamespace(config=InProcessCluster().config(A), clock=SimpleNamespace(now=now))
     began_at = now()
     problem = await Distributor(env, SimpleNamespace(peers=peers, nodes=SimpleNamespace(quorum=lambda *_: 2))).on_peers(

@@ -41,6 +41,7 @@ async def test_packages_store_only_the_expected_callbacks_into_other_packages() 
             "AddressFinder._probe",  # calls an adapter
             "Catalog._subscribers",
             "Combiner._run",  # a generic part that calls its owner
+            *["ConcurrencyLimiter._advances"] * 2,  # the same, for reads and for writes
             "Heartbeats._since",
             "HookEdges.keys",  # calls an adapter
             "IncomingCopies._copy_cursors",  # stays within one layer, shared by webhooks and maintenance
