@@ -225,8 +225,9 @@ class _LocalRead(_Read):
                     raise self._unknown(wall)
                 known = wall.applied - wall.doubtful
                 self._prefetch(wall, answers)
-            if await self._applied(self._at_least, ask_again=known < self._at_least):
-                refuse_if_set_aside(replica)
+            applied = await self._applied(self._at_least, ask_again=known < self._at_least)
+            refuse_if_set_aside(replica)
+            if applied:
                 return replica.applied_register
             if not self._left_s:
                 raise VersionNotReached(

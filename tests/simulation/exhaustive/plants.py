@@ -226,6 +226,7 @@ _TABLE = (
     ),
     Plant("round-reused", "C2: a proposal precedes the own promise", "reclaim", named("proposal_before_own_promise").planted),
     Plant("own-vote-early", "C4: the own vote counts before its fsync", "reclaim", named("own_vote_before_persist").planted),
+    Plant("sent-is-requeued", "C15: a change that was sent is requeued", "overtaken", named("sent_change_requeued").planted),
 )
 
 PLANTS = {plant.name: plant for plant in _TABLE}

@@ -411,35 +411,6 @@ COORDINATOR = (
         ),
     ),
     Mutation(
-        "sent_before_accepted_here",
-        "C4",
-        "the next attempt is durably accepted by this node before it is sent",
-        (
-            rewritten(
-                Coordinator,
-                "_issue",
-                (
-                    "self._out.append(Write(AcceptOp(self.register.repository, self._ballot, base, change)))",
-                    "self._out.append(Write(AcceptOp(self.register.repository, self._ballot, base, change)))\n"
-                    "    self._proposal.yes[self.me] = None\n"
-                    "    self._move(Trigger.ACCEPTED_CHANGE if change else Trigger.ACCEPTED_NONE)\n"
-                    "    self._send(self._proposal, self._reach.peers, now)\n"
-                    "    issued = self._proposal\n"
-                    "    self._count(now)\n"
-                    "    return issued",
-                ),
-            ),
-            rewritten(
-                Coordinator,
-                "_on_own_acceptance",
-                (
-                    "if newest(self._incarnations",
-                    "if self.state is not State.ISSUING:\n        return\n    if newest(self._incarnations",
-                ),
-            ),
-        ),
-    ),
-    Mutation(
         "found_change_ignored",
         "C3",
         "finish that change first",

@@ -235,6 +235,7 @@ SCENARIOS: dict[str, str] = {
         push node-1 t2 main a b
         run 0.1
         start node-1
+        quiet
         run 8
         calm
         supply node-3

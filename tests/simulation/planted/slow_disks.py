@@ -40,7 +40,18 @@ SLOW_DISKS = (
         "sent_change_requeued",
         "C15",
         "a change that was sent stays in doubt, even if the coordinator could not accept it",
-        (rewritten(Coordinator, "_on_own_acceptance", ("unsent = self.state is State.ISSUING", "unsent = True")),),
+        (
+            rewritten(
+                Coordinator,
+                "_on_foreign",
+                (
+                    "if owning:",
+                    "if self._clients.doubt and self._proposal and not self._proposal.durable:\n"
+                    "            self._clients.on_not_accepted()\n"
+                    "        if owning:",
+                ),
+            ),
+        ),
         scenario="overtaken while writing",
     ),
     Mutation(

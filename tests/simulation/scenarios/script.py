@@ -8,6 +8,7 @@ comments. A message takes 10 ms, a journal write 1 ms, and a direct query 5 ms. 
     handover NODE TXN 1 2 4       make node-1, node-2 and node-4 the voters
     leave NODE                    the node drops its copy, if that is allowed (P13)
     handing                       from now on, pushes may be delegated to the owner of the round (C9)
+    quiet                         from now on, nodes send no keepalives, as below level 5 (C14)
     lookup NODE                   ask the node for the outcome of all pushes that were delegated (C12)
     wipe NODE                     the node dies and its disk is lost; after a start it has to rejoin (R4)
     snapshot NODE / restore NODE  copy the node's disk / kill the node and roll its disk back to that copy
@@ -180,6 +181,9 @@ class Script:
 
     def _do_handing(self) -> None:
         self.sim.delegations = True
+
+    def _do_quiet(self) -> None:
+        self.sim.keepalives = False
 
     def _do_lookup(self, node: str) -> None:
         self.sim.nodes[NodeId(node)].delegation.look_up()

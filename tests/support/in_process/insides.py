@@ -121,7 +121,7 @@ def connection(journal: SqliteJournal) -> sqlite3.Connection:
 
 def copy_back_next(journal: SqliteJournal) -> None:
     """Forces a checkpoint of the write-ahead log after the next transaction."""
-    journal._wal_guard._due = 0
+    journal._wal_guard._salt = b""
 
 
 async def damage(journal: SqliteJournal, sql: str, *parameters: object) -> None:

@@ -61,6 +61,8 @@ class FakeAccess:
     async def try_refresh(self) -> bool:
         return self.known
 
+    probe = try_refresh
+
     async def decide(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Decision:
         if self.open:
             return Decision(Ruling.ALLOWED, EVERYBODY)

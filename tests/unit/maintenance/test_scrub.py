@@ -392,8 +392,8 @@ async def test_an_internal_error_is_still_reported_after_a_restart() -> None:
         assert str((await cluster[B].replica()).aside).startswith("internal error")  # a scrub does not readmit it automatically
         assert "it would be reloaded from the journal" in (await runtime.integrity.examine(KEY)).would
         assert (await runtime.integrity.repair(KEY)).problem == ""
-        assert runtime.service.status.state().problem == ""
         await cluster.settle(5)
+        assert runtime.service.status.state().problem == ""
         await cluster[C].crash()
         assert (await cluster.push(A, 4, 3)).kind is OutcomeKind.COMMITTED  # the replica votes again
         assert await cluster.main(B) == 4

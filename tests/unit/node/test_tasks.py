@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -115,7 +116,7 @@ async def _outlasts(what: str) -> None:
                 case "transport":
                     patch.setattr("node.peers.peers.Peers._changed", faulty)
                 case "disk":
-                    patch.setattr("node.service.disk.Disk.short", property(faulty))
+                    patch.setattr("node.service.disk.asyncio", SimpleNamespace(sleep=faulty))
                 case "scrub":
                     patch.setattr(type(box.journal.integrity), "aside", faulty)
                 case _:
@@ -123,8 +124,7 @@ async def _outlasts(what: str) -> None:
             await box.start()
             await cluster.settle(20)
             assert rounds > (10 if what == "disk" else 2)
-            if what != "disk":  # skipped for "disk", because /health also reads the property that this test breaks
-                assert "internal error in the" in box.service.status.state().problem
+            assert "internal error in the" in box.service.status.state().problem
         await cluster.settle(70)
         assert box.service.status.state().problem == ""
         assert {peer.state for peer in box.service.status.state().peers} == {"alive"}
