@@ -15,7 +15,7 @@ from random import Random
 
 from node.protocol.consensus.coordinator_states import State as Doing
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.events import Announced, Withdrawn
+from node.protocol.events import Announced, Delayed, Withdrawn
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import ZERO_OID, NodeId, RefName, TxnId
 from node.protocol.model.lfs import LfsUpdate, Lock
@@ -125,6 +125,11 @@ class Schedule:
 
     def _run(self) -> Counter[str]:
         self._plan()
+        if self.profile.slow_s and self.seed % 2:  # a recent heartbeat was slow, so this node waits longer for its rivals
+            self._strained.add(name := self._crowd_rng.choice(self._names))
+            node = self.sim.nodes[name]
+            node.feed(Delayed(self._crowd_rng.choice((0.3, 1.0, 2.0))))
+            node.after(self.profile.faults_s, node.feed, Delayed(0.0))
         self.sim.run(self.profile.faults_s)
         rng, sim = self._rng, self.sim
         lost = any(self._in_amnesia(name) for name in self._names)  # while a node has lost data, no other node may fail

@@ -152,6 +152,8 @@ class Coordinator:
                 self._delegations.withdraw(txn)
                 self._out += self._clients.withdraw(txn)
             case Delayed(delay_s):
+                if self._waits_longer_for_rival():
+                    self._extend_deadlines(now)
                 self._activity.delay_s = min(delay_s, self._timing.prepare_s)
             case Resumed():
                 self._extend_deadlines(now)
@@ -782,10 +784,17 @@ class Coordinator:
         if proposal is not None and doubt is not None and doubt.proposal is proposal:
             proposal.deadline_at = max((proposal.deadline_at, *(each.submitted.deadline_at for each in doubt.pendings)))
 
+    def _waits_longer_for_rival(self) -> bool:
+        """Whether this node waits for another node's turn or answer, and a long round trip has extended that wait."""
+        rival = self.record.promised.node
+        if not self._activity.delay_s or self.state not in _BETWEEN_CLAIMS or rival not in self._reach.peers:
+            return False
+        return self._reach.alive >= self._reach.quorum
+
     def _on_time(self, now: float) -> None:
         if self.state in _UNDER_WAY and self._activity.is_slow(now):
             self._keep_alive(now)
-        elif self._readiness is not None and self._clients.queued:
+        elif (self._readiness is not None and self._clients.queued) or self._waits_longer_for_rival():
             self._extend_deadlines(now)  # this node has not asked the voters, so they are not silent
         self._out += self._clients.on_time(now, self._why_queued)
         self._out += self._delegations.on_time(now)

@@ -3,7 +3,7 @@
 import pytest
 
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.events import Announced, Withdrawn
+from node.protocol.events import Announced, Delayed, Withdrawn
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import NodeId, TxnId
 from node.protocol.model.quorum import VoterSet
@@ -145,3 +145,12 @@ def test_a_crowd_needs_no_more_attempts_on_slow_disks_or_far_apart(hop_s, sync_s
     if delegations:
         assert sent["Claim"] <= 10
         assert crowd.waits_s[pushes // 2] < 4 * round_s
+
+
+def test_the_longer_waits_after_a_slow_round_trip_do_not_use_up_the_deadline():
+    """B loses its claim to C, which is then cut off but not suspected. A would answer at any time."""
+    sim = cluster(0.001, 0.001, 0.001)
+    sim.nodes[B].feed(Delayed(Timing().prepare_s))
+    sim.after(0.0005, sim.nodes[C].feed, Announced())
+    sim.after(0.0007, sim.conditions.away.add, C)
+    assert push(sim, B, "t")[0] is OutcomeKind.COMMITTED
