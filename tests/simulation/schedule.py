@@ -127,9 +127,7 @@ class Schedule:
         self._plan()
         if self.profile.slow_s and self.seed % 2:  # a recent heartbeat was slow, so this node waits longer for its rivals
             self._strained.add(name := self._crowd_rng.choice(self._names))
-            node = self.sim.nodes[name]
-            node.feed(Delayed(self._crowd_rng.choice((0.3, 1.0, 2.0))))
-            node.after(self.profile.faults_s, node.feed, Delayed(0.0))
+            self.sim.nodes[name].feed(Delayed(self._crowd_rng.choice((0.3, 1.0, 2.0))))
         self.sim.run(self.profile.faults_s)
         rng, sim = self._rng, self.sim
         lost = any(self._in_amnesia(name) for name in self._names)  # while a node has lost data, no other node may fail
@@ -655,6 +653,8 @@ class Schedule:
 
     def _check_alive(self, names: list[NodeId]) -> None:
         """Checks that every node can write, and sometimes also that a read sees the write."""
+        for name in names if self.profile.slow_s else ():
+            self.sim.nodes[name].feed(Delayed(0.0))
         sim = self.sim
         for name in names:
             txn = TxnId(f"t{len(self._submitted) + 1}")
