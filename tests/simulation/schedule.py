@@ -584,8 +584,8 @@ class Schedule:
             if name in live:
                 conditions.restart(sim, name)
         for name in live:
-            if sim.nodes[name].open:
-                sim.nodes[name].suspect(frozenset(dead))
+            if (node := sim.nodes[name]).open:
+                node.if_alive(node.epoch, node.suspect, (frozenset(dead),))  # a paused node learns it when it resumes
         began = sim.now
         reason: str | None = "not checked yet"
         while reason is not None and sim.now < began + CALM_S:
