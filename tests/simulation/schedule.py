@@ -424,10 +424,10 @@ class Schedule:
         node = self.sim.nodes[self._any()]
         others = [name for name in self._names if name != node.name]
         if node.open and others:
-            node.suspect(frozenset(self._rng.sample(others, self._rng.randint(0, len(others)))))
-            self.conditions.fired[Fault.SUSPICION] += len(node.suspected)
+            node.suspect(suspected := frozenset(self._rng.sample(others, self._rng.randint(0, len(others)))))
+            self.conditions.fired[Fault.SUSPICION] += len(suspected)
             lasts_s = self._rng.uniform(0.1, 2.0)
-            self.sim.refusals.silent(node.name, *node.suspected, lasts_s=lasts_s)
+            self.sim.refusals.silent(node.name, *suspected, lasts_s=lasts_s)
             self.sim.after(lasts_s, self._trust, node.name)
 
     def _trust(self, name: NodeId) -> None:
@@ -584,8 +584,8 @@ class Schedule:
             if name in live:
                 conditions.restart(sim, name)
         for name in live:
-            if (node := sim.nodes[name]).open:
-                node.if_alive(node.epoch, node.suspect, (frozenset(dead),))  # a paused node learns it when it resumes
+            if sim.nodes[name].open:
+                sim.nodes[name].suspect(frozenset(dead))
         began = sim.now
         reason: str | None = "not checked yet"
         while reason is not None and sim.now < began + CALM_S:

@@ -295,6 +295,10 @@ class Node:
         self.submit(txn, ChangeKind.DROP, (), lfs=lfs)
 
     def suspect(self, nodes: frozenset[NodeId]) -> None:
+        """A paused node changes its suspicion only when it resumes."""
+        self.if_alive(self.epoch, self._suspect, (nodes,))
+
+    def _suspect(self, nodes: frozenset[NodeId]) -> None:
         self.suspected = nodes
         self.feed(Suspected(nodes))
 
