@@ -113,7 +113,7 @@ class Node:
         self.rate, self.skew_s, self.wall_skew_s = 1.0, 0.0, 0.0
         self.paused_until = 0.0
         self.active_at: list[float] = []
-        """The times at which this node heard from a peer, committed a version, or was writing."""
+        """The times at which this node heard from a peer, committed a version, or was writing or catching up."""
 
     # ------------------------------------------------------------ epoch
 
@@ -336,9 +336,9 @@ class Node:
             self.feed(Resumed())
             if self.epoch != epoch:
                 return
-        if type(event) in (Received, Requested, Keepalive, Returned):
-            self.active_at.append(sim.now)
         before = self.coordinator.state
+        if type(event) in (Received, Requested, Keepalive, Returned) or before is State.LEARNING:
+            self.active_at.append(sim.now)
         delegated = list(self.delegation.delegated)
         effects = self.replica.handle(event, max(now, self.clock()))
         if delegated:
