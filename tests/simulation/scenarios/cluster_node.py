@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from node.protocol.consensus.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, SnapshotOp, WriteVerdict
+from node.protocol.consensus.coordinator_states import State
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.effects import (
     Aborted,
