@@ -10,6 +10,8 @@ import subprocess
 import sys
 from itertools import chain
 
+import pytest
+
 from tests.simulation.replay import replay
 from tests.simulation.runner import COUNTED, ENOUGH, OF_REGIONS, Report, replay_command, run_block
 from tests.simulation.schedule import HANDOVER_SEEDS, REGION_SEEDS
@@ -44,3 +46,8 @@ def test_a_trace_depends_only_on_its_seed() -> None:
     hashes = subprocess.check_output(command, env={**os.environ, "PYTHONHASHSEED": "4711"}, text=True).split()
     assert hashes[::-1] == [replay(seed)[0] for seed in seeds]
     assert len(set(hashes)) == len(seeds)
+
+
+@pytest.mark.parametrize("seed", [10868, 11717], ids=["a prepare for a decided version", "a slow write of a commit"])
+def test_a_node_that_catches_up_neither_delays_nor_refuses_its_push(seed):
+    assert not run_block([seed]).failures

@@ -523,6 +523,7 @@ class Coordinator:
         else:
             proposal.others[sender] = vote.reason or vote.kind.value
             if vote.committed.version > self.register.position.version:
+                self._extend_deadlines(now)  # the voters work, and this node is catching up (C14)
                 self._out.append(CatchUp(vote.committed.version, (sender,), known_committed=vote.committed))
 
     def _count(self, now: float) -> None:

@@ -408,6 +408,8 @@ class Voter:
         next keepalives are due."""
         timing, latest, since = self._timing, dict[NodeId, Ballot](), math.inf
         for session in self._sessions.values():
+            if isinstance(session.message, Prepare) and session.message.change.base.version < self.register.position.version:
+                continue  # that version is decided, so nobody needs to wait for its round
             if not isinstance(session.message, Commit) and now < session.arrived_at + timing.limit_s:
                 latest[session.sender] = max(session.message.ballot, latest.get(session.sender, NO_BALLOT))
                 since = min(since, session.arrived_at)
