@@ -75,7 +75,7 @@ SLOW_DISKS = (
         "own_pause_is_silence",
         "C14",
         "a pause of the coordinator's own process is no evidence of silence",
-        (rewritten(Coordinator, "handle", ("self._extend_deadlines(now)", "pass")),),
+        (rewritten(Coordinator, "handle", ("case Resumed():", "case Resumed() if False:")),),
         profile="slow",
     ),
 )

@@ -31,9 +31,9 @@ VOTERS_UNREACHABLE none of its voters answers
 SECRET_UNREADABLE hook.key cannot decrypt the hook's secret: restore the old hook.key, or set the secret again"""
 
 CODES = """\
-no-quorum waited-too-long overloaded disk-full no-voter superseded repository-absent repository-exists gc-began relabeled
-ref-absent ref-exists ref-moved head-moved objects-missing unrestored partly-checked added emptied reset home-unreachable
-voters-unreachable secret-unreadable"""
+no-quorum waited-too-long overloaded disk-full rights-unconfirmed no-voter superseded repository-absent repository-exists
+gc-began relabeled ref-absent ref-exists ref-moved head-moved objects-missing unrestored partly-checked added emptied reset
+home-unreachable voters-unreachable secret-unreadable"""
 
 MAIN, TOPIC = "refs/heads/main", "refs/heads/topic"
 
