@@ -577,6 +577,8 @@ class Coordinator:
             self._note(f"{sender} has promised for a later set")  # do not outbid it: a resend will be answered "moved" (P11)
         elif refused.promised > self._ballot and not refused.promised.owned_by_same(self._ballot):
             self._seen_round = max(self._seen_round, refused.promised.round)
+            if self._activity.delay_s:  # between distant voters, a few lost claims would use up the deadline (C14)
+                self._extend_deadlines(now)
             self._pause(now)
         elif self._proposal is not None and refused.reason:
             self._proposal.noes[sender] = refused.reason

@@ -44,6 +44,9 @@ class Bounded:
 
 ReadConsistency = Consistency | Bounded
 
+ROUND_TRIPS = 4
+"""A query may take this many round trips, because it can wait for an earlier query and need a new connection."""
+
 
 class Reads:
     """Serves one node's reads."""
@@ -52,7 +55,7 @@ class Reads:
         self._replicas = replicas
         self._catalog = cluster.catalog
         self._locator = cluster.locator
-        self._majority, self._clock = cluster.majority, env.clock
+        self._majority, self._peers, self._clock = cluster.majority, cluster.peers, env.clock
         self._reader = Reader(env, cluster)
         self._read_repair = read_repair
         config = env.config
@@ -100,12 +103,19 @@ class Reads:
     @asynccontextmanager
     async def unless_silent(self, name: RepositoryName, silent_s: float) -> AsyncIterator[None]:
         """Surrounds a linearizable read that a push can do without. Raises ``TimeoutError`` after ``silent_s``, unless a
-        majority has answered by then, or this node's copy may be outdated. Such a read is worth its usual wait."""
+        majority has answered by then, or this node's copy may be outdated. Such a read is worth its usual wait.
+        The time grows with the round trip to the voters."""
         began_at = self._clock.now()
 
         def expire() -> None:
+            nonlocal timer
             replica = self._replicas.peek(name.key)
-            if replica and not (replica.may_be_outdated or self._majority.has_answered(replica.voters, began_at)):
+            if not replica or replica.may_be_outdated or self._majority.has_answered(replica.voters, began_at):
+                return
+            delay_s = ROUND_TRIPS * self._peers.heartbeats.slowest_round_trip_s(replica.voters.nodes)
+            if (left_s := began_at + delay_s - self._clock.now()) > 0:
+                timer = asyncio.get_running_loop().call_later(left_s + silent_s, expire)
+            else:
                 deadline.reschedule(0)
 
         async with asyncio.timeout(None) as deadline:

@@ -60,6 +60,16 @@ async def test_the_read_before_a_push_waits_for_slow_answers_if_a_change_is_in_d
 
 
 @simulated
+async def test_the_read_before_a_push_waits_for_distant_peers():
+    async with cluster_with_repository() as cluster:
+        cluster.network.rule = lambda sender, to, message: 0.4
+        await cluster.settle(3)
+        began_at = cluster[A].clock.now()
+        await read_for_a_push(cluster, A)
+        assert cluster[A].clock.now() - began_at > 0.3
+
+
+@simulated
 async def test_the_read_before_a_push_gives_up_on_silent_peers():
     async with cluster_with_repository() as cluster:
         await cluster.settle(1)
