@@ -27,7 +27,7 @@ _OVERLOAD = re.compile(r"\b503 busy\b|too busy", re.IGNORECASE)
 _CLIENTS_FAULT = re.compile(r"(?:^|not listed: |returned error: )4\d\d\b")
 _OLD_VALUES = re.compile(
     "fetch first|stale info|does not exist|missing necessary objects|meanwhile[:;] (?:try|push) again"
-    "|deletion of the current branch|has just become the default branch"
+    "|deletion of the current branch|has just become the default branch|did not receive expected object"
 )
 _AMBIGUOUS = re.compile("an identical push was committed|the name has just passed")
 """These outcomes are unknown by rule, however well the nodes are (D2, D3, D5)."""
