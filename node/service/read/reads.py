@@ -106,6 +106,7 @@ class Reads:
         majority has answered by then, or this node's copy may be outdated. Such a read is worth its usual wait.
         The time grows with the round trip to the voters."""
         began_at = self._clock.now()
+        timer: asyncio.TimerHandle
 
         def expire() -> None:
             nonlocal timer
