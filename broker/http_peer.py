@@ -140,7 +140,8 @@ def _refusal(peer: str, word: str, status: int, body: bytes) -> PeerUnreachable 
     """Converts an HTTP status to an error. 4xx and 503 are definite refusals. Other statuses leave the outcome uncertain."""
     said = f"{peer} refused a {word}: {status} {body.decode(errors='replace')[:300]}"
     certain = 400 <= status < 500 or status == 503
-    wrong_version = b'"detail":"wrong version: ' in body  # no release sends a code, and JSON escapes any quoted text
+    # No release sends a code, and JSON escapes any quoted text. Some releases put a space after the colon.
+    wrong_version = b'"detail":"wrong version: ' in body.replace(b'": "', b'":"')
     return (PeerUnreachable if certain else NoAnswer)(said, wrong_version=wrong_version)
 
 
