@@ -20,7 +20,7 @@ class Activity:
         self.keepalive_at = math.inf
         self._reach = reach
         self._timing = timing
-        self._began_at = self._answered_at = self._quorum_at = self._excused_at = -math.inf
+        self._began_at = self._answered_at = self._quorum_at = self._excused_at = self._extended_at = -math.inf
         self.answer_s = 0.0
         """How long the latest promise or vote took."""
         self._working: dict[NodeId, float] = {}
@@ -46,9 +46,15 @@ class Activity:
     def on_working(self, voter: NodeId, now: float) -> None:
         self._working[voter] = now
 
-    def works(self, voter: NodeId, now: float) -> bool:
-        """Whether ``voter`` has the request, so that sending it again would only add work."""
-        return now < self._working.get(voter, -math.inf) + self._trusted_s
+    def silent(self, answered: Container[NodeId], now: float) -> list[NodeId]:
+        """Returns the peers that may lack the request. Sending it again to a voter that is working would only add work."""
+        missing = (peer for peer in self._reach.peers if peer not in answered)
+        return [peer for peer in missing if now >= self._working.get(peer, -math.inf) + self._trusted_s]
+
+    def awaited(self, answered: Container[NodeId], needed: int) -> list[NodeId]:
+        """Returns the peers whose answer is missing, or none if only this node's own work is."""
+        missing = [peer for peer in self._reach.peers if peer not in answered]
+        return missing if self._reach.alive - len(missing) < needed else []
 
     def is_slow(self, now: float) -> bool:
         return now >= self._began_at + self._timing.keepalive_s
@@ -59,12 +65,24 @@ class Activity:
         times = sorted((now, *times), reverse=True)
         return max(times[needed - 1], min(now, self._excused_at)) if needed <= len(times) else -math.inf
 
-    def keeps_alive(self, heard_at: float, now: float, *, waits_for_peers: bool) -> bool:
+    def progresses(self, answered: Container[NodeId], needed: int, now: float) -> bool:
+        return self.is_slow(now) and now < self.heard_at(answered, needed, now) + self._timing.prepare_s
+
+    def extends(self, heard_at: float) -> bool:
+        """Returns whether the deadlines restart at ``heard_at``. They do so at most once per keepalive interval."""
+        if heard_at < self._extended_at + self._timing.keepalive_s:
+            return False
+        self._extended_at = heard_at
+        return True
+
+    def keeps_alive(self, answered: Container[NodeId], needed: int, now: float) -> bool:
         """Schedules the next keepalive, and returns whether to send one now. A coordinator stops asking for time if its quorum
         is silent, or if it is much slower than peers that could do without it."""
         timing = self._timing
-        if waits_for_peers:
-            alive = now < max(heard_at, self._quorum_at) + self._trusted_s
+        if now < self.keepalive_at:
+            return False
+        if self.awaited(answered, needed):
+            alive = now < max(self.heard_at(answered, needed, now), self._quorum_at) + self._trusted_s
         elif self._reach.has_spare:
             alive = now < self._answered_at + 2 * self.answer_s + self._trusted_s
         else:
@@ -81,6 +99,10 @@ class Activity:
     def rival_until(self) -> float:
         """Until this time, a rival's round counts as working, and this node does not interrupt it."""
         return self._rival_heard_at + self._trusted_s
+
+    def is_distant(self, rival: NodeId) -> bool:
+        """Whether a long round trip extends the wait for this rival's turn or answer. The voters are not silent meanwhile."""
+        return bool(self.delay_s) and rival in self._reach.peers and self._reach.alive >= self._reach.quorum
 
     def rival_within(self, silence_s: float, now: float) -> bool:
         return now < self._rival_heard_at + silence_s

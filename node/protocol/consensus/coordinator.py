@@ -4,7 +4,8 @@ One change is in flight at a time. While the machine owns a round (C2), it propo
 or "no change" to abort or settle. ``coordinator_states.py`` has the transition table; only ``_move`` writes ``state``.
 
 Client requests wait in ``clients.py``, which tracks the change in doubt and decides the outcome reported to each client.
-Requests that were delegated to another node wait in ``delegations.py``. ``activity.py`` tells slow voters from silent ones.
+Requests that were delegated to another node wait in ``delegations.py``. ``activity.py`` tells slow voters from silent ones,
+and ``turns.py`` times the pauses after a lost round.
 Ownership is kept in memory only: after a restart a node owns nothing and claims a higher round.
 
 The machine tracks the newest known incarnation of each node, and ignores votes and promises from older incarnations. If such
@@ -26,6 +27,7 @@ from node.protocol.consensus.promises import Promises
 from node.protocol.consensus.proposal import Proposal, ProposalKind
 from node.protocol.consensus.reach import Reach
 from node.protocol.consensus.set_aside import SetAside
+from node.protocol.consensus.turns import Turns
 from node.protocol.effects import (
     Aborted,
     Alarm,
@@ -67,7 +69,7 @@ from node.protocol.model.handover import Readiness, abstention
 from node.protocol.model.ids import Ballot, NodeId, Position, TxnId
 from node.protocol.model.quorum import Verdict, VoterSet
 from node.protocol.model.reasons import Reason
-from node.protocol.model.register import Register, preferred
+from node.protocol.model.register import Register
 from node.protocol.recovery.incarnations import FIRST, Incarnations, merged, newest
 from node.protocol.timing import Timing
 from node.protocol.unset import UNSET
@@ -104,11 +106,11 @@ class Coordinator:
         self._clients = Clients(self._reach, timing)
         self._activity = Activity(self._reach, timing)
         self._delegations = Delegations(self._clients, self._reach, self._activity, timing)
+        self._turns = Turns(self._reach, self._clients, self._activity, timing, spread)
         self._early_claims = EarlyClaims(timing)
         self._intake: Intake | None = None
         self._busy_until = -math.inf
         """Until this time, this node delegates its requests to the owner of the round instead of claiming one (C9)."""
-        self._spread = spread
         self._incarnation = incarnation
         self._incarnations = incarnations
         self._departed = departed
@@ -126,9 +128,6 @@ class Coordinator:
         self._claim_resend_at = 0.0
         self._disk_refuses = False
         """Whether this node's journal has refused a write, and accepted nothing since. Such a node writes first (C15)."""
-        self._extended_at = -math.inf
-        self._resume_at = 0.0
-        self._pauses = 0
         self._learn_to = 0
         self._found: Accepted | None = None
         self._proposal: Proposal | None = None
@@ -152,7 +151,7 @@ class Coordinator:
                 self._delegations.withdraw(txn)
                 self._out += self._clients.withdraw(txn)
             case Delayed(delay_s):
-                if self._waits_longer_for_rival():
+                if self._waits_for_distant_rival:
                     self._extend_deadlines(now)
                 self._activity.delay_s = min(delay_s, self._timing.prepare_s)
             case Resumed():
@@ -211,8 +210,7 @@ class Coordinator:
 
     def progresses(self, now: float) -> bool:
         """Whether a round is known to be working, so that waiting for its change is worthwhile (C14)."""
-        own = self.state in _UNDER_WAY and self._activity.is_slow(now) and now < self._heard_at(now) + self._timing.prepare_s
-        return own or self._rival_may_decide(now)
+        return (self.state in _UNDER_WAY and self._activity.progresses(*self._tally(), now)) or self._rival_may_decide(now)
 
     def waits_for(self, txn: TxnId) -> str:
         """Describes what a request is waiting for, for its client."""
@@ -223,7 +221,7 @@ class Coordinator:
             return "another node's change to this repository"
         if proposal is not None and proposal.kind is ProposalKind.NEW and not self._clients.proposes(txn):
             return "an earlier change to this repository"
-        awaited = self._awaited()
+        awaited = self._activity.awaited(*self._tally())
         return f"the vote of {' or '.join(awaited)}" if awaited else "this node's disk"
 
     def __repr__(self) -> str:
@@ -247,7 +245,7 @@ class Coordinator:
             self._out.append(clients.refuse(pending, self._abstains.sentence()))
         else:
             if self.state in (State.IDLE, State.OWNING) and not clients.undecided:
-                self._pauses = 0  # earlier contention is over and must not delay a new request
+                self._turns.losses = 0  # earlier contention is over and must not delay a new request
             self._out += clients.add(pending)
         self._out += clients.fail_fast()
 
@@ -284,7 +282,7 @@ class Coordinator:
             self._delegate_queued(now)
         if self.state is State.IDLE and rival_works and self._needs_round:
             self._pause(now)
-        if self.state is State.WAITING and now < self._pause_end():
+        if self.state is State.WAITING and now < self._turns.pause_end(self.record, self._seen_round):
             return
         if not self._needs_round:
             if self.state is State.WAITING:
@@ -292,7 +290,7 @@ class Coordinator:
         elif self._reach.alive >= self.register.voters.majority:
             self._claim(now)
         else:
-            self._resume_at = now + self._timing.resend_s
+            self._turns.resume_at = now + self._timing.resend_s
 
     def _delegate_queued(self, now: float) -> None:
         """Delegates the queued requests to the owner of the round (C9). Pauses instead if this node has accepted no proposal
@@ -311,7 +309,7 @@ class Coordinator:
         idle = idle and now >= self._activity.rival_until
         able = self._abstains is None and self._reach.alive >= self._reach.quorum
         if idle and able and self._early_claims.allowed(now):
-            self._pauses = 0
+            self._turns.losses = 0
             self._claim(now)
             self._early_claims.on_claimed(self.last_round)
 
@@ -321,7 +319,7 @@ class Coordinator:
         if self.state is State.IDLE or self.state is State.WAITING:
             self._move(Trigger.WORK)
         self._seen_round = max(self._seen_round, self.register.voters.first_round)  # each voter set has its own rounds (P11)
-        self._seen_round = max(self._seen_round, self.record.promised.round) + 1 + self._pauses
+        self._seen_round = max(self._seen_round, self.record.promised.round) + 1 + self._turns.losses
         self._ballot = Ballot(self._seen_round, self.me, 0)
         if self._intake is None or len(self._intake.taken) >= INTAKE_MAX // 2:
             self._intake = Intake(self._seen_round)
@@ -555,7 +553,7 @@ class Coordinator:
         self._move(Trigger.BLOCKED)
         self._proposal = None
         self._settling = False
-        self._pauses = 0
+        self._turns.losses = 0
         self._extend_deadlines(now)
         for change in self._promises.changes_on(self.register.position):
             self._out.append(
@@ -647,7 +645,7 @@ class Coordinator:
         register = self.register
         committed = register.position if register.voters.number else UNSET
         claim = Claim(register.repository, register.voters.digest, self._ballot, timing.prepare_s, committed)
-        self._out += (Send(peer, claim) for peer in self._silent(self._promises, now))
+        self._out += (Send(peer, claim) for peer in self._activity.silent(self._promises, now))
 
     def _on_own_acceptance(self, event: Written, proposal: Proposal, now: float) -> None:
         if event.verdict is WriteVerdict.MOVED:
@@ -711,7 +709,7 @@ class Coordinator:
         """Handle a new voter set. The old voters' promises are void, so this node no longer owns its round (P1, P2)."""
         if self.state not in _BETWEEN_CLAIMS:
             self._pause(now)
-            self._resume_at = now
+            self._turns.resume_at = now
         self._out += self._delegations.on_round_ended()
         self._abstains = abstention(self.me, self.register.voters, self._departed)
         if self._abstains is not None:
@@ -721,7 +719,7 @@ class Coordinator:
     def _decided(self, proposal: Proposal, certificate: Certificate | None, voters: VoterSet) -> None:
         """Send the commit to the peers (C4). Clients wait neither for the peers nor for this node's journal (J1)."""
         self._move(Trigger.DECIDED)
-        self._pauses = 0
+        self._turns.losses = 0
         if certificate is not None:
             commit = Commit(self.register.repository, voters.digest, proposal.position, certificate)
             peers = self._reach.peers
@@ -747,6 +745,10 @@ class Coordinator:
     def _rival_may_decide(self, now: float) -> bool:
         return self._activity.rival_within(self._timing.of(self.record.in_doubt).prepare_s, now)
 
+    @property
+    def _waits_for_distant_rival(self) -> bool:
+        return self.state in _BETWEEN_CLAIMS and self._activity.is_distant(self.record.promised.node)
+
     def _tally(self) -> tuple[Container[NodeId], int]:
         """Returns the voters that have granted the current claim or proposal, and how many must do so."""
         if self.state is State.CLAIMING and self._claim_sent:
@@ -755,30 +757,17 @@ class Coordinator:
             return self._proposal.yes, self._proposal.needed(self._reach)
         return (), 1
 
-    def _awaited(self) -> list[NodeId]:
-        """Returns the peers whose answer is missing, or none if only this node's own work is."""
-        answered, needed = self._tally()
-        missing = [peer for peer in self._reach.peers if peer not in answered]
-        return missing if self._reach.alive - len(missing) < needed else []
-
-    def _heard_at(self, now: float) -> float:
-        return self._activity.heard_at(*self._tally(), now)
-
-    def _silent(self, answered: Container[NodeId], now: float) -> list[NodeId]:
-        return [peer for peer in self._reach.peers if peer not in answered and not self._activity.works(peer, now)]
-
     def _keep_alive(self, now: float) -> None:
         """While a quorum is working on a slow ballot, extends all deadlines, and asks the other voters to wait too (C14)."""
-        activity, heard_at = self._activity, self._heard_at(now)
-        self._extend_deadlines(heard_at)
-        if now >= activity.keepalive_at and activity.keeps_alive(heard_at, now, waits_for_peers=bool(self._awaited())):
+        answered, needed = self._tally()
+        self._extend_deadlines(self._activity.heard_at(answered, needed, now))
+        if self._activity.keeps_alive(answered, needed, now):
             self._out.append(SendKeepalive(tuple(self._reach.peers), self._ballot))
 
     def _extend_deadlines(self, heard_at: float) -> None:
         """Restarts the deadlines at a time when a quorum was working. No client waits beyond its own limit (C14)."""
-        if heard_at < self._extended_at + self._timing.keepalive_s:
+        if not self._activity.extends(heard_at):
             return
-        self._extended_at = heard_at
         self._clients.on_working(heard_at)
         self._delegations.on_working(heard_at)
         if self.state is State.CLAIMING:
@@ -787,17 +776,10 @@ class Coordinator:
         if proposal is not None and doubt is not None and doubt.proposal is proposal:
             proposal.deadline_at = max((proposal.deadline_at, *(each.submitted.deadline_at for each in doubt.pendings)))
 
-    def _waits_longer_for_rival(self) -> bool:
-        """Whether this node waits for another node's turn or answer, and a long round trip has extended that wait."""
-        rival = self.record.promised.node
-        if not self._activity.delay_s or self.state not in _BETWEEN_CLAIMS or rival not in self._reach.peers:
-            return False
-        return self._reach.alive >= self._reach.quorum
-
     def _on_time(self, now: float) -> None:
         if self.state in _UNDER_WAY and self._activity.is_slow(now):
             self._keep_alive(now)
-        elif (self._readiness is not None and self._clients.queued) or self._waits_longer_for_rival():
+        elif (self._readiness is not None and self._clients.queued) or self._waits_for_distant_rival:
             self._extend_deadlines(now)  # this node has not asked the voters, so they are not silent
         self._out += self._clients.on_time(now, self._why_queued)
         self._out += self._delegations.on_time(now)
@@ -824,7 +806,7 @@ class Coordinator:
                 proposal.deadline_at = now + self._timing.of(proposal.change).prepare_s
             if proposal.kind is not ProposalKind.NEW:
                 proposal.noes.clear()
-            self._send(proposal, self._silent({*proposal.yes, *proposal.noes}, now), now)
+            self._send(proposal, self._activity.silent({*proposal.yes, *proposal.noes}, now), now)
 
     def _why_queued(self) -> str:
         promised, needed = len(self._promises), self.register.voters.majority
@@ -849,55 +831,26 @@ class Coordinator:
         if self.state in _UNDER_WAY:
             wishes.append(self._activity.keepalive_at)
         if self.state is State.WAITING:
-            wishes.append(self._pause_end())
+            wishes.append(self._turns.pause_end(self.record, self._seen_round))
         if self._readiness is not None and self._clients.queued:
             wishes.append(self._readiness.deadline_at)
         if wishes:
             self._out.append(Wake(max(now, min(wishes))))
 
     def _pause(self, now: float) -> None:
-        """Back off after losing a round or a claim. Pauses grow each time, but are shorter on the preferred voter (C6, C7).
-        Without work or contention there is no pause, or a rival's unused early claim would delay the next request (C13)."""
+        """Backs off after losing a round or a claim (C6, C7). Without work or contention there is no pause, or a rival's
+        unused early claim would delay the next request (C13)."""
         self._move(Trigger.LOST)
         self._out += (self._clients.refuse(each, _ROUND_ENDED) for each in self._clients.take(lambda each: each.from_peer))
         self._proposal = None
         self._readiness = None
         self._found = None
         self._promises = Promises()
-        longest_s = min(self._timing.backoff_s * 2**self._pauses, self._timing.backoff_max_s)
-        alive = [self.me, *self._reach.peers]
-        first = preferred(self.register.repository, self.register.voters, alive) == self.me
-        draw = (self._spread + self._pauses * 0.618) % 1.0
-        self._pauses = min(self._pauses + 1, 10)
-        self._resume_at = now + longest_s * (0.25 + 0.5 * draw if first else 0.5 + draw)
+        self._turns.on_lost(self.register.repository, now)
         if self._needs_round or self._delegations.waiting:
             self._early_claims.on_contention(now)
         elif self.state is State.WAITING and not self._early_claims.contended(now):
             self._move(Trigger.REST)
-
-    def _pause_end(self) -> float:
-        """Return the time at which the pause ends. A live rival node gets time to finish its turn, and extra time if a large
-        change is in doubt. Without this delay, two nodes could preempt each other forever (C7)."""
-        timing, reach, rival = self._timing, self._reach, self.record.promised.node
-        if rival == self.me or rival in reach.suspected or reach.alive < self.register.voters.majority:
-            return max(self._resume_at, self._activity.rival_until)
-        extra_s = timing.extra_s(self.record.in_doubt)
-        if timing.turn_s and not extra_s and self._turn_is_over():
-            return -math.inf
-        return max(self._resume_at + timing.turn_s + extra_s + self._activity.delay_s, self._activity.rival_until)
-
-    def _turn_is_over(self) -> bool:
-        """Whether the owner of the highest round has had its turn (C7). The turn ends when this node accepts a client change
-        from the owner, because a new claim would then finish that change instead of undoing it. If the quorum is larger than
-        a majority, the turn lasts until the change is decided, because voting may then take longer than a claim."""
-        accepted, promised = self.record.accepted, self.record.promised
-        if self._reach.quorum > self.register.voters.majority and self.record.in_doubt is not None:
-            return False
-        if self._clients.doubt and self._clients.shared:
-            return False  # the owner's next commit settles the doubt, and the requests can then be delegated (C9)
-        if accepted is None or accepted.change is None or accepted.ballot != promised or promised.round < self._seen_round:
-            return False
-        return promised.attempt > 1 or accepted.change.requests[0].node == promised.node
 
     # ------------------------------------------------------------ helpers
 

@@ -36,7 +36,7 @@ _EARLY_CLAIMS = {"_owner_busy_until": PAST, "_contended_until": PAST, "_suspende
 """The limits on early claims (C13), which the search lifts."""
 _KEEPALIVES = {"_rival_at": PAST, "answer_s": 0.0}
 """The search sends no keepalives (C14). They only postpone timers, which may fire at any time anyway."""
-_TIMING_ONLY = {"_pauses": 0, "_accepted_at": PAST, **_EARLY_CLAIMS, **_KEEPALIVES}
+_TIMING_ONLY = {"losses": 0, "_accepted_at": PAST, **_EARLY_CLAIMS, **_KEEPALIVES}
 """Attributes that affect only waiting times, mapped to their normalized values."""
 
 

@@ -84,7 +84,7 @@ def fire(timer: Timer, voter: Voter, coordinator: Coordinator) -> Voter | Coordi
         case "not ready":
             coordinator._readiness.deadline_at = PAST
         case "resume":
-            coordinator._resume_at = PAST
+            coordinator._turns.resume_at = PAST
         case "claim over":
             coordinator._claim_deadline_at = PAST
         case "claim again":

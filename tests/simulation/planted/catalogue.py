@@ -1015,9 +1015,9 @@ LIVENESS = (
         "C6",
         "an earlier contention is over when a new request finds an idle coordinator (found by a seed)",
         (
-            rewritten(Coordinator, "_on_submitted", ("self._pauses = 0", "pass")),
-            rewritten(Coordinator, "_blocked", ("self._pauses = 0", "pass")),
-            rewritten(Coordinator, "_decided", ("self._pauses = 0", "pass")),
+            rewritten(Coordinator, "_on_submitted", ("self._turns.losses = 0", "pass")),
+            rewritten(Coordinator, "_blocked", ("self._turns.losses = 0", "pass")),
+            rewritten(Coordinator, "_decided", ("self._turns.losses = 0", "pass")),
         ),
         scenario="old contention",
     ),
