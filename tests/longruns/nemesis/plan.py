@@ -24,6 +24,10 @@ PAUSE_S = (1.0, 5.0)
 """The pause between two faults of one group. During it, clients may see a healthy cluster."""
 MEMBERS_PAUSE_S = (5.0, 20.0)
 
+STALL_S = 0.3
+"""A heartbeat needs several iterations of the proxies' event loop, so it times out if they take this long."""
+STALLED = "stalled links"
+
 EXTRA_S = 180.0
 """A run is extended to retry the fault kinds that have not taken effect yet: by up to this time, or half of its length."""
 
@@ -97,6 +101,15 @@ async def strike(
         tally.fired[kind.name] += effect > 0
         tally.effect[kind.name] += effect
         say(f"{kind.name} ({effect}), {time.monotonic() - began:.1f} s")
+
+
+async def record_stalls(tally: Tally) -> None:
+    """Records an outage of all links whenever this event loop runs late, as it does on an overloaded machine."""
+    while True:
+        began = tally.now()
+        await asyncio.sleep(STALL_S / 3)
+        if (now := tally.now()) - began >= STALL_S * 4 / 3:
+            tally.outages.append(Outage(STALLED, began, now))
 
 
 async def _act(kind: Kind, scene: Scene, tally: Tally) -> int:

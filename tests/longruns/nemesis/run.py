@@ -29,7 +29,7 @@ from tests.longruns.nemesis.grants import Grants
 from tests.longruns.nemesis.history import History, Kind, Outcome
 from tests.longruns.nemesis.long_list import BUILT, lengthen_list
 from tests.longruns.nemesis.members import unfinished_moves
-from tests.longruns.nemesis.plan import Tally, chosen, strike
+from tests.longruns.nemesis.plan import STALLED, Tally, chosen, record_stalls, strike
 from tests.longruns.nemesis.renames import Family, Renames
 from tests.longruns.nemesis.workload import KIB, GitUser, Person, Repositories, sweep, write_branches
 from tests.support.regions.commits import SHA256_SUFFIX, format_of
@@ -119,6 +119,8 @@ class Summary:
     """How often each event in ``MAINTENANCE`` was logged."""
     had_to_succeed: int = 0
     """The number of requests during which no fault could justify a refusal."""
+    links_stalled_s: float = 0.0
+    """How long the nemesis itself held up all links, for lack of CPU time."""
     refusals_justified: int = 0
     refusals_at_limit: int = 0
     """How many of the justified refusals had no excuse but a wait of a minute."""
@@ -305,6 +307,7 @@ async def _storm(
         client.token = await cluster.new_token(client.name) if cluster.closed else ""
     enough = asyncio.Event()
     until = time.monotonic() + options.seconds
+    stalls = asyncio.create_task(record_stalls(tally))
     try:
         async with asyncio.TaskGroup() as group:
             for person in persons:
@@ -328,6 +331,7 @@ async def _storm(
             enough.set()
         recorder.odd += [answer for writer in writers for answer in writer.result()]
     finally:
+        stalls.cancel()
         for client in (*(person.client for person in persons), *git_clients):
             await client.close()
 
@@ -465,6 +469,7 @@ def _judge_refusals(summary: Summary, recorder: Recorder, outages: Sequence[Outa
     file.write_text("".join(json.dumps(asdict(each)) + "\n" for each in outages))
     found = check_refusals(recorder.history.operations, outages)
     summary.had_to_succeed, summary.refusals_unjustified = found.had_to_succeed, len(found.unjustified)
+    summary.links_stalled_s = round(sum(each.end - each.start for each in outages if each.fault == STALLED), 1)
     summary.refusals_justified, summary.refusals_at_limit = found.justified, found.at_limit
     summary.bad += [f"unjustified refusal: {each}: {each.reason}" for each in found.unjustified[:20]]
     if "slow-disks-alone" in summary.faults and not found.had_to_succeed:

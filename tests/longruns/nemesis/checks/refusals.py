@@ -5,9 +5,10 @@
 - the load balancer dropped its answer; or
 - it has waited for ``LIMIT_S``.
 
-An *outage* is a fault that makes nodes silent or unable to vote. A slow disk is none. Refusals for old values, missing rights
-and full queues are not checked. The checker errs on the side of the cluster: an outage lasts until its fault is repaired and
-its nodes are ready, the outages of a majority need not be simultaneous, and a cut link counts against both of its ends.
+An *outage* is a fault that makes nodes silent or unable to vote. A slow disk is none. A stall of the nemesis's event loop is
+one, because that loop carries every link. Refusals for old values, missing rights and full queues are not checked. The checker
+errs on the side of the cluster: an outage lasts until its fault is repaired and its nodes are ready, the outages of a majority
+need not be simultaneous, and a cut link counts against both of its ends.
 """
 
 import re
@@ -28,6 +29,7 @@ _CLIENTS_FAULT = re.compile(r"(?:^|not listed: |returned error: )4\d\d\b")
 _OLD_VALUES = re.compile(
     "fetch first|stale info|does not exist|missing necessary objects|meanwhile[:;] (?:try|push) again"
     "|deletion of the current branch|has just become the default branch|did not receive expected object"
+    "|mismatched object format"
 )
 _AMBIGUOUS = re.compile("an identical push was committed|the name has just passed")
 """These outcomes are unknown by rule, however well the nodes are (D2, D3, D5)."""

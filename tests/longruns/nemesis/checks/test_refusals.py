@@ -42,6 +42,7 @@ def test_a_refusal_without_an_outage_is_unjustified(refused):
     [
         (Outcome.REJECTED, "fetch first"),
         (Outcome.UNKNOWN, "remote: repository o/r does not exist; create it with gitquorum repo create"),
+        (Outcome.UNKNOWN, "fatal: remote error: mismatched object format: server sha256; client sha1"),
         (Outcome.REJECTED, "403 forbidden: ask an admin, and try again"),
         (Outcome.REJECTED, "503 busy: 100 requests wait"),
         (Outcome.REJECTED, "too busy; try again"),
