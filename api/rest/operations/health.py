@@ -6,7 +6,7 @@ Other nodes are contacted only to check access rights, as for any request.
 """
 
 from datetime import UTC, datetime
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 from fastapi import Query, Request, Response
 
@@ -124,11 +124,11 @@ class HealthRoutes:
     async def readyz(self, request: Request, role: Role = "read") -> Response:
         """Check that this node serves reads. With ``role=write``, also check that a write quorum is reachable."""
         state, access = self._service.status.state(), self._service.access
+        code: dict[str, Any] = {}
         if state.stopping:
             kind, reason = "not-ready", "the node is stopping"
         elif state.ready and role == "write" and state.degraded is Cause.DISK_FULL and not state.cannot_forward:
-            detail = "The disk is full, so the node forwards writes. Ask another node."
-            raise problem("not-ready", detail, role=role, code=Reason.DISK_FULL.value)
+            kind, reason, code = "not-ready", "disk full, so the node forwards writes", {"code": Reason.DISK_FULL.value}
         elif not state.ready or (role == "write" and not state.write_ready):
             kind, reason = "not-ready", "no write quorum is reachable" if state.ready else "the node is starting"
         elif state.unrestored:
@@ -141,7 +141,7 @@ class HealthRoutes:
             kind, reason = "access-unknown", "this node cannot confirm access rights with its peers"
         if state.problem and await sees_all(access, by(request)):  # admins only, as the text may name a private repository
             reason = state.problem
-        raise problem(kind, f"{reason[:1].upper()}{reason[1:]}. Try again, or ask another node.", role=role)
+        raise problem(kind, f"{reason[:1].upper()}{reason[1:]}. Try again, or ask another node.", role=role, **code)
 
     async def explain(self, slug: Annotated[str, "one of the problem types"]) -> Response:
         """What a problem type means."""

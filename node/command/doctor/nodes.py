@@ -67,7 +67,8 @@ def enough_copies(listed: Survey | None, *, local: bool) -> list[Check]:
 
 
 def is_full(state: Mapping[str, Any]) -> bool:
-    return bool(state["serving"]) and Symptom.DISK_FULL.shown_by(state["reason"])
+    is_degraded = (state.get("health") or {}).get("degraded") == "disk_full"  # releases before 0.6.0 have only the sentence
+    return bool(state["serving"]) and (is_degraded or Symptom.DISK_FULL.shown_by(state["reason"]))
 
 
 def removed(node: ClusterNode, *, healthy: bool) -> Check:
