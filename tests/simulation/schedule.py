@@ -137,6 +137,9 @@ class Schedule:
         if dead:
             self._end_faults(dead)
         self._end_faults([])
+        give_up_at = sim.now + CALM_S
+        while any(node.queued or node.disk.tail for node in sim.nodes.values()) and sim.now < give_up_at:
+            sim.run(sim.now + 0.5)  # the commit of the last push may still wait behind a slow write (J1)
         self._check_answers()
         for name in sim.invariants.reference.voters.nodes:
             sim.invariants.kept(name, sim.nodes[name].disk)

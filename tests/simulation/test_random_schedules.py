@@ -48,6 +48,8 @@ def test_a_trace_depends_only_on_its_seed() -> None:
     assert len(set(hashes)) == len(seeds)
 
 
-@pytest.mark.parametrize("seed", [10868, 11717], ids=["a prepare for a decided version", "a slow write of a commit"])
+@pytest.mark.parametrize(
+    "seed", [10868, 11717, 24077], ids=["a prepare for a decided version", "a slow write of a commit", "a late last commit"]
+)
 def test_a_node_that_catches_up_neither_delays_nor_refuses_its_push(seed):
     assert not run_block([seed]).failures
