@@ -98,7 +98,10 @@ class HttpForwarding:
                     raise problem("body-too-large", f"The request body must be at most {KEPT_BYTES_MAX} bytes.") from None
                 to = elsewhere.with_traceback(None)
             if failure := await _Relay(self._upstream, self._config, scope, body, send).run(to):
-                with RoutedRequest(request.routing, failure=None if to.stand_ins else failure, stays=True):
+                if to.stand_ins:  # this node serves the request itself, unless it turns out to have no copy
+                    with suppress(Elsewhere), RoutedRequest(request.routing, stays=True):
+                        return await app(scope, body.replay(), send)
+                with RoutedRequest(request.routing, failure=failure, stays=True):
                     await app(scope, body.replay(), send)
 
         return routed
