@@ -62,7 +62,10 @@ class Majority:
             ReadUnavailable: if too few answer.
         """
         self.check(voters, own)
+        began_at = self._clock.now()
         found = await self.gather(voters, own)
+        if len(found) < voters.majority and self._clock.now() - began_at > 2 * ASK_TIMEOUT_S:
+            found = await self.gather(voters, own)  # silence ends a query sooner, so this process or a peer was suspended
         if len(found) < voters.majority:
             raise self._too_few(voters, found)
         return found

@@ -36,6 +36,9 @@ eighth of the time waited so far. One read thus sends about 13 queries in 5 seco
 BUDGET_PAUSE_S = 2.0
 """The pause while the retry budget is exhausted."""
 
+LATE_S = 1.0
+"""A wait that ends this late, or a query that takes this long, shows a suspended or slow process rather than silence."""
+
 CATCH_UP_S = 60.0
 """How long a read replica may download changes to serve a read. Forwarding the read instead would transfer the same data."""
 
@@ -133,8 +136,9 @@ class _Read:
             self._pause_s = RETRY.after(self._pause_s)
             if not self._reader._peers.may_repeat():
                 wait_s = min(self._left_s, max(wait_s, BUDGET_PAUSE_S))
+        due_s = self._waited_s + wait_s
         if not (applied := await self._replica.wait_applied(version, wait_s)):
-            self._extend()
+            self._extend(self._waited_s > due_s + LATE_S)
         return applied
 
     async def _follow(self, changed: VotersChanged) -> None:
@@ -172,7 +176,7 @@ class _Linearizable(_Read):
         reader, replica = self._reader, self._replica
         while True:
             refuse_if_set_aside(replica)
-            asked = replica.register.voters
+            asked, asked_at_s = replica.register.voters, self._waited_s
             try:
                 answers = await reader._majority.answers(asked, replica.status())
             except VotersChanged as changed:
@@ -188,7 +192,8 @@ class _Linearizable(_Read):
             if not replica.votes and reader._catalog.keeps_read_replica(replica.repository):
                 behind = replica.applied < wall.applied - wall.doubtful
                 self._timeout_s = max(self._timeout_s, CATCH_UP_S) if behind else self._timeout_s
-            self._extend(working := any(status.working for status in answers.values()))
+            working = any(status.working for status in answers.values())
+            self._extend(working or self._waited_s > asked_at_s + LATE_S)
             if wall.doubtful and not working and self._waited_s > reader._timing.of(replica.voter.record.in_doubt).prepare_s:
                 replica.settle(wall.applied - 1)
             if await self._applied(wall.applied, ask_again=wall.doubtful):

@@ -132,6 +132,23 @@ async def test_a_read_waits_for_a_change_in_doubt_and_sees_its_outcome() -> None
         assert len(await cluster.positions()) == 1
 
 
+@pytest.mark.parametrize("after_s", [0.0015, 0.03], ids=["during its query", "during its wait"])
+@simulated
+async def test_a_read_does_not_count_the_time_for_which_its_process_was_stopped(after_s: float) -> None:
+    async with cluster_with_repository(settle_s=1) as cluster:
+        cluster.network.rule = lambda sender, to, message: None if to == A else 0.001
+        holder = await cluster[B].replica()
+        pushing = asyncio.create_task(cluster.push(A, 1))
+        await until(lambda: holder.in_doubt)
+        await cluster[A].crash()
+        await asyncio.gather(pushing, return_exceptions=True)
+        reading = asyncio.create_task(cluster.main(C))
+        await asyncio.sleep(after_s)
+        assert not reading.done()
+        asyncio.get_running_loop().jump(6)
+        assert await reading == await cluster.main(B)
+
+
 @simulated
 async def test_a_reader_settles_an_undecided_change_if_the_accepting_voter_is_cut_off() -> None:
     """B has accepted the change, but cannot send anything through the broker. So the reader's node settles the change (C3)."""
