@@ -137,9 +137,7 @@ class Schedule:
         if dead:
             self._end_faults(dead)
         self._end_faults([])
-        give_up_at = sim.now + CALM_S
-        while any(node.queued or node.disk.tail for node in sim.nodes.values()) and sim.now < give_up_at:
-            sim.run(sim.now + 0.5)  # the commit of the last push may still wait behind a slow write (J1)
+        self._finish_writes()
         self._check_answers()
         for name in sim.invariants.reference.voters.nodes:
             sim.invariants.kept(name, sim.nodes[name].disk)
@@ -654,8 +652,16 @@ class Schedule:
             if self.sim.keepalives and txn not in self.sim.invariants.skipped:
                 self.sim.refusals.check(txn, name, submitted_at, at, self.sim.invariants.outcomes[txn][0])
 
+    def _finish_writes(self) -> None:
+        """Waits for the journal writes in progress. A slow write may outlast the faults, and later ones wait for it (J1)."""
+        sim = self.sim
+        give_up_at = sim.now + CALM_S
+        while any(node.up and node.writing for node in sim.nodes.values()) and sim.now < give_up_at:
+            sim.run(sim.now + 0.5)
+
     def _check_alive(self, names: list[NodeId]) -> None:
         """Checks that every node can write, and sometimes also that a read sees the write."""
+        self._finish_writes()
         for name in names if self.profile.slow_s else ():
             self.sim.nodes[name].feed(Delayed(0.0))
         sim = self.sim

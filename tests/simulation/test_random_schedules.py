@@ -49,7 +49,13 @@ def test_a_trace_depends_only_on_its_seed() -> None:
 
 
 @pytest.mark.parametrize(
-    "seed", [10868, 11717, 24077], ids=["a prepare for a decided version", "a slow write of a commit", "a late last commit"]
+    "seed",
+    [10868, 11717, 24077, 39057],
+    ids=["a prepare for a decided version", "a slow write of a commit", "a late last commit", "a sync outlasts the faults"],
 )
 def test_a_node_that_catches_up_neither_delays_nor_refuses_its_push(seed):
     assert not run_block([seed]).failures
+
+
+def test_a_handover_may_wait_behind_another_whose_new_voters_lag():
+    assert not run_block([47368]).failures

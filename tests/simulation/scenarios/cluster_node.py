@@ -406,6 +406,7 @@ class Node:
         self.catch_up(effect.version, effect.holders, effect.known_committed)
 
     def _perform_check_readiness(self, effect: CheckReadiness, *_: object) -> None:
+        self.active_at.append(self.sim.now)  # queued handovers wait for their new voters one after another (P3)
         self.mover.check_readiness(effect)
 
     def _perform_discard(self, effect: Discard, *_: object) -> None:
@@ -483,6 +484,11 @@ class Node:
         self.feed(Tick(), self._wake_at)
 
     # ------------------------------------------------------------ the journal
+
+    @property
+    def writing(self) -> bool:
+        """Whether a journal write is queued or not yet fsynced."""
+        return bool(self.queued or self.disk.tail) or self._synced_at > self.sim.now
 
     def _flush(self, commit: WriteLater) -> None:
         """Writes a queued commit unless another write has already stored it. Retries if the disk is full (J2)."""
