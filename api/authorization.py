@@ -134,6 +134,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("PATCH", "/-/nodes"): OPERATOR,
     ("PATCH", "/-/nodes/{node}"): OPERATOR,
     ("DELETE", "/-/nodes/{node}"): OPERATOR,
+    ("POST", "/-/nodes/{node}/replacement"): OPERATOR,
     ("POST", "/-/invitations"): OPERATOR,
     ("POST", "/-/keys"): EVERYBODY,  # the body is signed with a member's key
     ("POST", "/-/join"): EVERYBODY,  # the body's signature proves that the sender was invited

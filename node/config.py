@@ -189,7 +189,7 @@ class Config(BaseSettings):
         description="Name of the cluster. It is part of every signature.",
     )
     members: tuple[Member, ...] = Field(
-        description="The members that this node knows at its first start, including itself. Add and remove nodes with "
+        description="This node, and the members through which it first finds its cluster. Add and remove nodes with "
         "gitquorum node (docs/run/scaling.md)."
     )
     existing_cluster: bool = Field(
@@ -614,8 +614,8 @@ class Config(BaseSettings):
         ids = [member.id for member in self.members]
         if self.node_id not in ids:
             raise ValueError(f"node_id {self.node_id!r} is not one of the members ({', '.join(ids) or 'none'})")
-        if len(set(ids)) != len(ids) or len({member.url for member in self.members}) != len(ids):
-            raise ValueError("two members share an id or a URL")
+        if len(set(ids)) != len(ids):
+            raise ValueError("two members share an id")
         names, urls = {issuer.name for issuer in self.issuers}, {issuer.url for issuer in self.issuers}
         if min(len(names), len(urls)) < len(self.issuers):
             raise ValueError("two issuers share a name or a URL")

@@ -146,6 +146,8 @@ async def _serve(config: Config) -> None:
 
     def open_(lost: str) -> SqliteJournal:
         members = None if config.existing_cluster or load_nodes(config.data_dir, config.private_key) else config.voters
+        if members and len(set(config.urls.values())) < len(config.members):  # otherwise one of the entries is merely stale
+            raise NodeError("two members share a URL")
         return SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster, members=members, lost=lost)
 
     following: SqliteJournal | None = await asyncio.to_thread(open_, "")

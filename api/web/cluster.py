@@ -10,6 +10,7 @@ from typing import Any
 
 from api.web.page_request import Page, PageRequest
 from node.access.rules import CLUSTER, Right
+from node.common.platform.installation import installation_of
 from node.outposts.service import OutpostState
 from node.peers.heartbeats import PeerState
 from node.ports.errors import NodeError
@@ -30,7 +31,8 @@ class Line:
     tone: str
     words: str
     reason: str = ""
-    silent: bool = False
+    start: str = ""
+    """For a silent node: the command that starts it."""
 
 
 async def show(req: PageRequest) -> Page:
@@ -99,7 +101,10 @@ def _of_peer(peer: PeerState, heard: bool) -> Line:
     if heard:
         return Line(peer.node, "warn", "reachable, but cannot vote", peer.reason)
     words = "no heartbeat yet" if peer.last_seen_s is None else f"unreachable for {_duration(peer.last_seen_s)}"
-    return Line(peer.node, "bad", words, peer.reason, silent=True)
+    installation = installation_of(peer.node, peer.url)
+    return Line(
+        peer.node, "bad", words, peer.reason, installation.start[0] + f"  # {installation.place}" * bool(installation.place)
+    )
 
 
 def _duration(seconds: float) -> str:

@@ -113,6 +113,18 @@ def update(nodes: NodeList, node: NodeId, record: NodeRecord) -> NodeList:
     return _with(nodes, node, replace(record, state=member(nodes, node).state))
 
 
+def replace_keys(nodes: NodeList, node: NodeId, key: str, former: tuple[str, ...]) -> NodeList:
+    """Gives a member a new key, and retires its ``former`` keys. Refuses if it has got yet another key meanwhile."""
+    record = member(nodes, node)
+    if record.public_keys == (key,):
+        return nodes
+    if not set(former).isdisjoint(record.retired_keys):
+        raise NodeChangeRefused(f"{node} has been replaced meanwhile")
+    retired = tuple(sorted({*record.retired_keys, *record.public_keys, *former}))
+    _check(nodes, node, replaced := replace(record, public_keys=(key,), retired_keys=retired))
+    return _with(nodes, node, replaced)
+
+
 def move(nodes: NodeList, node: NodeId, url: str, *overridden: str) -> NodeList:
     """Records that a node answers at ``url``, which from now on replaces its old and its ``overridden`` addresses in
     ``members``. The list may still give ``url`` to another node, or two nodes could never swap their addresses."""
@@ -188,8 +200,8 @@ def _check(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
     for name, other in _without(nodes.nodes, node).items():
         if new_url and other.url == record.url:
             raise NodeChangeRefused(
-                f"{record.url} is already the address of {name}: use another host name or port. If {name} is lost, its address "
-                f"is free again after: gitquorum node drain {name} --watch && gitquorum node remove {name}"
+                f"{record.url} is already the address of {name}: use another host name or port. If {name} is lost, "
+                f"a new machine can take its place: gitquorum node replace {name}"
             )
         if keys.intersection((*other.public_keys, *other.retired_keys)):
             raise NodeChangeRefused(f"this key belongs to {name}; make a new one with: gitquorum node-key FILE")

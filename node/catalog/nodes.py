@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from node.access.records import RecordRefused
 from node.protocol.model.ids import NodeId
@@ -77,6 +78,20 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         The higher version wins unless it lacks an admitted node, because a rolled-back founder may have edited an old list.
         """
         return not other.has_admitted_more(self) and (self.version > other.version or self.has_admitted_more(other))
+
+    def with_new_keys_of(self, other: "NodeList") -> "NodeList":
+        """Takes over the replaced keys and the removals of ``other``, so that no list brings a retired key back (I8). The
+        version grows in that case, so that heartbeats spread the result."""
+        replaced = {
+            node: replace(record, public_keys=newer.public_keys, retired_keys=newer.retired_keys)
+            for node, record in self.nodes.items()
+            if (newer := other.nodes.get(node)) and newer.public_keys and record.public_keys
+            if set(record.public_keys) <= set(newer.retired_keys) and set(newer.public_keys).isdisjoint(record.retired_keys)
+        }
+        replaced |= {
+            node: other.nodes[node] for node in other.having("removed") if node in self.admitted - {*self.having("removed")}
+        }
+        return replace(self, version=self.version + 1, nodes={**self.nodes, **replaced}) if replaced else self
 
     def has_admitted_more(self, other: "NodeList") -> bool:
         """Whether this list has an admitted node that ``other`` lacks. Admitted nodes are never dropped from a list."""

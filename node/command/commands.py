@@ -41,6 +41,7 @@ _REPO = _group(
     show="repo.repositories:show",
     where="repo.where:where",
     recover="recovery.recover:recover",
+    rescue="recovery.rescued:rescue",
     access="access.settings:show",
     grant="access.settings:grant",
     edit="access.settings:edit_command",
@@ -65,7 +66,7 @@ _NODE = _group(
     join="deploy.join:join",
     drain="cluster.nodes:drain",
     remove="cluster.removal:remove",
-    replace="local.replace:replace_nodes",
+    replace="cluster.replacement:replace_nodes",
     update="cluster.nodes:update_node",
     replicas="cluster.nodes:set_replicas",
     read_replicas="cluster.nodes:set_read_replicas",
@@ -152,6 +153,7 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
     },
     "Deploy and upgrade": {
         "setup": "setup.setup:setup",
+        "uninstall": "setup.uninstall:uninstall",
         "init": "deploy.init:init",
         "serve": None,  # declared in ``node.__main__``, because this package may not import ``node.serve``
         "node": _NODE,
@@ -161,6 +163,8 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
             finalize="cluster.upgrade:finalize",
         ),
         "node-key": "deploy.node_key:node_key",
+        "set-public-url": "setup.names:set_public_url",
+        "install-certificate": "setup.names:install_certificate",
         "renew-certificate": "local.authority:renew",
         "ca": _group("Rotate the cluster's own certificate authority.", rotate="rotation.rotate:rotate_ca"),
         "ssh": _group(
@@ -183,6 +187,7 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
             verify="backup.verify:verify",
             prune="backup.prune:prune",
         ),
+        "schedule-backup": "setup.schedule:schedule_backup",
         "restore": "backup.restore:restore",
         "repair": "recovery.repair:repair",
         "dataloss": "recovery.dataloss:dataloss",

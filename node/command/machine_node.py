@@ -5,15 +5,16 @@ folder. That also keeps the files readable for the node.
 """
 
 import os
+import pwd
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from node.command.local.home import Cluster, Home
+from node.command.local.home import Cluster, Home, how_to_run
+from node.command.output import CommandError, Exit
 from node.command.remote import store
+from node.common.platform.installation import NODE_FOLDER, systemd
 
-NODE_FOLDER = "/srv/gitquorum"
-"""The path of a node's folder on its machine."""
 ROOT_VARIABLE = "GITQUORUM_SYSTEM_ROOT"
 """For tests: a folder that takes the place of ``/``."""
 
@@ -52,16 +53,38 @@ class MachineNode(Home):
         return login.urls[0] if (login := store.find()) and not any(map(self.has_node, login.urls)) else ""
 
 
+class BesideService(Home):
+    """The folder of a local cluster that does not exist, on a machine whose node is a service. The user probably means that."""
+
+    def load(self) -> Cluster:
+        if self.exists:
+            return super().load()
+        raise self.not_local(Exit.NOT_FOUND)
+
+    def not_local(self, code: Exit) -> CommandError:
+        reason = "this command is for a local cluster, and this machine's node runs as a service"
+        return CommandError(f"no cluster in {self.folder}: {reason}. {how_to_run(systemd())}", code)
+
+
+class LockedOut(Home):
+    """Stands for the machine's node, if this user may not read it."""
+
+    def load(self) -> Cluster:
+        raise CommandError(f"this command needs the node in {system_path(NODE_FOLDER)}, so run it with sudo", Exit.NOT_FOUND)
+
+
 def choose_home(home: Home, command: str | None, *, named: bool) -> Home:
     """Returns the folder that a command uses. ``home`` is the one that was named, or else the current folder's."""
     machine = MachineNode()
     if named:
         same = os.path.realpath(home.folder) == os.path.realpath(machine.folder)
         return machine if same and machine.is_readable else home
-    if command in NOT_BY_DEFAULT or any(os.path.lexists(f"{home.folder}{suffix}") for suffix in ("", "-compose")):
+    if command in NOT_BY_DEFAULT and (machine.is_readable or machine.is_locked):
+        return BesideService(home.folder)
+    if any(os.path.lexists(f"{home.folder}{suffix}") for suffix in ("", "-compose")):
         return home
     if not machine.is_readable:
-        return home
+        return LockedOut(home.folder) if machine.is_locked and command in NEED_THE_NODE else home
     uses_login = machine.other_login if command in NEED_THE_NODE else store.find()
     return home if uses_login else machine
 
@@ -78,8 +101,11 @@ def as_owner_of(folder: Path) -> Iterator[None]:
         yield
         return
     users, groups, others = os.getresuid(), os.getresgid(), os.getgroups()
+    memberships: list[int] = []
+    with suppress(KeyError):  # systemd gives the service its user's groups, such as ssl-cert
+        memberships = os.getgrouplist(pwd.getpwuid(found.st_uid).pw_name, found.st_gid)
     try:
-        os.setgroups([])
+        os.setgroups(memberships)
         os.setresgid(found.st_gid, found.st_gid, 0)
         os.setresuid(found.st_uid, found.st_uid, 0)
         yield

@@ -18,7 +18,4 @@ def use_folder(context: typer.Context, home: Home, *, named: bool) -> None:
     context.obj = Settings(home, CredentialStore(home, prefers_token=prefers_token), named)
     context.with_resource(acting_with(context.obj.wallet))
     if os.path.isfile(home.folder / "ca.pem"):
-        from node.command.local import authority
-
-        if authority.in_use(home.folder):
-            context.with_resource(trust.trusting_own(home.folder / authority.CA, home.has_node))
+        context.with_resource(trust.trusting_own(home.folder / "ca.pem", home.has_node))

@@ -45,6 +45,8 @@ class Welcome(msgspec.Struct, frozen=True):
 
     settings: dict[str, Any]
     files: dict[str, bytes]
+    other_ca: bool = False
+    """Whether the sender serves a certificate that the cluster's CA has not issued."""
 
     def seal(self, request: JoinRequest, sign: Callable[[bytes], bytes]) -> bytes:
         """Encrypts this message to the requester's key, and signs the result. Raises ``KeyRefused``."""
@@ -63,6 +65,8 @@ class InvitationText(msgspec.Struct, frozen=True, array_like=True):
     """The new node's URL. This and the later fields let ``setup`` check a machine first. Releases before 0.5.0 ignore them."""
     ssh_port: int | None = None
     expires_at_s: int = 0
+    sources: tuple[str, ...] = ()
+    """For the replacement of a lost node: the members that an operator has allowed it to rejoin from, even as a minority."""
 
     def __post_init__(self) -> None:
         SigningKey(self.seed)

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from node.common.platform.helm import helm_release
+from node.common.platform.installation import helm_release
 from node.crypto.authority import CA, CA_KEY, Authority, names_in, own_issuer, read_certificates
 from node.crypto.certificates import issued_by_cluster
 from node.crypto.keys import KeyRefused

@@ -9,9 +9,9 @@ Other components read ``refusal``: the reason why the node refuses all requests,
     the journal's files         written data must be readable again. If the files are gone, the flag cannot be stored, so
                                 this object shuts down, and the process starts over with another journal (``serve.py``)
 
-Two processes with one identity (a cloned disk) replace each other in turn: one learns that it is outdated and takes a newer
-incarnation, which makes the other outdated, and so on. A process that has rejoined once and is outdated again stops for good,
-so exactly one is left.
+Of two processes with one identity (a cloned disk), the peers keep the one at the node's URL, and tell the other to stop (I9).
+If they cannot tell, the two replace each other in turn: one learns that it is outdated and takes a newer incarnation, which
+makes the other outdated. A process that has rejoined once and is outdated again stops for good, so exactly one is left.
 """
 
 import asyncio
@@ -169,6 +169,9 @@ class Membership:
 
     def on_heartbeat(self, peer: NodeId, message: Ping | Pong) -> None:
         """Handles a peer's heartbeat, which contains the peer's own state and the peer's view of this node."""
+        if isinstance(message, Pong) and message.copy:
+            self._stop_as_copy(peer)
+            return
         self.upgrade.observe(peer, message.levels)
         self._known_incarnation = max(self._known_incarnation, message.granted, message.seen.incarnation if message.seen else 0)
         if message.seen is not None:
@@ -326,8 +329,22 @@ class Membership:
         log.error("stopped for good", reason=self._stopped)
         self._tasks.spawn(self._end())
 
+    def _stop_as_copy(self, peer: NodeId) -> None:
+        self._cluster.peers.heartbeats.is_copy = True
+        if self._stopped:
+            return
+        self._stopped = (
+            f"another process uses the identity {self._env.config.me}, and {peer} reaches that one at the node's URL: "
+            "this process runs on a copy of its data; if it is meant to take over, stop the other one, and restart this one"
+        )
+        log.error("stopped for good", reason=self._stopped)
+        self._tasks.spawn(self._end())
+
     async def _end(self) -> None:
+        """Also leaves the broker, which would give this process half of the other one's messages."""
         await self._storage.fence.engage(self._stopped)
+        await self.close()
+        await self._cluster.peers.outbox.stop()
 
     def lose(self, reason: str, first: Callable[[], Awaitable[None]] | None = None) -> None:
         """Fences the node and starts a rejoin, because its promises may be lost. ``first`` runs after the flag is written and
@@ -439,7 +456,8 @@ class Membership:
 
     def _begin(self, sources: frozenset[NodeId] | None) -> None:
         self._obstacle = ""
-        self._task = asyncio.create_task(self._run(sources))
+        if not self._stopped:
+            self._task = asyncio.create_task(self._run(sources))
 
     async def _run(self, sources: frozenset[NodeId] | None) -> None:
         joining = received(None, self._epochs.member_record.reason) is Reason.ADDED

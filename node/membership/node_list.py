@@ -149,8 +149,11 @@ class NodeListKeeper:
                     log.warning("node marked as gone", peer=node)
 
     async def _publish_keys(self) -> None:
-        """Copies this node's rotated keys from ``members`` to the node list, because some peers' settings omit this node."""
+        """Copies this node's rotated keys from ``members`` to the node list, because some peers' settings omit this node.
+        Also commits the keys that were replaced while there was no majority (I8)."""
         me = self._env.config.me
         listed, own = self._nodes.current.nodes.get(me), self._nodes.records[me]
         if listed is not None and listed.public_keys and listed != (wanted := replace(own, url=listed.url)):
             await self.change(SYSTEM, lambda now: node_edits.update(now, me, wanted) if now.nodes.get(me) == listed else now)
+        elif self._blob and (stored := decode_nodes(self._blob)).with_new_keys_of(self._nodes.current) != stored:
+            await self.change(SYSTEM, lambda now: now.with_new_keys_of(self._nodes.current))

@@ -21,18 +21,21 @@ def welcome(config: Config, members: Iterable[Member]) -> Welcome:
     """Collects the settings and key files for a new node from disk. Raises ``OSError`` and ``KeyRefused``."""
     settings: dict[str, Any] = config.model_dump(mode="json", exclude=OWN, exclude_defaults=True, exclude_none=True)
     settings |= {"cluster": config.cluster, "access": config.access}
+    if config.public_url and urlsplit(config.public_url).hostname in config.host_names:  # it names the whole cluster
+        settings["public_url"] = config.public_url
     settings["members"] = [each.model_dump(mode="json", exclude_defaults=True) for each in members]
     paths = {"hook.key": config.hook_key, "hook.key.next": successor_of(config.hook_key), "ssh.key": config.ssh_host_keys}
     if config.tls_certificate is not None:
         settings |= {"tls_certificate": "cert.pem", "tls_key": "tls.pem"}
-        if issued_by_cluster(config.tls_certificate.read_bytes()):  # an operator's own CA key is never shared
+        authority = config.tls_certificate.with_name("ca.pem")
+        if authority.exists() and issued_by_cluster(authority.read_bytes()):  # an operator's own CA key is never shared
             paths |= {name: config.tls_certificate.with_name(name) for name in ("ca.pem", "ca.key")}
     if config.amqp_url:
         settings["amqp_url"] = ",".join(_shareable(url.strip(), config.me) for url in config.amqp_url.split(","))
     files = {name: path.read_bytes() for name, path in paths.items() if path.exists()}
     if config.amqp_ca is not None:
         settings["amqp_ca"], files[BROKER_CA] = BROKER_CA, broker_ca(config.amqp_ca)
-    return Welcome(settings, files)
+    return Welcome(settings, files, bool(config.tls_certificate and not issued_by_cluster(config.tls_certificate.read_bytes())))
 
 
 def shares_host(url: str, others: Iterable[str]) -> bool:

@@ -33,6 +33,8 @@ class SeenEpochs:
         self._reported: Incarnations = ()
         self._admitted: dict[NodeId, tuple[str, bool]] = {}
         """The journal named in each peer's last heartbeat, and whether that journal belongs to this cluster."""
+        self._reached: dict[NodeId, JournalEpoch] = {}
+        """The epoch of the process that has answered the last heartbeat to each peer's URL."""
         self._numbers = count(1)
 
     # ------------------------------------------------------------ envelopes
@@ -51,7 +53,21 @@ class SeenEpochs:
     def set_admitted(self, node: NodeId, epoch: JournalEpoch, admitted: bool) -> None:
         self._admitted[node] = epoch.journal, admitted
 
+    def set_reached(self, node: NodeId, epoch: JournalEpoch | None) -> None:
+        if epoch is None:
+            self._reached.pop(node, None)
+        else:
+            self._reached[node] = epoch
+
+    def is_elsewhere(self, node: NodeId, epoch: JournalEpoch) -> bool:
+        """Whether a process other than the one with ``epoch`` has answered at the node's URL (I9)."""
+        return self._reached.get(node, epoch).boot_id != epoch.boot_id
+
     def counts(self, node: NodeId, origin: Origin) -> bool:
+        if self.is_elsewhere(node, epoch := origin.epoch):
+            reached = self._reached[node]
+            if (epoch.incarnation, epoch.boot) >= (reached.incarnation, reached.boot):
+                return False  # a late message of an earlier process is recorded, because it may prove a rollback
         if origin.incarnations:
             self._reported = merged(self._reported, origin.incarnations)
         return self.accept(node, origin.epoch)

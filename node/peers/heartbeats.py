@@ -142,6 +142,8 @@ class Heartbeats:
         self.sent = 0
         self.wants_measurements = False
         """Whether pings ask the peers to measure their write delay."""
+        self.is_copy = False
+        """Whether this process has stopped because another one answers at its node's URL (I9)."""
         self._announced_at = -math.inf
         self._nodes = nodes
         self._active_at: float | None = None
@@ -258,6 +260,9 @@ class Heartbeats:
     def ping(self, peer: NodeId) -> Ping:
         """Builds the heartbeat for a peer. It contains this node's own state and this node's view of the peer (R4)."""
         epochs, gone = self._journal.epochs, self._journal.gone
+        if self.is_copy:
+            record = replace(epochs.member_record, state=MemberState.REJOINING)
+            return Ping(member_record=record, levels=self._journal.levels.current, copy=True)
         record = replace(epochs.member_record, state=MemberState.REJOINING, reason=gone) if gone else epochs.member_record
         return Ping(
             epochs.epoch,

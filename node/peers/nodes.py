@@ -4,8 +4,8 @@ The list is committed to ``gitquorum/access``. Heartbeats also carry the list to
 node cannot read that repository until it has the keys and addresses of the repository's voters.
 
 Only the list determines who is a member. The addresses and keys in the ``members`` setting apply unless the list has replaced
-them. Nodes that appear only in ``members`` are trusted as senders, so that they can deliver a newer list. A
-*provisional* address overrides both until the list records it (``membership/addresses.py``).
+them, so a stale entry does no harm. Nodes that appear only in ``members`` are trusted as senders, so that they can
+deliver a newer list. A *provisional* address overrides both until the list records it (``membership/addresses.py``).
 """
 
 import asyncio
@@ -164,10 +164,12 @@ class Nodes:
         self._subscribers.append(changed)
 
     async def adopt(self, decided: NodeList) -> None:
-        """Switches to a committed node list, unless a later list is already known."""
+        """Switches to a node list, unless a later list is already known."""
         async with self._adopting:
-            if self.from_list and not decided.supersedes(self.current):
-                return
+            if self.from_list:
+                if not decided.supersedes(self.current):
+                    return
+                decided = decided.with_new_keys_of(self.current)
             try:
                 if self._save is not None:
                     await self._save(decided)

@@ -11,7 +11,7 @@ Two sets define which nodes to skip. This node does not wait for a ``suspected``
 import asyncio
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterator
-from contextlib import aclosing, asynccontextmanager, contextmanager
+from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
 from typing import overload
 
@@ -24,7 +24,7 @@ from node.peers.breaker import SLOW_S, Breakers
 from node.peers.clocks import ClusterClock
 from node.peers.epochs import SeenEpochs
 from node.peers.heartbeats import Heartbeats, PeerState
-from node.peers.identity import ClusterIdentity
+from node.peers.identity import CONFLICT_S, ClusterIdentity
 from node.peers.keepalives import KeepaliveSender
 from node.peers.nodes import Nodes
 from node.peers.outbox import DOUBT_S, Outbox
@@ -77,12 +77,16 @@ from node.protocol.messages import (
 )
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import quorum
-from node.protocol.recovery.founding import cluster_id
+from node.protocol.recovery.epochs import JournalEpoch
+from node.protocol.recovery.founding import cluster_id, foreign
+from node.protocol.recovery.incarnations import newest
 from node.protocol.use_queries import UseQuery, UseReport
 
 GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, StageFile, Transaction, PushQuery, Download)
 QUICK = (Ping, Query, Transaction)
 """Request types that are answered immediately by a healthy peer. Only these requests are used to detect slow peers."""
+COPY_CHECK_S = 0.5
+"""How long a new process of a peer waits while the peer's URL is asked. It must be less than ``membership.HELLO_S``."""
 
 log = structlog.get_logger()
 
@@ -109,6 +113,7 @@ class Peers:
         self.others = frozenset(nodes.others)
         self.pongs: dict[NodeId, Pong] = {}
         """Each peer's last answer to a heartbeat. It is kept when the peer fails or is removed."""
+        self._copied_at: dict[NodeId, float] = {}
         self._on_suspicion: list[Callable[[frozenset[NodeId]], None]] = []
         self._on_pongs: list[Callable[[NodeId, Pong], None]] = []
         router.far = self._far()
@@ -307,7 +312,9 @@ class Peers:
             else:
                 reply = await self._direct.request(to, message, timeout_s=timeout_s)
         if isinstance(reply, Pong) and asked_at:
-            if refusal := await self.observe(to, reply):
+            refusal = await self.observe(to, reply)
+            self.epochs.set_reached(to, None if refusal else reply.epoch)
+            if refusal:
                 raise PeerUnreachable(refusal)
             self.clock.observe(to, reply.at_ms, reply.time, asked_at)
             if reply.voucher:
@@ -338,11 +345,39 @@ class Peers:
             return False
         return True
 
+    async def is_copy(self, peer: NodeId, ping: Ping) -> bool:
+        """Whether the sender only copies the peer, which answers at its URL (I9)."""
+        if not (ping.copy or (ping.epoch and await self._is_elsewhere(peer, ping.epoch))):
+            return False
+        if peer not in self.copied:
+            log.warning("copy of a peer refused", peer=peer)
+        self._copied_at[peer] = self.clock.now()
+        return True
+
+    async def _is_elsewhere(self, peer: NodeId, epoch: JournalEpoch) -> bool:
+        """A new process is usually the peer's successor, so the URL is asked again. It is also asked before an outdated
+        process is told to rejoin."""
+        seen = self.epochs.of(peer)
+        outdated = newest(self.epochs.incarnations, peer) > epoch.incarnation or bool(seen and epoch.answers_behind(seen))
+        if peer in self.others and (outdated or self.epochs.is_elsewhere(peer, epoch)):
+            ping = self.heartbeats.ping(peer)
+            probe = Ping(member_record=ping.member_record, levels=ping.levels)  # without an epoch, it is not checked in turn
+            with suppress(TransportError):
+                await self.request(peer, probe, timeout_s=COPY_CHECK_S)
+        return self.epochs.is_elsewhere(peer, epoch)
+
+    @property
+    def copied(self) -> list[NodeId]:
+        """The peers of which a copy has recently sent a heartbeat."""
+        return sorted(peer for peer, at in self._copied_at.items() if self.clock.now() - at < CONFLICT_S)
+
     async def observe(self, peer: NodeId, heartbeat: Ping | Pong) -> str:
         """Learns a peer's cluster and its list of nodes. Returns why the heartbeat must be ignored, or an empty string (I1)."""
-        if heartbeat.epoch is None or heartbeat.member_record is None:
+        if heartbeat.member_record is None:
             return ""
         founders = heartbeat.member_record.founders
+        if heartbeat.epoch is None:
+            return "it belongs to another cluster" if foreign(self.identity.founders, founders) else ""
         try:
             same = await self.identity.compare(peer, founders, self.clock.now())
         except StorageError as error:
@@ -397,6 +432,7 @@ class Peers:
             self.heartbeats.check(to)
             if ping:
                 self.clock.lose(to)
+                self.epochs.set_reached(to, None)
             raise
         else:
             now = self.clock.now()

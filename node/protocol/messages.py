@@ -414,6 +414,8 @@ class Ping(Struct, frozen=True):
     """The peers that have stopped answering the sender. The receiver pings them itself. Set only in a large cluster."""
     measure: bool | Unset = UNSET
     """Asks the receiver to measure its write delay, because the sender suspects that its own disk is slow."""
+    copy: bool | Unset = UNSET
+    """Set by a process that has stopped because it only copies its node (I9). It then names no epoch."""
 
 
 class Condition(Struct, frozen=True):
@@ -480,6 +482,8 @@ class Pong(Struct, frozen=True):
     """The earliest and the latest time, if the answering node knows a majority of the clocks and they agree."""
     condition: Condition | Unset = UNSET
     """Tells degraded nodes where to forward their clients' requests. Releases before 0.6.0 do not send it."""
+    copy: bool | Unset = UNSET
+    """Tells the asking process that another one answers at its node's URL, so that it must stop (I9)."""
 
 
 class Enrol(Struct, frozen=True):

@@ -29,7 +29,7 @@ class _Request(msgspec.Struct):
 def request_reset(data_dir: Path, *, may_found: bool, wanted_id: str = "") -> Path:
     """Records the request, and returns the folder to which the reset will move the data. Raises ``OSError``."""
     earlier = _read(data_dir)
-    folder = earlier.folder if earlier else time.strftime("%Y%m%d-%H%M%S", time.gmtime())
+    folder = earlier.folder if earlier else time.strftime("%Y%m%d-%H%M%S", time.gmtime(time.time()))
     while not earlier and (data_dir / FORMER / folder).exists():
         folder += "a"
     data_dir.mkdir(mode=0o700, exist_ok=True)

@@ -99,6 +99,7 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
             "member", "1 for this node's current membership state.", state=("member", "new", "starting", "rejoining", "stopped")
         ),
         gauge("degraded", "1 for the cause for which this node is degraded.", cause=tuple(cause.value for cause in Cause)),
+        gauge("backup_age_seconds", "Age of this machine's last good nightly backup. Absent if it has no schedule."),
         gauge("peer_up", "1 if the peer answers heartbeats.", peer=PEERS),
         counter("requests_delegated_total", "Pushes that this node has delegated to the owner of a busy repository's round."),
         counter("heartbeats_total", "Heartbeats that this node has sent."),

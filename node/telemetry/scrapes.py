@@ -57,7 +57,8 @@ class Scrapes:
         self._threads.shutdown(wait=False, cancel_futures=True)
 
     async def _sample_hardware(self) -> None:
-        sampling = self._sampling = self._sampling or self._loop.run_in_executor(self._threads, hardware, self._config.data_dir)
+        folders = self._config.data_dir, self._config.private_key.parent
+        sampling = self._sampling = self._sampling or self._loop.run_in_executor(self._threads, hardware, *folders)
         await asyncio.wait((sampling,), timeout=DISK_WAIT_S)
         if sampling.done():
             self._sampling = None

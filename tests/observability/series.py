@@ -117,6 +117,7 @@ def _healthy(node: str) -> Iterator[tuple[str, dict[str, str], Value]]:
         "hook_oldest_seconds": 0,
         "outpost_unsent_seconds": 0,
         "outpost_conflicts": 0,
+        "backup_age_seconds": 3600,
     }
     yield from ((name, {}, value) for name, value in gauges.items())
     yield from (("ready", {"role": role}, 1) for role in ("read", "write"))

@@ -197,6 +197,12 @@ def one_disk_stays_slow_and_one_stalls_for_two_minutes(main: Scraped) -> None:
     main.set("degraded", 1, MINUTE, 3 * MINUTE, node="node-2", cause="disk_slow")
 
 
+@situation(12, "BackupOverdue node-1")
+def one_backup_is_older_than_a_day_and_one_is_not(main: Scraped) -> None:
+    main.set("backup_age_seconds", 27 * 3600, MINUTE, node="node-1")
+    main.set("backup_age_seconds", 25 * 3600, MINUTE, node="node-2")
+
+
 @situation(14, "NodeCutOff node-3", "Behind node-3", "InDoubt node-3")
 def a_node_is_cut_off_in_the_middle_of_a_push(main: Scraped) -> None:
     main.set("peer_up", 0, MINUTE, peer="node-3")

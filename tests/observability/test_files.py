@@ -64,7 +64,7 @@ def test_no_two_graphs_overlap() -> None:
 
 @installed
 def test_prometheus_and_alertmanager_accept_the_generated_compose_configuration(written: Path) -> None:
-    assert "31 rules found" in tool("promtool", "check", "config", written / "observability/prometheus/prometheus.yml").said
+    assert "32 rules found" in tool("promtool", "check", "config", written / "observability/prometheus/prometheus.yml").said
     tool("amtool", "check-config", written / "observability/alertmanager/alertmanager.yml")
 
 

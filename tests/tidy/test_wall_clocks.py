@@ -34,7 +34,11 @@ EXCEPTIONS = {
     "a claim that a node checks against the cluster's time": "node/command/credential_store.py node/command/deploy/join.py",
     "a comparison with the cluster's time": "node/command/doctor/clocks.py node/command/setup/checks.py",
     "TLS, where each end checks dates by its own clock": (
-        "node/crypto/certificates.py node/crypto/tls.py node/command/doctor/settings.py node/command/local/authority.py"
+        "node/crypto/certificates.py node/crypto/tls.py node/command/doctor/settings.py node/command/local/authority.py "
+        "node/command/setup/names.py"
+    ),
+    "the age of this machine's backup, which only raises a warning": (
+        "node/common/platform/operator_files.py node/command/backup/keys.py node/command/setup/schedule.py"
     ),
     "a pause that another server requests": "node/hooks/receivers.py node/command/repo/importing/hosts/api.py",
 }

@@ -95,6 +95,8 @@ class HealthRoutes:
             maintenance=state.maintenance,
             encrypted=sample.encrypted,
             pre_receive=sample.pre_receive,
+            backup_age_s=sample.backup_age_s,
+            rescued=sample.rescued,
             version=VERSION,
             level=state.levels.active,
             prepared_level=state.levels.prepared,

@@ -64,6 +64,12 @@ class UpdateNode(msgspec.Struct, forbid_unknown_fields=True):
     new_region: bool = False
 
 
+class ReplaceNode(msgspec.Struct, forbid_unknown_fields=True):
+    """With `accept_loss_from`, no majority is needed, and the pushes that none of those nodes has may be given up."""
+
+    accept_loss_from: tuple[str, ...] = ()
+
+
 class SetPlacement(msgspec.Struct, forbid_unknown_fields=True):
     """Omitted fields stay unchanged. `home` selects the home region. In a cluster with one region, it renames that region."""
 
@@ -78,6 +84,7 @@ _EXAMPLES: dict[type, dict[str, Any]] = {
     InviteNode: _NEW,
     AddNode: {**_NEW, "public_key": _KEY},
     UpdateNode: {"draining": True},
+    ReplaceNode: {"accept_loss_from": ["node-1"]},
     SetPlacement: {"replicas": 3},
     JoinRequest: {"node_id": "node-4", "public_key": _KEY, "supported_level": 2, "at_ms": 1795395723000, "signature": "c2ln"},
 }
@@ -93,6 +100,7 @@ class NodeRoutes:
         self._route("PATCH", PATH, "setPlacement", self.set_placement, {200: ListedNodes}, SetPlacement)
         self._route("PATCH", f"{PATH}/{{node}}", "updateNode", self.update, {200: ListedNodes}, UpdateNode)
         self._route("DELETE", f"{PATH}/{{node}}", "removeNode", self.remove, {200: ListedNodes})
+        self._route("POST", f"{PATH}/{{node}}/replacement", "replaceNode", self.replace, {201: NodeInvitation}, ReplaceNode)
         self._route("POST", "/-/invitations", "inviteNode", self.invite, {201: NodeInvitation}, InviteNode)
         self._route("POST", "/-/join", "joinCluster", self.join, {200: NodeWelcome}, JoinRequest)
 
@@ -135,6 +143,15 @@ class NodeRoutes:
         with _refusals():
             text, expires_at_s = await self._service.nodes.invite(request.state.who.name, check_node_id(body.node_id), record)
         return answer(NodeInvitation(node_id=body.node_id, invitation=text, expires_at=at(1000 * expires_at_s)), 201)
+
+    async def replace(self, request: Request, node: NodeName) -> Response:
+        """Create an invitation for a machine that takes over the name and address of a lost node. Redeeming it retires that
+        node's key. It is valid only at this node, until that restarts or creates another for the same name."""
+        body, actor = await self._body(request, ReplaceNode), request.state.who.name
+        with _refusals():
+            name, *sources = map(check_node_id, (node, *body.accept_loss_from))
+            text, expires_at_s = await self._service.nodes.invite_replacement(actor, name, sources)
+        return answer(NodeInvitation(node_id=name, invitation=text, expires_at=at(1000 * expires_at_s)), 201)
 
     async def join(self, request: Request) -> Response:
         """Redeem an invitation, as `gitquorum node join` does. The request's signature takes the place of a token."""

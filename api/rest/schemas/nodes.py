@@ -72,6 +72,8 @@ class Health(BaseModel):
             "maintenance": "",
             "encrypted": True,
             "pre_receive": "",
+            "backup_age_s": 31_400,
+            "rescued": 0,
             "version": __version__,
             "level": 2,
             "prepared_level": 2,
@@ -126,6 +128,10 @@ class Health(BaseModel):
         default=None, description="Whether data_dir lies on an encrypted disk (LUKS, fscrypt). Null if the node cannot tell."
     )
     pre_receive: str = Field(default="", description="SHA-256 of the program that may refuse pushes, or why it cannot be read.")
+    backup_age_s: int | None = Field(
+        default=None, description="Seconds since this machine's last good nightly backup. Null if it has no schedule."
+    )
+    rescued: int = Field(default=0, description="Repositories in .rescued that may have the only copy of a push.")
     version: str = Field(default="", description="The version of the program.")
     level: int = Field(default=1, description="The cluster level that this node works at.")
     prepared_level: int = Field(default=1, description="Only programs that support this level can open this node's data.")

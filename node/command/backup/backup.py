@@ -30,6 +30,7 @@ from node.catalog.references import reference_in
 from node.catalog.repositories import Lists, key_of
 from node.command.backup.folder import Backup, Creation, Damaged, Folder, Saved, writing
 from node.command.backup.identity import is_from
+from node.command.backup.keys import as_backup_owner, keys_at, record_good_backup, save_keys
 from node.command.backup.losses import LOST, Losses
 from node.command.backup.names import lists_in
 from node.command.backup.pointers import reached_files, unlisted_pointers
@@ -38,6 +39,7 @@ from node.command.backup.prune import Pruned, notices, remove_old
 from node.command.backup.retention import Protected
 from node.command.backup.source import Source
 from node.command.disk_map import DiskMap, TemporaryFileFailed, disk_set
+from node.command.local.home import Home
 from node.command.options import BackupFolder, NodeUrl
 from node.command.output import CommandError, Exit, Output, Progress, megabytes
 from node.protocol.model.ids import Digest, RepoId
@@ -58,10 +60,19 @@ def backup(
     path: BackupFolder,
     keep: Annotated[int | None, typer.Option(min=1, metavar="N", help="Then remove old backups, as backup prune does.")],
     output: Output,
+    home: Home,
+    *,
+    with_keys: Annotated[
+        bool,
+        typer.Option("--with-keys", help="On a node's machine: also save the shared keys and settings, for setup --restore."),
+    ] = False,
 ) -> dict[str, Any]:
     """Back up a running cluster. Copies only data that is not yet in the folder. The word "make" is optional."""
-    with closing(Source(url)) as source, writing(path) as folder:
+    keys = keys_at(home, url) if with_keys else None
+    with as_backup_owner(home, path), closing(Source(url)) as source, writing(path) as folder:
         run = Run(source, folder, _latest(source, folder, output), output)
+        if keys:
+            save_keys(path, keys)
         made = run.everything()
         only_copies = Losses(source, folder, made, run.never_uploaded).find()
         number = folder.add(replace(made, cluster_id=source.cluster_id, only_copies=only_copies), source.level())
@@ -112,6 +123,7 @@ def backup(
     if run.unsearched:
         unsearched = ", ".join(map(run.reference, sorted(run.unsearched)))
         raise CommandError(f"git cannot read {unsearched} in backup {number}; run: gitquorum backup verify {folder.quoted}")
+    record_good_backup(home, path)
     return result
 
 

@@ -7,6 +7,7 @@
     files/c0/c04e….pack, .idx    as git reads them
     files/9d/9d41….lfs           a large file
     files/52/52b7….table         from format 3, the snapshots or the names of a backup with many repositories
+    keys.json                    with ``--with-keys``: the settings and keys that all nodes share
     partial/                     files that are being written, and the notes of ``notes.py``
 
 Everything in ``files`` is named by its SHA-256, and gets that name only when it is complete and synced. The backup's own file
@@ -47,6 +48,7 @@ from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
 _JOURNAL = Path(FOLDER_NAME, FILE_NAME)
 
 MARKER = "gitquorum-backups-1"
+_OWN_NAMES = (MARKER, "backups", "files", "partial")
 FORMAT_MAX = 4
 """The highest level that changed what a backup contains."""
 
@@ -356,6 +358,8 @@ def reading(path: Path, *, alone: bool = False) -> Iterator[Folder]:
 
 @contextmanager
 def _locked(path: Path, flags: int, kind: int) -> Iterator[None]:
+    if os.geteuid() == 0 != path.stat().st_uid and any((path / name).is_symlink() for name in _OWN_NAMES):
+        raise CommandError(f"{path} belongs to another user and contains a symbolic link, so root does not use it")
     descriptor = os.open(path / MARKER, flags, 0o600)
     try:
         try:

@@ -26,6 +26,7 @@ from node.command.access.transfer import as_migrated, as_stored, difference, pos
 from node.command.backup import hooks
 from node.command.backup.folder import Backup, Folder
 from node.command.backup.identity import Identity, Relation, is_from
+from node.command.backup.keys import KEYS
 from node.command.backup.notes import Notes
 from node.command.backup.objects import objects_of
 from node.command.backup.omissions import omissions
@@ -216,7 +217,9 @@ class Rights:
             return
         present = records(self._source.url)
         yield from omissions(as_migrated(self._saved, present), present, restored, accounts=accounts)
-        if accounts and not self._same:
+        if accounts and not self._same and (self._folder.path / KEYS).exists():
+            yield "the SSH host key and the webhook secrets, unless setup --restore has founded this cluster"
+        elif accounts and not self._same:
             yield "the SSH host key is not in a backup: clients report a changed key unless every node has the old ssh.key"
             if any(name.startswith(PREFIX) for name in self._saved):
                 yield "webhook secrets are not in a backup: signatures change unless every node has the old hook.key"

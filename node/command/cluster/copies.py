@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 from node.command.client import NodeSilent, get
 from node.command.cluster.nodes import PATH, Survey
 from node.command.output import CommandError
-from node.common.platform.helm import helm_release
+from node.common.platform.installation import helm_release
 
 ENOUGH = 3
 """The fewest copies with which a majority survives the failure of one machine."""

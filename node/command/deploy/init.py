@@ -1,5 +1,6 @@
 """``gitquorum init``: checks the options, and writes the files for a local cluster, Compose, Helm or several machines."""
 
+from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Any
@@ -12,6 +13,7 @@ from node.command.deploy.machines import init_machines
 from node.command.local.down import purge_question
 from node.command.local.home import Home
 from node.command.local.init import init as init_local
+from node.command.machine_node import BesideService, MachineNode, as_owner_of
 from node.command.observability.programs import init_observability
 from node.command.observability.receiver import Receiver, receiver_of
 from node.command.options import Access, Confirm, From
@@ -90,7 +92,10 @@ def init(
     elif given.observability:
         if given.url or given.force or (given.nodes, given.base_port, given.cluster) != (3, 3001, "gitquorum"):
             raise CommandError("make the cluster first, then run: gitquorum init --observability", Exit.USAGE)
-        made = init_observability(home, receiver, output)
+        if isinstance(home, BesideService) and not home.exists:
+            home = MachineNode()
+        with as_owner_of(home.folder) if isinstance(home, MachineNode) else nullcontext():
+            made = init_observability(home, receiver, output)
     elif given.url:
         made = init_machines(Path.cwd(), given.url, given.cluster, output)
     else:

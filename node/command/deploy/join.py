@@ -24,10 +24,10 @@ from node.command.deploy.machines import PROGRAM, UNIT, UNIT_FILE, listen_host, 
 from node.command.local import authority, processes
 from node.command.local.home import ClusterNode, write_private_text
 from node.command.local.init import settings_toml
-from node.command.machine_node import NODE_FOLDER
 from node.command.output import CommandError, Exit, Output
+from node.common.platform.installation import NODE_FOLDER
 from node.common.text.files import read_toml
-from node.crypto.invitations import InvitationText, JoinRequest
+from node.crypto.invitations import InvitationText, JoinRequest, Welcome
 from node.crypto.keys import KeyRefused, public_text, read_private, write_private
 from node.membership.welcome import OWN_USER, shares_host
 from node.protocol.levels import HIGHEST
@@ -83,10 +83,18 @@ def redeem(place: ClusterNode, invitation: InvitationText, output: Output, made_
         raise CommandError(str(error)) from error
     url: str = next(each["url"] for each in welcome.settings["members"] if each["id"] == place.id)
     if not place.config.exists():
-        for name, content in welcome.files.items():
-            write_private_text(place.folder / Path(name).name, content)
-        _configure(place, url, welcome.settings, output, made_by)
+        write_keys(place.folder, welcome, output)
+        configure(place, url, welcome.settings | {"existing_cluster": True}, output, made_by)
     return url
+
+
+def write_keys(folder: Path, shared: Welcome, output: Output) -> None:
+    for name, content in shared.files.items():
+        write_private_text(folder / Path(name).name, content)
+    if shared.other_ca:
+        output.warning(
+            "the cluster's clients expect a certificate from another CA; afterwards, run: gitquorum install-certificate"
+        )
 
 
 def is_invited(place: ClusterNode, invitation: InvitationText) -> bool:
@@ -99,11 +107,12 @@ def is_invited(place: ClusterNode, invitation: InvitationText) -> bool:
         return False
 
 
-def _configure(place: ClusterNode, url: str, shared: dict[str, Any], output: Output, made_by: str) -> None:
+def configure(place: ClusterNode, url: str, shared: dict[str, Any], output: Output, made_by: str) -> None:
+    """Completes a folder that has its keys, from the settings that all nodes share. ``node.toml`` is written last."""
     folder = place.folder
     parts = urlsplit(url)
     own = {"node_id": place.id, "host": listen_host(url), "port": parts.port or (443 if parts.scheme == "https" else 80)}
-    settings = own | {"data_dir": place.data.name, "private_key": place.key.name} | shared | {"existing_cluster": True}
+    settings = own | {"data_dir": place.data.name, "private_key": place.key.name} | shared
     if shares_host(url, (each["url"] for each in shared["members"] if each["id"] != place.id)):
         for name in settings.keys() & {"ssh_port", "metrics_port"}:
             del settings[name]

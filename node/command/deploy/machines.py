@@ -24,14 +24,17 @@ from urllib.parse import urlsplit
 from node.command.local import authority, shared_keys
 from node.command.local.home import write_private_text
 from node.command.local.init import NEW_CLUSTER, NODES_MAX, check_name, toml_string
-from node.command.machine_node import NODE_FOLDER
 from node.command.output import CommandError, Exit, Output
+from node.common.platform.installation import NODE_FOLDER
 from node.config import Member
 from node.crypto.keys import write_private
 
 PROGRAM = "/opt/gitquorum/bin/gitquorum"
 UNIT_FILE = "gitquorum.service"
 UNITS = "/etc/systemd/system"
+NEEDRESTART = "/etc/needrestart/conf.d/gitquorum.conf"
+NO_RESTART = "$nrconf{override_rc}{qr(^gitquorum)} = 0;"
+"""Unattended upgrades run at about the same time on all machines, and needrestart would restart every node."""
 UNFINISHED = ".gitquorum-init-unfinished"
 """The name of a marker file. The file exists while the node folders are being written, and lists those folders."""
 
@@ -157,6 +160,8 @@ RestartSec=2
 # Only the node gets SIGTERM, so that the git processes of running requests can finish.
 KillMode=mixed
 TimeoutStopSec=30
+# If the kernel kills a git process for lack of memory, only that request fails.
+OOMPolicy=continue
 LimitNOFILE=8192
 # For port 443.
 AmbientCapabilities=CAP_NET_BIND_SERVICE

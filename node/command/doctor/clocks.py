@@ -1,7 +1,8 @@
 """Checks that the nodes' clocks agree, and that each node knows enough of them to tell the time."""
 
+import time
 from collections.abc import Mapping
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import Any
 
 from node.access.operators import VALID_S
@@ -29,10 +30,10 @@ def details_withheld(node: str, health: Mapping[str, Any]) -> Check | None:
     if "time" not in health:  # nodes before 0.5.0
         return None
     skipped = "it showed no details, so most checks were skipped"
-    if time := health["time"]:
-        earliest, latest = (datetime.fromisoformat(time[bound]) for bound in ("earliest", "latest"))
+    if bounds := health["time"]:
+        earliest, latest = (datetime.fromisoformat(bounds[bound]) for bound in ("earliest", "latest"))
         if (latest - earliest).total_seconds() <= VALID_S:
-            if abs(offset_s := (datetime.now(UTC) - latest).total_seconds()) <= VALID_S:
+            if abs(offset_s := time.time() - latest.timestamp()) <= VALID_S:
                 return None
             detail = f"this machine's clock is {_offset(offset_s)} the time of {node}; {skipped}"
             return Check("clock", "problem", detail, "on this machine: timedatectl set-ntp true")
@@ -43,9 +44,9 @@ def details_withheld(node: str, health: Mapping[str, Any]) -> Check | None:
 
 def _is_undecided(health: Mapping[str, Any]) -> bool:
     """A slow answer also widens the bounds for a moment, so a clock must really differ."""
-    if (time := health["time"]) is None:
+    if (bounds := health["time"]) is None:
         return True
-    doubt = datetime.fromisoformat(time["latest"]) - datetime.fromisoformat(time["earliest"])
+    doubt = datetime.fromisoformat(bounds["latest"]) - datetime.fromisoformat(bounds["earliest"])
     offset_s = max((abs(each or 0) for each in health["clock_offsets_s"].values()), default=0)
     return bool(min(doubt.total_seconds(), offset_s) > SKEW_S_MAX)
 

@@ -1,13 +1,16 @@
 """Checks that all nodes belong to the same cluster, and that their data directories are in place."""
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from datetime import datetime
 from typing import Any
 
 from node.command.doctor.check import Check, Statuses
-from node.command.local.home import Cluster
+from node.command.local.home import Cluster, ClusterNode
+from node.command.local.reset import data_dir_of
 from node.command.repo.repositories import counted
+from node.common.platform.operator_files import RESCUED, unsaved
 from node.protocol.model.reasons import Reason, received
 from node.storage.reset import former_data
 
@@ -24,9 +27,12 @@ def one_cluster(statuses: Statuses) -> list[Check]:
     ids |= {node: report["cluster_id"] for node, report in reports.items() if report["cluster_id"]}
     clusters = {each: sorted(node for node in ids if ids[node] == each) for each in sorted(set(ids.values()))}
     if len(clusters) > 1:
-        return [_conflict(clusters, reports)]
+        return [_conflict(clusters, reports, {node.id: node for node in statuses})]
     if len(reports) == len(statuses) and all(map(_is_empty, reports.values())):
-        return [_all_empty(reports, local=not any(node.address for node in statuses))]
+        return [_all_empty(list(statuses))]
+    if len(reports) == len(statuses) > 1 and all(report["standing"] == "rejoining" for report in reports.values()):
+        fix = f"put back the newest data of any node; if that is gone, restore a backup ({MANUAL}, All data is lost)"
+        return [Check("cluster", "problem", "all nodes have lost data or were rolled back, so none of them can rejoin", fix)]
     return [Check("cluster", "ok", f"its ID is {each}") for each in clusters]
 
 
@@ -40,7 +46,26 @@ def data_kept_aside(cluster: Cluster) -> list[Check]:
     ]
 
 
-def _conflict(clusters: Mapping[str, list[str]], reports: _Reports) -> Check:
+def rescued(statuses: Statuses) -> list[Check]:
+    """Reports rescued repositories until they are saved or deleted, because they may have acknowledged pushes."""
+    found, command = [], "gitquorum repo rescue --yes"
+    for node, state in statuses.items():
+        if count := len(unsaved(data_dir_of(node))) if node.config.is_file() else (state["health"] or {}).get("rescued"):
+            kept = counted(count, "repository", "repositories")
+            detail = f"{node.id} has {kept} in {RESCUED}, with pushes that may exist only there"
+            fix = f"copy the pushes into new repositories, or delete the folders ({MANUAL}, Data that was kept aside)"
+            found.append(_with_files(Check("kept aside", "problem", detail, fix), node, command))
+    return found
+
+
+def _with_files(check: Check, node: ClusterNode, command: str) -> Check:
+    """Adds a command that needs the node's files."""
+    if node.config.is_file():
+        return replace(check, commands=(*check.commands, command))
+    return check.at(node, node.installation.run(command))
+
+
+def _conflict(clusters: Mapping[str, list[str]], reports: _Reports, places: Mapping[str, ClusterNode]) -> Check:
     def rank(cluster: str) -> tuple[int, float]:
         """Ranks clusters by size, then by age. An accidentally created cluster is small and recent, so it ranks low."""
         known = [reports[node] for node in clusters[cluster] if node in reports]
@@ -63,7 +88,12 @@ def _conflict(clusters: Mapping[str, list[str]], reports: _Reports) -> Check:
         choices = "; ".join(f"to keep {each}: {' && '.join(commands)}" for each, commands in resets.items())
         return Check("cluster", "problem", detail, f"{fix} Otherwise choose, because the newer cluster is in use: {choices}")
     fix += f" Otherwise keep cluster {kept}, and reset {', '.join(others)}, which keeps the other data aside"
-    return Check("cluster", "problem", detail, fix, _resets(others, f"--join {kept}"))
+    check = Check("cluster", "problem", detail, fix)
+    for node in (places[name] for name in others if name in places):
+        check = _with_files(check, node, *_resets([node.id], f"--join {kept}"))
+        if node.installation.prefix:  # a command in a container cannot restart it
+            check = check.at(node, *node.installation.restart)
+    return check
 
 
 def _is_in_use(report: Mapping[str, Any]) -> bool:
@@ -71,13 +101,20 @@ def _is_in_use(report: Mapping[str, Any]) -> bool:
     return bool(report.get("write_ready")) and report.get("repositories") not in (0, 1)
 
 
-def _all_empty(nodes: Iterable[str], *, local: bool) -> Check:
+def _all_empty(nodes: Sequence[ClusterNode]) -> Check:
     fix = (
         "mount or put back their data, and restart them. If all of it is lost, found a new cluster and restore a backup "
         f"({MANUAL}, All data is lost)"
     )
-    commands = (f"gitquorum node reset {' '.join(nodes)} --found --yes", "gitquorum up") if local else _resets(nodes, "--found")
-    return Check("cluster", "problem", "the data directories of all nodes are empty, but they had a cluster", fix, commands)
+    check = Check("cluster", "problem", "the data directories of all nodes are empty, but they had a cluster", fix)
+    if (kind := nodes[0].installation.kind) == "local":
+        names = " ".join(node.id for node in nodes)
+        return replace(check, commands=(f"gitquorum node reset {names} --found --yes", "gitquorum up"))
+    if kind == "systemd":
+        return replace(check, fix=f"{fix}; on one machine: gitquorum setup --restore BACKUP --force")
+    for node in nodes:
+        check = _with_files(check, node, *_resets([node.id], "--found"))
+    return check
 
 
 def _is_empty(report: Mapping[str, Any]) -> bool:

@@ -1,16 +1,21 @@
 """Checks of this machine: what a node requires, the broker program, the clock and the node's systemd unit."""
 
+import os
 import re
 import shlex
 import stat
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from functools import partial
 from pathlib import Path
 
 from node.command.deploy import machines
 from node.command.doctor.check import Check
 from node.command.local import docker
 from node.command.local.rabbitmq import server_script
+from node.command.machine_node import as_owner_of, system_path
+from node.common.platform.installation import NODE_FOLDER
+from node.config import PATHS, Config
 from node.ports.packing import GIT_VERSION_MIN
 from node.storage.environment import Requirement, requirements
 from node.storage.git.process import version_of
@@ -19,6 +24,8 @@ MANUAL = "docs/run/upgrading.md, Replace the systemd unit"
 
 _KILL_MODES = ("", "control-group", "mixed", "process", "none")
 """systemd ignores an assignment of any other value."""
+_HIDDEN = (("home",), ("root",), ("tmp",))
+"""The unit hides these top-level folders from the node."""
 
 
 def environment() -> list[Check]:
@@ -77,7 +84,48 @@ def installed_unit(folder: Path) -> list[Check]:
         checks.append(Check("systemd", "problem", detail, MANUAL))
     if [value for name, value in settings if name == "KillMode" and value in _KILL_MODES][-1:] != ["mixed"]:
         checks.append(Check("systemd", "note", f"{unit} lacks KillMode=mixed, so a restart fails running requests", MANUAL))
+    checks += _stays_up(unit, dict(settings))
     return checks or [Check("systemd", "ok", f"only root can change {unit}")]
+
+
+def _stays_up(unit: Path, settings: Mapping[str, str]) -> list[Check]:
+    """Checks for the two protections that the units of 0.5.0 and earlier lack."""
+    checks = []
+    if settings.get("OOMPolicy") != "continue":
+        detail = f"{unit} lacks OOMPolicy=continue, so the node restarts if the kernel kills a git process"
+        add = f"mkdir -p {unit}.d && printf '[Service]\\nOOMPolicy=continue\\n' > {unit}.d/oom.conf"
+        checks.append(Check("systemd", "note", detail, "add that setting", (add, "systemctl daemon-reload")))
+    rule = system_path(machines.NEEDRESTART)
+    if rule.parent.is_dir() and not rule.exists():
+        detail, add = "needrestart may restart all nodes at once", f"echo {shlex.quote(machines.NO_RESTART)} > {rule}"
+        checks.append(Check("systemd", "note", detail, "exempt the service", (add,)))
+    return checks
+
+
+def files_readable(folder: Path) -> list[Check]:
+    """Finds the files that root can read, but the node cannot. A running node needs some of them only at its next start."""
+    try:
+        config, owner = Config.from_file(folder / "node.toml"), folder.stat()
+    except (ValueError, OSError):
+        return []  # another check reports this
+    named = (path for name in PATHS if (path := getattr(config, name)) and os.path.exists(path))
+    files = [folder / "node.toml", *named, *(each for each in (folder / "ca.pem", folder / "ca.key") if each.exists())]
+    with as_owner_of(folder):
+        unreadable = [path for path in files if not os.access(path, os.R_OK)]
+    if folder == system_path(NODE_FOLDER):
+        outside = (path for path in files if not path.resolve().is_relative_to(folder.resolve()))
+        unreadable += [path for path in outside if path.resolve().parts[1:2] in _HIDDEN and path not in unreadable]
+    checks = []
+    for path in unreadable:
+        problem = partial(Check, "configuration", "problem", f"the node cannot read {path}, so its next start may fail")
+        if path.resolve().is_relative_to(folder.resolve()):
+            quoted = shlex.quote(str(path))
+            checks.append(problem("give it to the node's user", (f"chown -h {owner.st_uid}:{owner.st_gid} {quoted}",)))
+        elif path in (config.tls_certificate, config.tls_key):
+            checks.append(problem("let the node have a copy: gitquorum install-certificate FOLDER"))
+        else:
+            checks.append(problem(f"move it into {folder}, give it to the node's user, and correct node.toml"))
+    return checks
 
 
 def _service_settings(unit: str) -> Iterator[tuple[str, str]]:

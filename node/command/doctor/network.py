@@ -5,7 +5,7 @@ from contextlib import suppress
 
 from node.command.client import NodeSilent, get, request
 from node.command.cluster.status import REQUEST_TIMEOUT_S
-from node.command.doctor.check import Check, Statuses
+from node.command.doctor.check import Check, Statuses, is_here
 from node.command.doctor.clocks import details_withheld
 from node.command.doctor.symptoms import Symptom
 from node.command.local.home import Home
@@ -77,7 +77,8 @@ def key_accepted(home: Home, statuses: Statuses) -> list[Check]:
         if all(Symptom.KEY_UNKNOWN.shown_by(get(node.url, "/whoami").reason) for node in peers):
             detail = f"the other nodes refuse the key of {own.id}: it was removed or never added, or its key was replaced"
             fix = (
-                "if it was removed, stop it (systemctl disable --now gitquorum) and erase its disk; "
+                f"if it was removed, stop it ({'gitquorum uninstall' if is_here(own) else ' && '.join(own.installation.stop)}) "
+                "and erase its disk; "
                 "it can return only under a new name (docs/run/scaling.md)"
             )
             return [Check("removed", "problem", detail, fix)]

@@ -11,7 +11,7 @@ from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.doctor.network import if_moved
 from node.command.doctor.symptoms import Symptom
 from node.command.local.home import ClusterNode
-from node.common.platform.helm import helm_release
+from node.common.platform.installation import helm_release
 from node.crypto.validity import RENEW, helm_remedy
 
 _DEGRADED = {
@@ -35,8 +35,7 @@ def nodes_reachable(statuses: Statuses) -> list[Check]:
         if state.get("seen_by"):
             found.append(Check("nodes", "note", f"{node.id} was not checked: {state['reason']}", "run doctor on its machine"))
         elif not state["serving"]:
-            fix = " && ".join(_restart(node)) or _on_its_machine(node, state)
-            found.append(Check("nodes", "problem", state["reason"], fix, _restart(node)))
+            found.append(_not_serving(node, state))
         elif not state["ready"]:
             found.append(_not_ready(node, state))
         elif Symptom.PERMISSION_DENIED.shown_by(state["reason"]):
@@ -78,26 +77,29 @@ def removed(node: ClusterNode, *, healthy: bool) -> Check:
     return Check("removed", "problem", detail, *((command, (command,)) if healthy else ("solve the other problems first", ())))
 
 
-def _on_its_machine(node: ClusterNode, state: Mapping[str, Any]) -> str:
-    """Returns the advice for a node that does not answer, and that this command cannot restart."""
+def _not_serving(node: ClusterNode, state: Mapping[str, Any]) -> Check:
+    installation, problem = node.installation, partial(Check, "nodes", "problem", state["reason"])
+    if not node.address:
+        return problem(installation.advice(*installation.restart), installation.restart)
     if Symptom.CERTIFICATE_OUT_OF_DATE.shown_by(state["reason"]):
         release = helm_release(urlsplit(node.url).hostname or "")
         remedy = helm_remedy(release) if release else f"on its machine: {RENEW}"
-        return f"{remedy}; if that does not help, or another CA issued it, run gitquorum doctor there"
+        return problem(f"{remedy}; if that does not help, or another CA issued it, run gitquorum doctor there")
     if state["running"]:
-        return "check its certificate: run gitquorum doctor on its machine"
-    return f"start it on its machine (systemctl start gitquorum), or {if_moved(node.id)}"
+        return problem("check its certificate: run gitquorum doctor on its machine")
+    fix = f"start it; if it exits, see why with: {installation.advice(installation.logs)}; {if_moved(node.id)}"
+    return problem(fix).at(node, *installation.start)
 
 
 def _not_ready(node: ClusterNode, state: Mapping[str, Any]) -> Check:
     """Reports a node that is serving requests but refuses writes."""
     standing = (state["health"] or {}).get("standing")
     problem = partial(Check, "nodes", "problem", f"{node.id} cannot write: {state['reason']}")
-    restart = " && ".join(_restart(node)) or f"restart {node.id} (systemctl restart gitquorum)"
+    restart = node.installation.advice(*(commands := node.installation.restart))
     if Symptom.DISK_FAILED.shown_by(state["reason"]):
-        return problem(f"dmesg | tail; if the disk is good again: {restart}", _restart(node))
+        return problem(f"dmesg | tail; if the disk is good again: {restart}").at(node, *commands)
     if standing == "stopped":
-        return problem(f"stop any other process of {node.id}, then: {restart}", _restart(node))
+        return problem(f"stop any other process of {node.id}, then: {restart}").at(node, *commands)
     if standing in ("new", "rejoining") or Symptom.RESTORING.shown_by(state["reason"]):
         return problem("wait for it (gitquorum status), unless another finding says that it needs help")
     if (state["health"] or {}).get("write_ready") and (degraded := _degraded(node, state)):
@@ -110,7 +112,3 @@ def _degraded(node: ClusterNode, state: Mapping[str, Any]) -> Check | None:
         return None
     kind, fix = _DEGRADED[cause]
     return Check("nodes", kind, f"{node.id} is degraded ({cause}): {state['reason']}", fix)
-
-
-def _restart(node: ClusterNode) -> tuple[str, ...]:
-    return () if node.address else (f"gitquorum kill {node.id}", f"gitquorum start {node.id}")

@@ -11,6 +11,7 @@ Recovery has several steps, and each run of ``doctor`` gives the commands for th
 
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 
 from node.access.records import ACCESS_REPOSITORY
 from node.catalog.node_edits import ACTIVE_MIN
@@ -83,8 +84,12 @@ def _rejoin(cluster: Availability, name: str, why: str) -> Check:
     absent = sorted({*cluster.silent, *cluster.rejoining, *cluster.restoring})
     fix = f"bring back the data of {', '.join(absent)}; if lost for good, continue with what is left, and {AGAIN}"
     command = f"gitquorum rejoin --node {name} --from {sources} --accept-loss --yes"
-    losses = _losses(cluster, cluster.stranded) if cluster.survey and cluster.survey["version"] else _unlisted_losses(cluster)
-    return Check("rejoin", "problem", f"{name} cannot rejoin: {why}", fix, (command,), losses)
+    return Check("rejoin", "problem", f"{name} cannot rejoin: {why}", fix, (command,), rejoin_losses(cluster))
+
+
+def rejoin_losses(cluster: Availability) -> tuple[Loss, ...]:
+    """Returns what may be lost if the cluster continues with the data of its working nodes."""
+    return _losses(cluster, cluster.stranded) if cluster.survey and cluster.survey["version"] else _unlisted_losses(cluster)
 
 
 def _replace(cluster: Availability, needed: Sequence[str]) -> Check:
@@ -92,15 +97,16 @@ def _replace(cluster: Availability, needed: Sequence[str]) -> Check:
         "no other node can take the copies" if cluster.has_majority else "the other nodes are too few to change the cluster"
     )
     fix = f"{_bring_back(cluster, needed)}; if lost for good, "
-    if not all(name in cluster.by_id and is_lost(cluster.by_id[name]) for name in needed):
-        if cluster.has_majority:
-            fix += "invite a machine with gitquorum node add NEW_NAME --url NEW_URL, and run the printed command there"
-        else:
-            fix += "start a new machine under the old name, with the saved keys or with a new one"
-        fix += f" (docs/run/recovery.md), and {AGAIN}"
-        return Check("lost nodes", "problem", detail, fix)
-    commands = (f"gitquorum node replace {' '.join(needed)} --yes",)
-    return Check("lost nodes", "problem", detail, f"{fix}start again with a new key and no data, and {AGAIN}", commands)
+    places = [cluster.by_id[name] for name in needed if name in cluster.by_id]
+    command, problem = f"gitquorum node replace {' '.join(needed)}", partial(Check, "lost nodes", "problem", detail)
+    if len(places) == len(needed) and all(map(is_lost, places)):
+        return problem(f"{fix}start again with a new key and no data, and {AGAIN}", (f"{command} --yes",))
+    if len(places) < len(needed) or any(place.installation.kind != "systemd" for place in places):
+        return problem(f"{fix}start again with the saved keys and no data (docs/run/recovery.md), and {AGAIN}")
+    fix += f"set up new machines under the same names with the commands that this prints, and {AGAIN}"
+    if cluster.has_majority:
+        return problem(fix, (f"{command} --yes",))
+    return problem(fix, (f"{command} --accept-loss --yes",), rejoin_losses(cluster))
 
 
 def _recover(cluster: Availability, detail: str) -> Check:

@@ -17,6 +17,7 @@ from node.command.cluster.status import node_statuses
 from node.command.deploy import compose
 from node.command.doctor import (
     alerts,
+    backups,
     clocks,
     disks,
     founding,
@@ -36,7 +37,7 @@ from node.command.doctor import (
     ssh,
     webhooks,
 )
-from node.command.doctor.check import Check, Statuses, by_answer
+from node.command.doctor.check import Check, Statuses, by_answer, shown_losses
 from node.command.local.folders import is_lost, newest_list
 from node.command.local.home import FOLDER, Cluster, ClusterNode, Home, NoCluster
 from node.command.local.init import PORT
@@ -47,7 +48,6 @@ from node.command.remote.cluster import RemoteHome
 from node.common.text.printable import printable
 
 RECHECK_S = 2.0
-LOSSES_SHOWN = 50
 
 _CHECK_LOGIN = "check the URL and the network, and your login: gitquorum whoami"
 
@@ -113,7 +113,7 @@ def doctor(
     elif home.config.is_file():
         cluster = home.load()
         findings += [settings.node_configuration(node) for node in cluster.nodes if node.folder == home.folder]
-        findings += machine.installed_unit(home.folder)
+        findings += machine.installed_unit(home.folder) + machine.files_readable(home.folder)
     elif (project := home.folder.with_name(compose.FOLDER)).is_dir():
         findings += [Check("nodes", "note", "they run in containers", "docker compose exec node-1 gitquorum doctor")]
         findings += [alerts.alert_receiver(project / containers.FOLDER / containers.ALERTMANAGER, "--compose --observability")]
@@ -170,6 +170,7 @@ def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check], *, every: 
         detail = "all nodes work, so only the first repositories were checked for a majority"
         found.append(Check("repositories", "note", detail, "gitquorum doctor --all"))
     found += lfs.never_uploaded(statuses) + webhooks.hooks_run(statuses)  # these must not block recovery advice
+    found += backups.nightly(statuses) + founding.rescued(statuses)
     return found + renames.finished(statuses) + leftovers.left_behind(statuses, every=every)
 
 
@@ -190,7 +191,7 @@ def _statuses(home: Home, cluster: Cluster, *, link_down: bool) -> Statuses:
 
 def _for_folder(home: Home, command: str) -> str:
     """Adds ``-C FOLDER`` to a command, unless the command would find that folder by itself."""
-    if command.startswith("gitquorum -C "):
+    if not command.startswith("gitquorum ") or command.startswith("gitquorum -C "):
         return command
     if isinstance(home, RemoteHome) or home.folder == Path(os.environ.get("GITQUORUM_HOME") or FOLDER).absolute():
         return command
@@ -201,14 +202,11 @@ def _text(findings: Sequence[Check], *, remote: bool) -> Group:
     """Formats the findings. Commands are printed below the table, so that their lines are not wrapped."""
     rows = [(f.state.upper() if f.state == "problem" else f.state, f.check, f.detail, f.fix) for f in findings]
     lines = []
-    for each in (each for each in findings if each.commands):
+    for each in (each for each in findings if each.commands or each.elsewhere):
         lines += ["", f"# {each.detail}", *([f"# {each.fix}"] if not each.fix.startswith("gitquorum ") else [])]
-        lines += (f"# MAY BE LOST: {loss}" for loss in each.may_lose[:LOSSES_SHOWN])
-        if len(each.may_lose) > LOSSES_SHOWN:
-            lines.append(
-                f"# MAY BE LOST: pushes to {len(each.may_lose) - LOSSES_SHOWN:,} more repositories, which --json lists"
-            )
+        lines += (f"# {line}" for line in shown_losses(each.may_lose))
         lines += each.commands
-    if remote and lines:
+        lines += (f"# {step.place}: {step.command}" for step in each.elsewhere)
+    if remote and any(each.commands for each in findings):
         lines += ["", "# Changes to nodes need a node's key: run these commands on a node's machine, with -C and its folder."]
     return Group(table(("", "check", "found", "fix with"), rows), *map(printable, lines))

@@ -24,13 +24,16 @@ def node_configuration(node: ClusterNode) -> Check:
         certificate = ServerCertificate.of(config)
     except KeyRefused as error:
         return Check(
-            "configuration", "problem", str(error), error.fix or "restore the key file (docs/run/recovery.md, What to save)"
+            "configuration",
+            "problem",
+            str(error),
+            error.fix or "restore the key file, or replace the node (docs/run/recovery.md)",
         )
     except CertificateRefused as error:
         fix = f"restore both files; for new ones from the cluster's CA, move them aside and run: {_renew(node)}"
         return Check("configuration", "problem", str(error), fix)
     except (ValueError, OSError) as error:
-        return Check("configuration", "problem", f"{node.config}: {plain(error)}", f"${{EDITOR:-vi}} {node.config}")
+        return Check("configuration", "problem", f"{node.config}: {plain(error)}", _edit(node))
     try:
         if config.hook_targets:
             read_hook_key(config.hook_key)
@@ -45,6 +48,12 @@ def node_configuration(node: ClusterNode) -> Check:
         commands = (_renew(node),) if found.renewable else ()
         return Check("configuration", "problem" if found.refused else "note", found.detail, found.fix, commands)
     return Check("configuration", "ok", str(node.config))
+
+
+def _edit(node: ClusterNode) -> str:
+    """A container's settings are read-only, and are changed outside it."""
+    installation = node.installation
+    return installation.advice(installation.edit) if installation.prefix else f"${{EDITOR:-vi}} {node.config}"
 
 
 def _renew(node: ClusterNode) -> str:

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from node.command.local.home import write_private_text
 from node.command.options import OwnedHome
 from node.command.output import CommandError, Output
-from node.common.platform.helm import helm_release
+from node.common.platform.installation import helm_release
 from node.config import Config
 from node.crypto import authority
 from node.crypto.authority import Authority, read_authorities, read_certificates
@@ -49,14 +49,12 @@ def renew(home: OwnedHome, output: Output) -> None:
     if not home.config.is_file():
         raise CommandError(f"{home.folder} has no node.toml: run this on a node's machine, as root")
     config = Config.from_file(home.config)
-    own_host = urlsplit(config.urls[config.me]).hostname or ""
-    if release := helm_release(own_host):
+    if release := helm_release(urlsplit(config.urls[config.me]).hostname or ""):
         raise CommandError(f"a pod cannot renew its certificate: {helm_remedy(release)}")
     file, key = config.tls_certificate or home.folder / CERTIFICATE, config.tls_key or home.folder / KEY
     if file.exists() and not _is_from_folders_ca(file):
         raise CommandError(f"{file} was not issued by the cluster's CA: ask its issuer to renew it")
-    hosts = sorted({own_host, urlsplit(config.client_url).hostname or "", *config.host_names})
-    _issue(hosts, file, key)
+    _issue(hosts := hosts_of(config), file, key)
     validity, now = Validity.of(file), datetime.now(UTC)
     if (found := validity.finding(now)) and found.refused:
         if validity.ends_at <= now:
@@ -64,6 +62,11 @@ def renew(home: OwnedHome, output: Output) -> None:
         output.warning(f"this machine's clock seems to be behind, because {found.detail}")
     expires = validity.ends_at.date().isoformat()
     output.result({"hosts": hosts, "expires": expires}, f"new certificate for {', '.join(hosts)}, valid until {expires}")
+
+
+def hosts_of(config: Config) -> list[str]:
+    """Returns the names that the node's certificate must cover."""
+    return sorted({*(urlsplit(url).hostname or "" for url in (config.urls[config.me], config.client_url)), *config.host_names})
 
 
 def _issue(hosts: Iterable[str], file: Path, key: Path) -> x509.Certificate:

@@ -12,10 +12,12 @@ import typer
 from node.access.records import ACCESS_REPOSITORY
 from node.command.local import brokers, link, processes
 from node.command.local.home import Cluster, Home
+from node.command.machine_node import BesideService
 from node.command.observability import programs
 from node.command.options import Confirm
-from node.command.output import Output
+from node.command.output import Exit, Output
 from node.command.repo.repositories import counted
+from node.command.setup import service
 from node.storage.reset import former_data
 
 STOP_TIMEOUT_S = 30.0
@@ -37,6 +39,8 @@ def command(
 def down(home: Home, output: Output, *, purge: bool = False) -> dict[str, Any]:
     """Ends every process of the cluster, and returns how each one ended. Without a cluster there is nothing to do."""
     if not home.exists and not home.config.is_file():
+        if isinstance(home, BesideService) and service.may_be_running():
+            raise home.not_local(Exit.USAGE)
         output.progress(f"no cluster in {home.folder}: nothing to stop")
         if purge and (home.node_folders or (home.folder / "lock").exists()):
             with home.locked():

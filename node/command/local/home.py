@@ -37,6 +37,7 @@ from urllib.parse import urlsplit
 
 from node.command.output import CommandError, Exit
 from node.command.remote.urls import node_url
+from node.common.platform.installation import Installation, installation_of, local
 from node.common.text.files import InvalidFile, read_json, read_toml
 
 FOLDER = ".gitquorum"
@@ -66,6 +67,10 @@ class ClusterNode:
     @property
     def url(self) -> str:
         return self.address or f"http://127.0.0.1:{self.port}"
+
+    @property
+    def installation(self) -> Installation:
+        return installation_of(self.id, self.address) if self.address else local(self.id)
 
     @property
     def metrics_port(self) -> int:
@@ -153,6 +158,11 @@ class NoCluster(CommandError):
             "gitquorum up",
             Exit.NOT_FOUND,
         )
+
+
+def how_to_run(installation: Installation) -> str:
+    start, stop = (" && ".join(commands) for commands in (installation.start, installation.stop))
+    return f"To stop the node, run: {installation.advice(stop)}. To start it: {start}. To read its log: {installation.logs}"
 
 
 class Home:
@@ -318,8 +328,11 @@ class Home:
                 not finish in ``wait_s``.
         """
         if self.config.is_file() and not self.exists:
+            own = next((node for node in self.load().nodes if node.folder == self.folder), None)
+            advice = f". {how_to_run(own.installation)}" if own else ""
             raise CommandError(
-                f"{self.folder} is the folder of one node, not of a local cluster: specify another folder with --directory",
+                f"{self.folder} is the folder of one node, not of a local cluster: specify another folder with --directory"
+                + advice,
                 Exit.USAGE,
             )
         if make:

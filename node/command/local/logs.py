@@ -59,10 +59,10 @@ def show(
 def _nodes(home: Home, names: Sequence[str]) -> Sequence[ClusterNode]:
     cluster = home.load()
     if not home.exists:
-        raise CommandError(
-            "this node logs to standard error: read its log with journalctl -u gitquorum, or docker compose logs",
-            Exit.USAGE,
-        )
+        own = (node for node in cluster.nodes if node.folder == home.folder)
+        chosen = [node.installation for node in (map(cluster.node, names) if names else own)]
+        advice = "; ".join(each.advice(each.logs) for each in chosen)
+        raise CommandError(f"these nodes log to standard error; to read that, run: {advice}", Exit.USAGE)
     others = {"link": LinkFiles.within(home.folder)} if cluster.regions else {}
     return list(dict.fromkeys(others.get(name) or cluster.node(name) for name in names)) or [*cluster.nodes, *others.values()]
 

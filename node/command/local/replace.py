@@ -1,4 +1,4 @@
-"""``gitquorum node replace``: restarts a lost node of a local cluster under the same name, with a new key and no data.
+"""``gitquorum node replace`` in a local cluster: restarts a lost node under the same name, with a new key and no data.
 
 The command needs no majority, because the keys in the ``members`` setting override the keys in the cluster's node list. It
 writes the new key to ``members`` on every node, and retires the old key. The node then rejoins as if it had lost its disk.
@@ -6,19 +6,15 @@ writes the new key to ``members`` on every node, and retires the old key. The no
 The new ``node.toml`` is written last, so an interrupted run can be repeated.
 """
 
-import re
-import tomllib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Annotated, Any
-
-import typer
+from typing import Any
 
 from node.command.local import brokers, grow, processes, regions, shared_keys, up
 from node.command.local.folders import is_lost, newest_list
 from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, ClusterNode, Home, write_private_text
 from node.command.local.init import settings_toml
-from node.command.options import Confirm
+from node.command.local.settings_file import set_members
 from node.command.output import CommandError, Exit, Output
 from node.common.text.files import read_text, read_toml
 from node.crypto.keys import public_text, read_private, write_private
@@ -27,16 +23,8 @@ Member = dict[str, Any]
 
 MADE_BY = "gitquorum node replace"
 
-_TABLE = re.compile(r"^(?=\[)", re.MULTILINE)
 
-
-def replace_nodes(
-    home: Home,
-    names: Annotated[list[str], typer.Argument(help="Ids (node-2) or numbers (2) of the lost nodes.", metavar="NODE…")],
-    output: Output,
-    confirm: Confirm,
-) -> None:
-    """Restart nodes of a local cluster that have lost their folders, with new keys and no data. Needs no majority."""
+def replace_local(home: Home, names: Sequence[str], output: Output, confirm: Callable[[str], None]) -> None:
     confirm("The old keys stop working, and the other nodes restart. Continue?")
     with home.locked():
         cluster = home.load()
@@ -56,7 +44,7 @@ def replace_nodes(
             members[node.id] = _with_new_key(node, members.get(node.id, {"id": node.id, "public_keys": []}))
         shared_keys.complete(node.folder for node in (*others, *lost))
         for node in others:
-            _set_members(node, [_seen_from(cluster, node, members[each.id]) for each in lost])
+            set_members(node.config, [_seen_from(cluster, node, members[each.id]) for each in lost])
         running = [node for node in others if processes.running(node)]
         with output.waiting("restarting the other nodes with the new keys …"):
             for node in running:
@@ -103,22 +91,6 @@ def _with_new_key(node: ClusterNode, member: Member) -> Member:
 
 def _seen_from(cluster: Cluster, node: ClusterNode, member: Member) -> Member:
     return {"id": member["id"], "url": regions.url_from(cluster, node.region, cluster.node(member["id"]))} | member
-
-
-def _set_members(node: ClusterNode, members: Sequence[Member]) -> None:
-    """Replaces or adds these entries in the ``members`` setting. The rest of the file is left unchanged."""
-    names, before = {each["id"] for each in members}, read_toml(node.config)
-    wanted = before | {"members": [*(each for each in before["members"] if each["id"] not in names), *members]}
-    try:
-        head, *tables = _TABLE.split(read_text(node.config))
-        kept = (each for each in tables if tomllib.loads(each).get("members", [{}])[0].get("id") not in names)
-        text = "".join((head, *kept)).rstrip("\n") + "\n" + settings_toml({"members": members}, "").partition("\n")[2]
-        changed = tomllib.loads(text)
-    except tomllib.TOMLDecodeError:
-        changed = None
-    if changed != wanted:
-        raise CommandError(f"{node.config} could not be changed: write its members as [[members]] tables, and try again")
-    write_private_text(node.config, text)
 
 
 def _configure(cluster: Cluster, node: ClusterNode, others: Sequence[ClusterNode], members: Sequence[Member]) -> None:

@@ -77,6 +77,14 @@ groups:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} is degraded: {{ $labels.cause }}"
           runbook: docs/run/monitoring.md#degraded
 
+      - alert: BackupOverdue
+        expr: gitquorum_backup_age_seconds > 26 * 3600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: the last good backup on {{ $labels.node }} is more than a day old"
+          runbook: docs/run/monitoring.md#backupoverdue
+
       - alert: NodeDown
         expr: up{job="gitquorum"} == 0
         for: 2m

@@ -1,14 +1,17 @@
 """Manages the trusted certificate authorities, both for a command's own requests and for its git subprocesses."""
 
+import atexit
 import os
 import re
 import shlex
 import ssl
+import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import lru_cache
+from functools import cache, lru_cache
 from hashlib import sha256
 from pathlib import Path
+from typing import IO
 
 from node.command.output import CommandError, Exit
 from node.command.remote import store
@@ -49,13 +52,32 @@ def ca_file(url: str) -> Path | None:
             return file
     if (login := store.find(url)) and login.ca_file.exists():
         return login.ca_file
+    return _named_file()
+
+
+def _named_file() -> Path | None:
     named = os.environ.get("SSL_CERT_FILE") or os.environ.get("GIT_SSL_CAINFO")
-    return Path(named) if named and os.path.isfile(named) else None
+    return Path(named) if named and os.access(named, os.R_OK) and os.path.isfile(named) else None
+
+
+@cache
+def _joined(*files: Path) -> IO[bytes]:
+    """git takes only one file. The cache keeps the temporary file until the command ends."""
+    joined = tempfile.NamedTemporaryFile(prefix="gitquorum-ca-")  # noqa: SIM115
+    joined.write(b"\n".join(file.read_bytes() for file in files))
+    joined.flush()
+    atexit.register(joined.close)
+    return joined
 
 
 def git_settings(url: str) -> list[tuple[str, str]]:
     """Returns git settings that point to the CA certificates. Most builds of git ignore OpenSSL's environment variables."""
-    settings = {"sslCAInfo": ca_file(url), "sslCAPath": os.environ.get("SSL_CERT_DIR")}
+    file, folder = ca_file(url), os.environ.get("SSL_CERT_DIR")
+    if any(file == own for own, _ in _local):  # any member may have a certificate from another CA instead
+        folder = folder or ssl.get_default_verify_paths().capath
+        if file and (named := _named_file()):
+            file = Path(_joined(file, named).name)
+    settings = {"sslCAInfo": file, "sslCAPath": folder}
     return [(f"http.{url}.{name}", os.path.abspath(path)) for name, path in settings.items() if url and path]
 
 

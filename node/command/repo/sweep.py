@@ -57,7 +57,7 @@ def sweep(
         output.result(result, f"the sweep of {name} is still running")
         if wait_s:
             raise CommandError(
-                f"the sweep has not finished within {wait_s:g} s; look for 'not swept' in: gitquorum logs", Exit.UNKNOWN
+                f"the sweep has not finished within {wait_s:g} s; look for 'not swept' in the nodes' logs", Exit.UNKNOWN
             )
         return
     said = f"swept {name}: {_size(size)} before, {_size(after['size'])} now"

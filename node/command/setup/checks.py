@@ -31,8 +31,9 @@ TIMEOUT_S = 5.0
 SYNCHRONIZE = "timedatectl set-ntp true (on Debian, after: apt-get install systemd-timesyncd)"
 
 
-def check_machine(folder: Path, plan: Plan) -> list[Check]:
-    found = [each for each in machine.environment() if each.state != "ok"] + _installation()
+def check_machine(folder: Path, plan: Plan, *, had_node: bool = False) -> list[Check]:
+    """``had_node`` is true if the machine's earlier node is put aside. Its unit stays."""
+    found = [each for each in machine.environment() if each.state != "ok"] + _installation(had_node)
     found += _address(plan) if plan.url else []
     found += _inviter(plan) if isinstance(plan, Joining) else [_clock()]
     found.append(disks.writable(folder / "data" if (folder / "data").is_dir() else folder))
@@ -42,14 +43,14 @@ def check_machine(folder: Path, plan: Plan) -> list[Check]:
     return found
 
 
-def _installation() -> list[Check]:
+def _installation(had_node: bool) -> list[Check]:
     found = []
     if not os.access(program := system_path(PROGRAM), os.X_OK):
         found.append(Check("program", "problem", f"{program} is missing", "in the checkout: make install"))
     if not (system_path(UNITS).is_dir() and service.ask("systemctl", "show", "--property=Version")):
         found.append(Check("systemd", "problem", "systemd is not running", "docs/run/deploy.md, Containers"))
-    if unit := service.existing_unit():
-        fix = f"mount its folder; if that node is gone for good: systemctl disable --now {service.SERVICE}; rm {unit}"
+    if not had_node and (unit := service.existing_unit()):
+        fix = "mount its folder; if that node is gone for good, add --force"
         found.append(Check("systemd", "problem", f"{unit} exists, so this machine has had a node", fix))
     return found
 
@@ -127,6 +128,7 @@ def _inviter(plan: Joining) -> list[Check]:
     found = [Check("cluster", "ok", f"{url} answers")]
     if expires_at_s and now_s > expires_at_s:
         again = f"on a node of the cluster: gitquorum node add {plan.node_id} --url {plan.url}"
+        again += f", or if this machine replaces a lost one: gitquorum node replace {plan.node_id}"
         found.append(Check("invitation", "problem", "it has expired", again))
     if (skew_s := abs(time.time() - now_s)) <= clocks.SKEW_S_MAX:
         return [*found, _clock()]

@@ -5,7 +5,8 @@ has run, so another run starts over, with any arguments. From then on, the argum
 """
 
 import os
-from dataclasses import dataclass, replace
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 from urllib.parse import unquote, urlsplit
@@ -17,21 +18,25 @@ from node.command.deploy import join, machines
 from node.command.local import authority, shared_keys
 from node.command.local.home import ClusterNode, write_private_text
 from node.command.output import CommandError, Exit, Output, some
+from node.command.setup.former import repositories_in
 from node.command.setup.plan import USAGE, Founding, Joining, Plan, checked_url
 from node.common.text.files import read_text, read_toml
 from node.config import Member
 from node.crypto.broker_tls import BROKER_CA
 from node.crypto.keys import write_private
 from node.storage.files import fsync
+from node.storage.lock import LOCK_NAME
+from node.storage.reset import FORMER
 
 RECORD = "setup.json"
 MADE_BY = "gitquorum setup"
+REPLICAS = 3
 _WRITTEN = {
     *(RECORD, "key.pem", "node.toml", machines.UNIT_FILE, BROKER_CA, "broker-user.json", "hook.key.next", *shared_keys.FILES),
     *(authority.CA, authority.CA_KEY, authority.CERTIFICATE, authority.KEY),
 }
 """The files that a run may write before ``node.toml`` is complete."""
-_OF_A_NEW_VOLUME = {"lost+found"}
+_OF_NO_NODE = {"lost+found", FORMER, LOCK_NAME}
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +46,8 @@ class Record:
     arguments: dict[str, str]
     finished: bool = False
     """Whether a run has printed its result, which on the first machine includes the admin's token."""
+    others: dict[str, str] = field(default_factory=dict)
+    """With ``--restore``: the URL of each other node of the lost cluster."""
 
 
 def configured_earlier(folder: Path, plan: Plan | None) -> Record | None:
@@ -57,17 +64,33 @@ def configured_earlier(folder: Path, plan: Plan | None) -> Record | None:
     if found := [name for name in _contents(folder) if name.removesuffix(".new") not in own]:
         raise CommandError(
             f"{folder} may hold a node, so nothing was changed. It contains {some(found)}. Check it with: gitquorum doctor. "
-            "To set up a new node instead, move the folder away first"
+            + _start_over(folder)
         )
     if plan is None:
         raise CommandError(USAGE, Exit.USAGE)
     return None
 
 
+def _start_over(folder: Path) -> str:
+    return f"To put this node aside, with its {repositories_in(folder)}, and set up a new one, add --force"
+
+
+def is_free(folder: Path) -> bool:
+    return not _contents(folder)
+
+
+def earlier_run(folder: Path, plan: Plan) -> Record | None:
+    """Returns the record of an earlier run, if that had the same arguments."""
+    with suppress(CommandError):
+        if (record := _read_record(folder)) and record.arguments == plan.arguments:
+            return record
+    return None
+
+
 def _contents(folder: Path) -> list[str]:
-    """Lists the folder. Empty volumes may be mounted on it and on ``data``."""
-    names = set(os.listdir(folder)) - _OF_A_NEW_VOLUME if folder.exists() else set()
-    if (data := folder / "data").is_dir() and not data.is_symlink() and set(os.listdir(data)) <= _OF_A_NEW_VOLUME:
+    """Lists the folder, without what was put aside. Empty volumes may be mounted on it and on ``data``."""
+    names = set(os.listdir(folder)) - _OF_NO_NODE if folder.exists() else set()
+    if (data := folder / "data").is_dir() and not data.is_symlink() and set(os.listdir(data)) <= _OF_NO_NODE:
         names.remove(data.name)
     return sorted(names)
 
@@ -84,7 +107,7 @@ def _check_same(folder: Path, record: Record, plan: Plan | None) -> None:
         how = "another invitation" if "--join" in record.arguments else earlier
         raise CommandError(
             f"this machine is already {settings.get('node_id')}, set up with {how}; {other[0]} differs, so nothing changed. "
-            f"To continue as before, run: gitquorum setup. For other settings, edit {folder}/node.toml",
+            f"To continue as before, run: gitquorum setup. For other settings, edit {folder}/node.toml. " + _start_over(folder),
             Exit.USAGE,
         )
 
@@ -102,7 +125,7 @@ def is_invited_again(folder: Path, record: Record, plan: Joining) -> bool:
 
 def configure(folder: Path, plan: Plan, output: Output) -> Record:
     """Writes all files of a new node. The key of an interrupted join is kept, because the cluster may already know it."""
-    record = Record(plan.arguments)
+    record = _new_record(plan)
     kept = {RECORD, "key.pem"} if isinstance(plan, Joining) and _read_record(folder) == record else {RECORD}
     for name in _contents(folder):
         if name not in kept and name.removesuffix(".new") in _WRITTEN:
@@ -111,18 +134,38 @@ def configure(folder: Path, plan: Plan, output: Output) -> Record:
     if isinstance(plan, Joining):
         return redeem(folder, plan, output)
     member = Member(id=plan.node_id, url=plan.url, public_keys=(write_private(folder / "key.pem"),))
+    if plan.shared:
+        join.write_keys(folder, plan.shared, output)
     shared_keys.complete([folder])
-    authority.create(folder)
+    if not (folder / authority.CA_KEY).exists():
+        authority.create(folder)
     if plan.broker_ca:
         write_private_text(folder / BROKER_CA, plan.broker_ca)
-    machines.write_node(folder, member, [member], plan.cluster, _settings(plan), MADE_BY)
+    if plan.shared:
+        saved = {name: value for name, value in plan.shared.settings.items() if name != "existing_cluster"}
+        own = {
+            "cluster": plan.cluster,
+            "replicas": REPLICAS,
+            "members": [member.model_dump(mode="json", exclude_defaults=True)],
+        }
+        tls = {"tls_certificate": authority.CERTIFICATE, "tls_key": authority.KEY}
+        join.configure(ClusterNode(plan.node_id, 0, folder), plan.url, saved | _settings(plan) | own | tls, output, MADE_BY)
+    else:
+        machines.write_node(folder, member, [member], plan.cluster, _settings(plan), MADE_BY)
     fsync(folder)
     return record
 
 
+def _new_record(plan: Plan) -> Record:
+    if isinstance(plan, Joining):
+        return Record(plan.arguments)
+    members = plan.shared.settings["members"] if plan.shared else ()
+    return Record(plan.arguments, others={each["id"]: each["url"] for each in members if each["id"] != plan.node_id})
+
+
 def redeem(folder: Path, plan: Joining, output: Output) -> Record:
     join.redeem(ClusterNode(plan.node_id, 0, folder), plan.invitation, output, MADE_BY)
-    _save(folder, record := Record(plan.arguments))
+    _save(folder, record := _new_record(plan))
     return record
 
 

@@ -21,7 +21,7 @@ from node.command.output import CommandError, Exit
 from node.command.remote.urls import is_loopback, node_url
 from node.config import Member
 from node.crypto.broker_tls import broker_ca
-from node.crypto.invitations import InvitationText
+from node.crypto.invitations import InvitationText, Welcome
 from node.crypto.keys import KeyRefused
 from node.protocol.model.ids import NodeId
 
@@ -53,6 +53,11 @@ class SetupOptions:
     ssh: Annotated[bool, typer.Option("--ssh", help=f"With --url: enable git over SSH, on port {SSH_PORT}.")] = False
     ssh_port: Annotated[int | None, typer.Option(min=1, max=65_535, help="Like --ssh, on another port.")] = None
     cluster: Annotated[str | None, typer.Option(help="With --url: the name of the cluster. Default: gitquorum.")] = None
+    restore: Annotated[
+        Path | None,
+        typer.Option(metavar="FOLDER", help="After all data is lost: found the cluster again, from the last backup there."),
+    ] = None
+    number: Annotated[int | None, typer.Option(min=1, metavar="N", help="With --restore: an earlier backup.")] = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +70,11 @@ class Founding:
     ssh_port: int | None
     broker: str = field(repr=False)
     broker_ca: bytes
-    node_id = FOUNDER
+    node_id: NodeId = FOUNDER
+    backup: Path | None = None
+    number: int | None = None
+    shared: Welcome | None = field(default=None, repr=False)
+    """With ``backup``: the settings and keys of the lost cluster, if they were saved."""
 
     @property
     def arguments(self) -> dict[str, str]:
@@ -77,7 +86,7 @@ class Founding:
             "--ssh-port": str(self.ssh_port or ""),
             "--broker": ",".join(_with_password(each, None) for each in split(self.broker) if each),
             "--broker-ca": f"sha256:{sha256(self.broker_ca).hexdigest()[:16]}" if self.broker_ca else "",
-        }
+        } | ({"--restore": str(self.backup), "--number": str(self.number or "")} if self.backup else {})
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,25 +115,32 @@ class Joining:
 Plan = Founding | Joining
 
 
-def plan_of(given: SetupOptions) -> Plan | None:
-    """Returns ``None`` if there are no options, which continues an earlier run. Raises ``CommandError`` (USAGE)."""
+def plan_of(given: SetupOptions, shared: Welcome | None = None) -> Plan | None:
+    """Returns ``None`` if there are no options, which continues an earlier run. ``shared`` is for ``--restore``. Raises
+    ``CommandError`` (USAGE)."""
     if given == SetupOptions():
         return None
     if given.join is not None:
         if given != SetupOptions(join=given.join):
             raise CommandError("--join takes no other settings: the node learns them from the cluster", Exit.USAGE)
         return Joining(read_invitation(given.join))
-    if given.url is None or given.admin is None:
-        raise CommandError(USAGE, Exit.USAGE)
+    if given.url is None or not (given.admin is not None or given.restore):
+        raise CommandError("--restore needs this machine's --url" if given.restore else USAGE, Exit.USAGE)
+    if given.number and not given.restore:
+        raise CommandError("--number needs --restore", Exit.USAGE)
     parts = urlsplit(url := node_url(given.url))
     if parts.scheme != "https" or parts.path or "@" in given.url:
         raise CommandError("--url must be an https URL without a user or path, such as https://git1.example.org", Exit.USAGE)
-    if (admin := owner_name(given.admin)) in RESERVED:
+    if (admin := "" if given.admin is None else owner_name(given.admin)) in RESERVED:
         raise CommandError(f"the name {admin} is reserved; choose another one for --admin", Exit.USAGE)
-    check_name(cluster := "gitquorum" if given.cluster is None else given.cluster)
-    if (ssh_port := given.ssh_port or (SSH_PORT if given.ssh else None)) == (parts.port or 443):
+    saved = shared.settings if shared else {}
+    check_name(cluster := saved.get("cluster", "gitquorum") if given.cluster is None else given.cluster)
+    if (ssh_port := given.ssh_port or (SSH_PORT if given.ssh else saved.get("ssh_port"))) == (parts.port or 443):
         raise CommandError("SSH needs a port of its own; choose one with --ssh-port", Exit.USAGE)
-    return Founding(checked_url(url), admin, cluster, ssh_port, _broker(given.broker, url), _broker_ca(given))
+    members = saved.get("members", ())
+    name = next((each["id"] for each in members if node_url(each["url"]) == url), members[0]["id"] if members else FOUNDER)
+    broker, backup = (_broker(given.broker, url), _broker_ca(given)), given.restore and given.restore.resolve()
+    return Founding(checked_url(url), admin, cluster, ssh_port, *broker, name, backup, given.number, shared)
 
 
 def checked_url(url: str) -> str:

@@ -6,6 +6,7 @@ Nothing here reads a file in the node's folder. In particular, the unit comes fr
 import fcntl
 import os
 import shlex
+import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -13,23 +14,29 @@ from pathlib import Path
 
 import psutil
 
-from node.command.deploy.machines import PROGRAM, UNIT, UNIT_FILE, UNITS
+from node.command.deploy.machines import NEEDRESTART, NO_RESTART, PROGRAM, UNIT, UNIT_FILE, UNITS
 from node.command.local.home import write_private_text
 from node.command.machine_node import ROOT_VARIABLE, system_path
 from node.command.output import CommandError, Exit
+from node.common.platform.installation import SERVICE, systemd
 from node.storage.files import fsync
 
-USER = SERVICE = "gitquorum"
-LOG = f"journalctl -u {SERVICE} -n 20"
+USER = "gitquorum"
+BACKUP = f"{SERVICE}-backup"
+LOG = systemd().logs
 PROGRAM_TIMEOUT_S = 60.0
 _SEARCHED = (UNITS, "/run/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system")
 _ADMINISTRATION = ("/usr/sbin", "/sbin")
 """``su`` without a login shell leaves these folders out of ``PATH``."""
 
 
+def is_root() -> bool:
+    return os.geteuid() == 0 or bool(os.environ.get(ROOT_VARIABLE))
+
+
 def check_root() -> None:
-    if os.geteuid() != 0 and not os.environ.get(ROOT_VARIABLE):
-        raise CommandError("setup creates a user and a service, so run it as root, for example with sudo")
+    if not is_root():
+        raise CommandError("this command changes a system service, so run it as root, for example with sudo")
 
 
 @contextmanager
@@ -86,7 +93,11 @@ def existing_unit() -> Path | None:
 
 
 def install_unit(folder: Path, url: str) -> None:
-    """Writes the unit, unless there is one. The operator may have changed it."""
+    """Writes the unit and the rule for needrestart, unless they exist. The operator may have changed them."""
+    if not os.path.lexists(rule := system_path(NEEDRESTART)):
+        for each in (rule.parents[1], rule.parent):
+            each.mkdir(mode=0o755, exist_ok=True)
+        write_private_text(rule, f"# Restart one gitquorum node at a time, by hand.\n{NO_RESTART}\n", 0o644)
     if existing_unit() is None:
         text = UNIT.format(url=url, place=folder, program=system_path(PROGRAM))
         write_private_text(system_path(UNITS) / UNIT_FILE, text, 0o644)
@@ -96,6 +107,59 @@ def install_unit(folder: Path, url: str) -> None:
 def start() -> None:
     _run("systemctl", "daemon-reload")
     _run("systemctl", "enable", "--now", SERVICE)
+
+
+def stop() -> None:
+    _run("systemctl", "stop", SERVICE)
+
+
+def restart() -> None:
+    _run("systemctl", "restart", SERVICE)
+
+
+def may_be_running() -> bool:
+    return ask("systemctl", "show", "--property=ActiveState", "--value", SERVICE) not in ("inactive", "failed")
+
+
+def remove() -> None:
+    """Stops the node, and removes all that root has installed for it."""
+    remove_timer()
+    if existing_unit():
+        _run("systemctl", "disable", "--now", SERVICE)
+    shutil.rmtree(system_path(UNITS) / f"{UNIT_FILE}.d", ignore_errors=True)
+    for path in (system_path(NEEDRESTART), system_path(UNITS) / UNIT_FILE):
+        path.unlink(missing_ok=True)
+    ask("systemctl", "daemon-reload")
+
+
+def has_timer() -> bool:
+    return (system_path(UNITS) / f"{BACKUP}.timer").exists()
+
+
+def install_timer(service: str, timer: str) -> None:
+    for kind, text in (("service", service), ("timer", timer)):
+        write_private_text(system_path(UNITS) / f"{BACKUP}.{kind}", text, 0o644)
+    fsync(system_path(UNITS))
+    _run("systemctl", "daemon-reload")
+    _run("systemctl", "enable", "--now", f"{BACKUP}.timer")
+
+
+def remove_timer() -> None:
+    if has_timer():
+        _run("systemctl", "disable", "--now", f"{BACKUP}.timer")
+        ask("systemctl", "stop", BACKUP)
+        for kind in ("service", "timer"):
+            (system_path(UNITS) / f"{BACKUP}.{kind}").unlink(missing_ok=True)
+        _run("systemctl", "daemon-reload")
+
+
+def run_backup() -> None:
+    """Waits for as long as the backup takes. Its own requests have time limits."""
+    try:
+        _run("systemctl", "start", BACKUP, timeout_s=None)
+    except CommandError as error:
+        said = ask("journalctl", "--unit", BACKUP, "--identifier", SERVICE, "--lines", "1", "--output", "cat")
+        raise CommandError(f"the backup is scheduled, but has failed: {said or error}. See: journalctl -u {BACKUP}") from error
 
 
 def restarts() -> int:
@@ -122,7 +186,7 @@ def ask(*command: str) -> str:
         return ""
 
 
-def _run(*command: str) -> str:
+def _run(*command: str, timeout_s: float | None = PROGRAM_TIMEOUT_S) -> str:
     environment = os.environ | {"PATH": os.pathsep.join((*os.get_exec_path(), *_ADMINISTRATION))}
     try:
         done = subprocess.run(
@@ -133,7 +197,7 @@ def _run(*command: str) -> str:
             errors="replace",
             env=environment,
             cwd="/",
-            timeout=PROGRAM_TIMEOUT_S,
+            timeout=timeout_s,
             check=False,
         )
     except (OSError, subprocess.TimeoutExpired) as error:

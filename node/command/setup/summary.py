@@ -2,6 +2,7 @@
 
 import shlex
 from typing import Any
+from urllib.parse import urlsplit
 
 from cryptography.hazmat.primitives.serialization import Encoding
 
@@ -12,16 +13,17 @@ from node.command.cluster.copies import copies_of
 from node.command.cluster.nodes import survey
 from node.command.local import authority
 from node.command.local.home import ClusterNode
-from node.command.machine_node import NODE_FOLDER
 from node.command.output import Output
 from node.command.remote.trust import fingerprint_of
 from node.command.setup.folder import Record
+from node.common.platform.installation import NODE_FOLDER
 from node.crypto.authority import read_authorities, read_certificates
+from node.storage.reset import FORMER
 
 EXAMPLE = "web"
 
 
-def summarize(node: ClusterNode, record: Record, notes: list[str], output: Output) -> None:
+def summarize(node: ClusterNode, record: Record, notes: list[str], output: Output, invited: list[dict[str, Any]]) -> None:
     """The token is made last and printed at once. If a run ends between the two, the next run replaces the token."""
     listed = survey(node.url)
     nodes, copies = listed["nodes"], copies_of(listed)
@@ -41,9 +43,10 @@ def summarize(node: ClusterNode, record: Record, notes: list[str], output: Outpu
         "clone_url": f"{node.url}/{admin}/{EXAMPLE}.git",
         "ssh_url": f"{ssh}/{admin}/{EXAMPLE}.git" if ssh else None,
         "notes": notes,
-        "token": _make_admin(node.url, admin) if "--admin" in record.arguments and not record.finished else None,
+        "invitations": invited,
+        "token": _make_admin(node.url, admin) if record.arguments.get("--admin") and not record.finished else None,
     }
-    output.result(result, _text(result))
+    output.result(result, _text(result) + _joins(invited, force=(node.folder / FORMER).exists()))
     for note in notes:
         output.warning(note)
 
@@ -66,6 +69,16 @@ def _fingerprint(node: ClusterNode) -> str | None:
     certificate = read_certificates(node.folder / authority.CERTIFICATE)[0]
     issuer = next(each for each in read_authorities(node.folder) if each.has_issued(certificate))
     return fingerprint_of(issuer.certificate.public_bytes(Encoding.PEM).decode())
+
+
+def _joins(invited: list[dict[str, Any]], *, force: bool) -> str:
+    """If this machine had a node of the lost cluster, the others probably have one too."""
+    lines = (
+        f"# on {urlsplit(each['url']).hostname}\ngitquorum setup --join {each['invitation']}{' --force' * force}"
+        for each in invited
+    )
+    head = "\n\nRun this as root on the other machines within 30 minutes. For new invitations, run: gitquorum setup\n"
+    return head + "\n".join(lines) if invited else ""
 
 
 def _text(result: dict[str, Any]) -> str:

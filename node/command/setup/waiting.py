@@ -1,10 +1,11 @@
 """Waits for the new node, and says what it waits for. The node carries on if the wait is interrupted."""
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
-from node.command.client import NodeSilent, get
+from node.command.client import NodeSilent, get, request
+from node.command.cluster.availability import Availability
 from node.command.cluster.nodes import JOIN_TIMEOUT_S, survey
 from node.command.cluster.waiting import why_not_ready
 from node.command.local.home import ClusterNode, Home
@@ -21,15 +22,13 @@ BROKER_S = 10.0
 RESTARTS_MAX = 2
 
 
-def wait_for_node(home: Home, node: ClusterNode, output: Output) -> list[str]:
-    """Waits until the node is active and accepts pushes. Returns notes on what is unfinished. Raises ``CommandError``."""
-    with output.waiting(f"waiting for {node.id} to serve …"):
-        if reason := _wait(node, lambda: _why_not_active(home, node), JOIN_TIMEOUT_S, output):
-            raise CommandError(
-                f"{node.id} is not ready after {JOIN_TIMEOUT_S:.0f} s: {reason}. Check that the nodes reach each other's "
-                f"URLs, and see: {service.LOG}. The node keeps trying; to wait again, run: gitquorum setup",
-                Exit.UNAVAILABLE,
-            )
+def wait_for_node(home: Home, node: ClusterNode, output: Output, sources: Sequence[str] = ()) -> list[str]:
+    """Waits until the node is active and accepts pushes. Returns notes on what is unfinished. Raises ``CommandError``.
+
+    A node that replaces a lost one may rejoin from ``sources`` if it cannot do so by itself."""
+    if sources and not _rejoin(home, node, sources, output):
+        return [f"{node.id} has rejoined, but more is to do; set up the other lost machines, and then run: gitquorum doctor"]
+    wait_until_ready(home, node, output)
     notes = []
     with output.waiting("waiting for the copies of the repositories …"):
         if _wait(node, lambda: _moves(node), COPIES_S, output):
@@ -37,6 +36,40 @@ def wait_for_node(home: Home, node: ClusterNode, output: Output) -> list[str]:
     if reason := _wait(node, lambda: _why_no_broker(node), BROKER_S, output):
         notes.append(f"{reason}; the node votes over HTTP meanwhile. For a fix, run: gitquorum doctor")
     return notes
+
+
+def wait_until_ready(home: Home, node: ClusterNode, output: Output) -> None:
+    _require(node, lambda: _why_not_active(home, node), output)
+
+
+def _require(node: ClusterNode, obstacle: Callable[[], str], output: Output) -> None:
+    with output.waiting(f"waiting for {node.id} to serve …"):
+        if reason := _wait(node, obstacle, JOIN_TIMEOUT_S, output):
+            raise CommandError(
+                f"{node.id} is not ready after {JOIN_TIMEOUT_S:.0f} s: {reason.rstrip('.')}. For a fix, run: gitquorum "
+                f"doctor. Its log: {service.LOG}. The node keeps trying; to wait again, run: gitquorum setup",
+                Exit.UNAVAILABLE,
+            )
+
+
+def _rejoin(home: Home, node: ClusterNode, sources: Sequence[str], output: Output) -> bool:
+    """Accepts the loss, unless the node rejoins by itself. Returns whether all repositories then have a majority."""
+    is_forced, cluster = False, Availability({})
+
+    def obstacle() -> str:
+        nonlocal is_forced, cluster
+        cluster = Availability.of(home)
+        if node.id in cluster.working and (node.id not in cluster.restoring or (is_forced and cluster.stranded)):
+            return ""
+        if not is_forced and cluster.working and cluster.cannot_rejoin(node.id):
+            body = {"sources": sources, "accept_loss": True, "dry_run": False}
+            output.progress(request(node.url, "POST", "/rejoin", body=body).require(f"{node.id} cannot rejoin")["plan"])
+            is_forced = True
+        return why_not_ready(node, "/readyz") or "it is rejoining"
+
+    _require(node, obstacle, output)
+    with as_owner_of(node.folder):
+        return cluster.has_majority and not cluster.stranded
 
 
 def _wait(node: ClusterNode, obstacle: Callable[[], str], timeout_s: float, output: Output) -> str:

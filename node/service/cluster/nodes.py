@@ -1,7 +1,7 @@
 """Adds, changes and removes nodes for operators. All checks precede the first write, so a refused request changes nothing."""
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Literal
@@ -19,6 +19,7 @@ from node.crypto.invitations import SKEW_S_MAX, InvitationText, JoinRequest
 from node.crypto.keys import read_public
 from node.membership.addresses import Probe, is_foreign
 from node.membership.node_list import NodeListKeeper
+from node.membership.replacements import Replacements
 from node.membership.welcome import shares_host, welcome
 from node.ports.errors import NodeError, ReadUnavailable, TransportError
 from node.protocol.features import Feature
@@ -122,6 +123,7 @@ class NodeService:
         self._disk = disk
         self._readiness = readiness
         self._probe = probe
+        self._replacements = Replacements(env.clock, cluster.nodes, keeper)
         self._paused: dict[tuple[NodeId, int], tuple[str, float]] = {}
         """The progress of each unfinished ``_check_empty``: maps (node, list version) to (last checked ID, time)."""
 
@@ -189,41 +191,80 @@ class NodeService:
 
     async def invite(self, actor: str, node: NodeId, record: NodeRecord) -> tuple[str, int]:
         """Returns the invitation, and its expiry time in seconds since 1970."""
-        if self._config.access == "open":
-            raise NodeChangeRefused('with access = "open", invitations would give anyone the shared keys: use --key instead')
+        self._check_may_invite()
         await self._begin()
         self._check_sole_founder()
         if (now := self._clock.bounds()).doubt_ms >= 1000 * INVITATION_S:
             raise ReadUnavailable(UNDECIDED_EXPIRY)
-        own, now_s = self._nodes.records[self._config.me], now.earliest_ms // 1000
-        record, expires_at_s = self._checked(node, record), now_s + INVITATION_S
-        ssh_port = None if shares_host(record.url, self._nodes.urls.values()) else self._config.ssh_port
-        text = InvitationText(node, own.url, own.public_keys, url=record.url, ssh_port=ssh_port, expires_at_s=expires_at_s)
-        invitation = Invitation(record, text.public_key, expires_at_s)
+        record, now_s = self._checked(node, record), now.earliest_ms // 1000
+        text = self._invitation_text(node, record.url, now_s)
+        invitation = Invitation(record, text.public_key, text.expires_at_s)
         await self._change(actor, partial(edits.invite, node=node, invitation=invitation, now_s=now_s))
         return text.encode(), invitation.expires_at_s
+
+    async def invite_replacement(self, actor: str, node: NodeId, sources: Sequence[NodeId] = ()) -> tuple[str, int]:
+        """Like ``invite``, for a machine that takes the place of a lost member. If an operator accepts the data of the
+        ``sources`` as complete, no majority is needed."""
+        self._check_may_invite()
+        try:
+            if not self._nodes.from_list:
+                await self._begin()
+                await self._change(actor, lambda nodes: nodes)
+            await self._keeper.refresh()
+        except (ReadUnavailable, NodeChangeRefused) as error:
+            if not self._nodes.from_list:
+                advice = "so make a key with gitquorum node-key, and put it into this member's entry in every node.toml"
+                raise NodeChangeRefused(f"this cluster cannot have a list of nodes now ({error}), {advice}") from error
+            if not sources:
+                raise
+        for each in (node, *sources):
+            edits.member(self._nodes.current, each)
+        text = replace(self._invitation_text(node, self._nodes.urls[node], self._now_s), sources=tuple(sources))
+        await self._replacements.invite(node, text.public_key, INVITATION_S, accepts_loss=bool(sources))
+        return text.encode(), text.expires_at_s
+
+    def _check_may_invite(self) -> None:
+        if self._config.access == "open":
+            raise NodeChangeRefused('with access = "open", invitations would give anyone the shared keys: use --key instead')
+
+    def _invitation_text(self, node: NodeId, url: str, now_s: int) -> InvitationText:
+        own = self._nodes.records[self._config.me]
+        others = (each for name, each in self._nodes.urls.items() if name != node)
+        ssh_port = None if shares_host(url, others) else self._config.ssh_port
+        return InvitationText(node, own.url, own.public_keys, url=url, ssh_port=ssh_port, expires_at_s=now_s + INVITATION_S)
 
     async def join(self, request: JoinRequest) -> bytes:
         """Redeems an invitation. Returns a sealed ``Welcome``."""
         node = NodeId(request.node_id)
+        if self._replacements.admits(request):
+            sealed = await self._welcome(request, replace(self._nodes.records[node], public_keys=(request.public_key,)))
+            await self._replacements.redeem(request)
+            return sealed
 
         def redeem(nodes: NodeList) -> NodeList:
             invitation, now = nodes.invitations.get(node), self._clock.bounds()
             if invitation is None or now.passed(1000 * invitation.expires_at_s) or not request.signed_by(invitation.public_key):
                 raise NodeChangeRefused(
-                    "the invitation has expired, or was used or revoked; create a new one with: gitquorum node add"
+                    "the invitation has expired, or was used or revoked; create a new one with: gitquorum node "
+                    + (f"replace {node}" if node in nodes.having("active", "draining", "gone") else "add")
                 )
             if not now.ahead(1000 * invitation.expires_at_s):
                 raise ReadUnavailable(UNDECIDED_EXPIRY)
             return edits.add(nodes, node, replace(invitation.record, public_keys=(request.public_key,)))
 
         own = redeem(self._nodes.current).nodes[node]  # rejects an invalid invitation before any peer is contacted
+        sealed = await self._welcome(request, own)
+        await self._keeper.change(f"operator/{node}", redeem)
+        return sealed
+
+    async def _welcome(self, request: JoinRequest, own: NodeRecord) -> bytes:
+        node = NodeId(request.node_id)
+        if request.public_key in own.retired_keys:
+            raise NodeChangeRefused("this key is retired; a new machine needs a new one")
         self._check_machine(node, request.supported_level, request.at_ms)
         records = {peer: self._nodes.records[peer] for peer in self._nodes.current.having("active", "draining", "gone")}
         members = [_member(*each) for each in (records | {node: own}).items()]
-        sealed = (await asyncio.to_thread(welcome, self._config, members)).seal(request, self._signer.sign)
-        await self._keeper.change(f"operator/{node}", redeem)
-        return sealed
+        return (await asyncio.to_thread(welcome, self._config, members)).seal(request, self._signer.sign)
 
     def _check_sole_founder(self) -> None:
         config = self._config

@@ -2,6 +2,8 @@
 
 from dataclasses import dataclass
 
+from msgspec import structs
+
 from node.common.platform.system import VERSION
 from node.crypto.host_keys import HostKeys
 from node.maintenance.repair.anti_entropy import AntiEntropy
@@ -38,6 +40,8 @@ class PeerHeartbeats:
         peers = self.cluster.peers
         if await peers.observe(sender, message):
             return self._pong_to_stranger(sender)
+        if await peers.is_copy(sender, message):
+            return structs.replace(self._pong_to_stranger(sender), copy=True)
         if message.unreached:
             await self.membership.query_on_behalf(sender, message.unreached)
         mine = peers.heartbeats.ping(sender)

@@ -27,7 +27,9 @@ class NodeProblems:
     bucket: Bucket | None
 
     def summary(self, write_ready: bool) -> str:
-        return "; ".join(filter(None, (self._problem(write_ready), self._identity_problem(), self.supervisor.problem)))
+        copied = ", ".join(self.cluster.peers.copied)
+        copies = copied and f"a copy of {copied} runs at another address, and is ignored; switch it off"
+        return "; ".join(filter(None, (self._problem(write_ready), self._identity_problem(), copies, self.supervisor.problem)))
 
     def _identity_problem(self) -> str:
         identity = self.cluster.peers.identity

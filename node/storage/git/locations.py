@@ -17,8 +17,6 @@ from node.storage.git.packs.pack_files import holds, pack_base, read_if_complete
 QUARANTINE = ".quarantine"
 STAGE = ".stage"
 TRASH = ".trash"
-RESCUED = ".rescued"
-"""The folder for replicas that diverged from the cluster's history. They are out of service, and kept for an operator."""
 HOME = ".git-home"
 """These private folders cannot clash with an owner's folder, because owner names never begin with a dot."""
 

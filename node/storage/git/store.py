@@ -18,6 +18,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from node.common.counts import Histogram, Load
+from node.common.platform.operator_files import RESCUED
 from node.ports.errors import StorageError
 from node.ports.objects import WriteOut, already_on_disk
 from node.ports.packing import GIT_VERSION_MIN
@@ -27,7 +28,7 @@ from node.protocol.model.ids import Oid, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
-from node.storage.git.locations import HOME, QUARANTINE, RESCUED, STAGE, TRASH
+from node.storage.git.locations import HOME, QUARANTINE, STAGE, TRASH
 from node.storage.git.packs.multi_pack_index import NEW_PACKS
 from node.storage.git.packs.obsolete_packs import DiskObsoletePacks
 from node.storage.git.packs.pack_files import Sources, pack_base

@@ -1,4 +1,7 @@
-"""Simulates each failure that has an ``sh`` block in docs/run, and then runs the documented commands verbatim."""
+"""Simulates each failure that has an ``sh`` block in docs/run, and then runs the documented commands verbatim.
+
+``tests/containers/`` follows the blocks that name their machines.
+"""
 
 import json
 import os
@@ -19,12 +22,11 @@ from tests.support.cluster.harness import UP_TIMEOUT_S, free_port_range
 from tests.support.transcript import Shell
 from tests.support.waiting import wait
 
-PAGES = [page for page in ROOT.glob("docs/run/*.md") if page.name != "deploy.md"]
-"""``tests/containers/test_hosts.py`` follows the deployment page."""
+PAGES = list(ROOT.glob("docs/run/*.md"))
 SECTIONS = {
     section.partition("\n")[0]: [line for block in blocks for line in block.splitlines()]
     for section in re.split(r"\n#{2,3} ", "".join(page.read_text() for page in PAGES))
-    if (blocks := re.findall(r"^```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL))
+    if (blocks := re.findall(r"^```sh\n(?!# On )(.*?)^```", section, re.MULTILINE | re.DOTALL))
 }
 
 
@@ -48,12 +50,9 @@ class Operator:
         assert ended.code in codes, f"$ {command}\n{ended.output}"
         return ended
 
-    def follow(self, title, on_comment=None):
+    def follow(self, title):
         for line in SECTIONS[title]:
-            if line.startswith("#"):
-                on_comment()
-            else:
-                self.run(line, (0, 1) if line == "gitquorum dataloss" else (0,))
+            self.run(line, (0, 1) if line == "gitquorum dataloss" else (0,))
 
     def set_up(self, options):
         self.run(f'gitquorum up --base-port {self.port} {options} && eval "$(gitquorum env)"')
@@ -93,7 +92,7 @@ def test_recovery_from_lost_disks_and_machines(operator):
     operator.set_up("")
     operator.create("acme/web")
     operator.lose_disks("node-3")
-    operator.follow("One node lost its data")
+    operator.run("gitquorum start node-3")
     operator.is_healthy()
 
     operator.lose_disks("node-2", "node-3")
@@ -103,7 +102,7 @@ def test_recovery_from_lost_disks_and_machines(operator):
     operator.is_healthy()
 
     operator.run("gitquorum kill node-2 && gitquorum kill node-3 && rm -r .gitquorum/node-[23]")
-    operator.follow("Most machines are gone, with their keys")
+    operator.run("gitquorum node replace node-2 node-3 --yes")
     operator.follow("A majority of disks is lost")
     operator.is_healthy()
 
@@ -124,7 +123,7 @@ def test_recovery_from_empty_volumes_and_from_backups(operator):
     operator.run("gitquorum up", (1, 4))
     operator.doctor_says("the data directories of all nodes are empty")
     mount = "for n in 1 2 3; do rm -r .gitquorum/node-$n/data; mv volume-$n .gitquorum/node-$n/data; done"
-    operator.follow("Nodes started without their volumes", lambda: operator.run(mount))
+    operator.run(f"gitquorum down && {mount} && gitquorum up")
     operator.is_healthy("acme/web-restored")
 
     operator.run("gitquorum down && cp -a .gitquorum/node-1/data old")
@@ -140,7 +139,8 @@ def test_recovery_from_empty_volumes_and_from_backups(operator):
     operator.is_healthy()
     operator.doctor_says(".former")
     operator.follow("Data that was kept aside")
-    operator.is_healthy(ref="rescued")
+    operator.run("gitquorum repo import .gitquorum/node-1/data/.former/*/acme/web.git acme/web-former")
+    operator.is_healthy("acme/web-former")
 
 
 @pytest.mark.long
@@ -169,7 +169,7 @@ def test_recovery_from_one_lost_machine(operator):
     operator.set_up("--nodes 4")
     operator.create("acme/web")
     operator.run("gitquorum kill node-4")
-    operator.follow("Without its keys")
+    operator.follow("Without a new machine")
     operator.is_healthy()
 
 

@@ -126,19 +126,15 @@ def test_only_one_process_survives_when_a_data_directory_is_cloned(direct: Clust
     shutil.copytree(data(direct, 3), tmp_path / "copy", symlinks=True)
     direct.start(3)
     direct.tainted(3)
-    with double(direct, tmp_path / "double", tmp_path / "copy") as url:
-
-        def ends() -> list[str] | None:
-            both = sorted((standing(direct, 3), str(health(url)["standing"])))
-            return both if both == ["member", "stopped"] else None
-
-        wait(ends, 120.0, "one process is left")
-        stopped = direct.url(3) if standing(direct, 3) == "stopped" else url
-        assert "another process uses the identity node-3" in health(stopped)["problem"]
-        pushed(direct, work, name)  # pushes are safe, because only one node-3 process is still active
-    if standing(direct, 3) == "stopped":
-        direct.kill(3)
-        direct.start(3)  # the duplicate has exited, so node-3 rejoins as a new incarnation
+    before = incarnation(direct, 3)
+    for start in ("first", "second"):  # the second start of the copy has a higher number than that of the node
+        with double(direct, tmp_path / start, tmp_path / "copy") as url:
+            wait(lambda url=url: health(url)["standing"] == "stopped" or None, 120.0, "the copy has stopped")
+            assert "another process uses the identity node-3" in health(url)["problem"]
+            pushed(direct, work, name)
+        shutil.rmtree(tmp_path / "copy")
+        shutil.copytree(tmp_path / start / "data", tmp_path / "copy", symlinks=True)
+    assert (standing(direct, 3), incarnation(direct, 3)) == ("member", before)
     whole(direct, name)
 
 

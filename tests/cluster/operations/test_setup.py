@@ -1,7 +1,9 @@
 """Tests ``gitquorum setup`` with real nodes, each on a machine of its own (``service_machine.py``)."""
 
+import json
 import select
 import shlex
+import shutil
 import socket
 import ssl
 import threading
@@ -9,15 +11,20 @@ import time
 from contextlib import ExitStack, closing, contextmanager, suppress
 from socketserver import BaseRequestHandler, ThreadingTCPServer
 from urllib.parse import urlsplit
+from urllib.request import urlopen
 
 import pytest
 
 from node.command.deploy import join
+from node.command.machine_node import as_owner_of
+from node.command.repo.importing.local import LocalRepository
 from node.command.setup import service, summary, waiting
-from tests.support.cluster.harness import git
+from node.protocol.model.object_format import ObjectFormat
+from tests.support.cluster.harness import git, run
 from tests.support.cluster.service_machine import UID, ServiceMachine
 from tests.support.fakes.command_cluster import base_port
 from tests.support.values.certificates import certify
+from tests.support.waiting import wait
 
 
 @pytest.fixture
@@ -77,6 +84,71 @@ def test_the_printed_commands_grow_a_cluster_that_survives_the_loss_of_its_first
     assert laptop.run("repo", "create", "ada/second").code == 0
 
 
+def join_as_printed(text: str, *machines: ServiceMachine) -> None:
+    lines = [line for line in text.splitlines() if line.startswith("gitquorum setup --join")]
+    for line, machine in zip(lines, machines, strict=True):
+        joined = machine.run(*shlex.split(line)[1:])
+        assert joined.code == 0, joined.err
+
+
+@pytest.mark.long
+def test_a_machine_is_rescued_renamed_backed_up_restored_and_uninstalled(machines) -> None:
+    first, second, *_ = machines
+    metrics_port, backup = urlsplit(first.url).port + 1, first.root / "backup/git"
+    for machine in (first, second):  # the second founding is a mistake
+        assert machine.run("setup", "--url", machine.url, "--admin", "ada").code == 0
+    invitation = first.run("node", "add", "node-2", "--url", second.url).out
+    assert "add --force" in second.run(*printed(invitation, "gitquorum setup")).err
+    join_as_printed(f"{invitation.strip()} --force", second)
+    assert "still count this machine's node" in second.run("setup", "--url", second.url, "--admin", "bob", "--force").err
+    assert first.run("repo", "create", "ada/web").code == 0
+
+    with as_owner_of(first.folder):
+        rescued = LocalRepository(first.folder / "data/.rescued/ada--web.git-node-1-1")
+        rescued.path.mkdir(parents=True)
+        rescued.create(ObjectFormat.SHA1)
+        tree = rescued.run("mktree")
+        commit = rescued.run("-c", "user.name=a", "-c", "user.email=a@example.org", "commit-tree", "-m", "lost", tree)
+        rescued.run("update-ref", "refs/rescued/node-1-1/heads/main", commit)
+    assert "repo rescue --yes" in first.run("doctor").out
+    (saved,) = first.run("repo", "rescue", "--yes", "--json").json["rescued"]
+    assert first.run("repo", "mirror", saved["repo_id"], "saved.git").code == 0
+    assert LocalRepository(first.home / "saved.git").refs() == {"refs/heads/main": commit}
+    assert first.run("repo", "rescue", "--json").json["rescued"] == []
+
+    (first.folder / "node.toml").write_text(f"metrics_port = {metrics_port}\n" + (first.folder / "node.toml").read_text())
+    assert first.run("set-public-url", "https://git.example.org").code == 0
+    assert first.run("schedule-backup", str(backup), "--keep", "2").code == 0
+    with urlopen(f"http://127.0.0.1:{metrics_port}/metrics") as scraped:
+        assert "\ngitquorum_backup_age_seconds " in scraped.read().decode()
+    schedule = json.loads((record := first.folder / "backup-schedule.json").read_text())
+    record.write_text(json.dumps(schedule | {"good_at_s": schedule["good_at_s"] - 27 * 3600}))
+    advice = "# on 127.0.0.1: systemctl start gitquorum-backup"
+    wait(lambda: advice in second.run("doctor").out, 60, "doctor reports the overdue backup", 2)
+    settings = (first.folder / "node.toml").read_text().partition("\n")[2]  # the machines would share the metrics port
+    (first.folder / "node.toml").write_text(settings)
+    run(advice.partition(": ")[2].split(), first.environment, first.root)
+    assert json.loads(record.read_text())["good_at_s"] >= schedule["good_at_s"]
+
+    shared = {name: (first.folder / name).read_bytes() for name in ("ssh.key", "hook.key", "ca.key")}
+    for machine in (first, second):
+        machine.kill()
+        shutil.rmtree(machine.folder / "data")
+    (first.folder / "ssh.key").unlink()
+    restored = first.run("setup", "--restore", str(backup), "--force")
+    assert restored.code == 0, restored.err
+    join_as_printed(restored.out, second)
+    assert len(second.run("repo", "where", "ada/web", "--json").json["voters"]) == 2
+    assert {name: (second.folder / name).read_bytes() for name in shared} == shared
+    assert 'public_url = "https://git.example.org"' in (second.folder / "node.toml").read_text()
+
+    assert (second.run("uninstall").code, second.run("uninstall", "--yes").code, second.unit.exists()) == (0, 2, True)
+    assert second.run("uninstall", "--yes", "--force").code == 0
+    left = [path.exists() for path in (second.unit, second.root / "opt/gitquorum", second.folder / "data/ada/web.git")]
+    assert left == [False, False, True]
+    assert (second.run("uninstall", "--yes", "--purge", "--force").code, second.folder.exists()) == (0, False)
+
+
 @pytest.mark.long
 def test_reruns_finish_what_was_interrupted_after_the_node_had_started(machines, monkeypatch) -> None:
     def interrupt(*_):
@@ -98,7 +170,7 @@ def test_reruns_finish_what_was_interrupted_after_the_node_had_started(machines,
         assert "checks failed: port, clock\n" in second.run("setup", "--join", invitation).err
     assert (second.files(), first.run("node", "list", "--json").json["invited"]) == (before, ["node-2"])
 
-    for module, step in ((join, "_configure"), (service, "start")):
+    for module, step in ((join, "configure"), (service, "start")):
         with monkeypatch.context() as patched:
             patched.setattr(module, step, interrupt)
             assert second.run("setup", "--join", invitation).code != 0

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
+from node.common.platform.operator_files import RESCUED
 from node.maintenance.repair.leftovers import scan_folders
 from node.ports.errors import DamagedPart
 from node.protocol.recovery.epochs import MemberState
-from node.storage.git.locations import RESCUED
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
 from tests.longruns.crash.scripts import all_scripts
 from tests.longruns.crash.subject import Subject

@@ -31,14 +31,21 @@ _PROGRAMS = {
     "bin/getent": 'cat "$root/etc/$1"',
     "bin/useradd": f'echo gitquorum:x:{UID}:{GID}:: > "$root/etc/passwd"',
     "bin/timedatectl": "echo yes",
-    "bin/systemctl": f"""case "$*" in
+    "bin/systemctl": f"""runs() {{ grep -qs "$root" "/proc/$(cat "$root/pid")/cmdline"; }}
+as_user() {{
+    command=$(sed -n 's/^ExecStart=//p' "$root/etc/systemd/system/$1.service")
+    exec env -i PATH="$PATH" {_AS_USER} $command >> "$root/log" 2>&1
+}}
+start() {{ runs || {{ as_user gitquorum & echo $! > "$root/pid"; }}; }}
+stop() {{ runs && kill "$(cat "$root/pid")"; while runs; do sleep 0.1; done; }}
+case "$*" in
     *Version*) echo Version=252 ;;
     *NRestarts*) cat "$root/restarts" ;;
-    "enable --now gitquorum")
-        grep -qs "$root" "/proc/$(cat "$root/pid")/cmdline" && exit
-        command=$(sed -n 's/^ExecStart=//p' "$root/etc/systemd/system/gitquorum.service")
-        env -i PATH="$PATH" {_AS_USER} $command >> "$root/log" 2>&1 &
-        echo $! > "$root/pid" ;;
+    *ActiveState*) runs && echo active || echo inactive ;;
+    "enable --now gitquorum") start ;;
+    "stop gitquorum" | "disable --now gitquorum") stop ;;
+    "restart gitquorum") stop; start ;;
+    "start gitquorum-backup") as_user gitquorum-backup ;;
 esac""",
 }
 

@@ -163,6 +163,7 @@ TABLE = {
     ("PATCH", "/-/nodes"): OPERATORS,
     ("PATCH", "/-/nodes/{node}"): OPERATORS,
     ("DELETE", "/-/nodes/{node}"): OPERATORS,
+    ("POST", "/-/nodes/{node}/replacement"): OPERATORS,
     ("POST", "/-/invitations"): OPERATORS,
     ("POST", "/-/keys"): EVERYBODY,
     ("POST", "/-/join"): EVERYBODY,

@@ -30,3 +30,12 @@ def test_doctor_recommends_keeping_the_older_cluster_unless_both_are_in_use(node
     assert found.state == "problem"
     assert found.commands == tuple(f"gitquorum node reset node-{number} --join {OLD} --yes" for number in reset)
     assert reset or f"gitquorum node reset node-1 --join {NEW} --yes" in found.fix
+
+
+def test_doctor_says_so_if_no_node_is_left_to_rejoin_from():
+    statuses = dict(node(number, OLD) for number in (1, 2, 3))
+    for state in statuses.values():
+        state["health"] |= {"standing": "rejoining", "standing_reason": "node-2 has seen more of it"}
+    (found,) = one_cluster(statuses)
+    assert found.state == "problem"
+    assert "All data is lost" in found.fix

@@ -1,18 +1,22 @@
 """Invitations, and the file that stores the node list."""
 
+import asyncio
+
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from msgspec.structs import replace
 
 from node.access.records import RecordRefused
+from node.catalog import node_edits
 from node.catalog.node_edits import NodeChangeRefused
 from node.catalog.nodes import NodeList, NodeRecord
 from node.crypto.invitations import InvitationText
 from node.crypto.keys import KeyRefused, public_text
+from node.ports.errors import ReadUnavailable
 from node.protocol.levels import HIGHEST
-from node.service.cluster.nodes import INVITATION_S
+from node.service.cluster.nodes import INVITATION_S, PlacementUpdate
 from node.storage.node_list import DiskFolder, load_nodes
-from tests.support.in_process.runtime import A, B, InProcessCluster, simulated
+from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
 
 RECORD = NodeRecord("http://127.0.0.1:3002")
 KEY, OTHER = Ed25519PrivateKey.generate(), Ed25519PrivateKey.generate()
@@ -78,6 +82,54 @@ async def test_a_lone_founder_refuses_new_nodes_if_its_key_folder_is_read_only()
         for grow in (cluster.add_node, lambda: invited(cluster[A])):
             with pytest.raises(NodeChangeRefused, match="existing_cluster"):
                 await grow()
+
+
+async def replacement(box, node, key, *sources):
+    text, _ = await box.service.nodes.invite_replacement("operator", node, sources)
+    return (invitation := InvitationText.parse(text)), invitation.request(public_text(key), HIGHEST, box.clock.wall_ms())
+
+
+@simulated
+async def test_only_a_silent_node_is_replaced_and_only_by_one_machine():
+    async with InProcessCluster(access="tokens", replicas=3) as cluster:
+        await cluster[A].service.nodes.set_placement("operator", PlacementUpdate(replicas=3))
+        with pytest.raises(NodeChangeRefused, match="is running"):
+            await replacement(cluster[A], C, KEY)
+        await cluster[C].crash()
+        await cluster.settle(10)
+        invitation, request = await replacement(cluster[A], C, KEY)
+        await cluster[C].start()
+        with pytest.raises(NodeChangeRefused, match="is running"):
+            await cluster[A].service.nodes.join(request)
+        await cluster[C].crash()
+        await cluster.settle(10)
+        for _ in range(2):
+            await cluster[A].service.nodes.join(invitation.request(public_text(KEY), HIGHEST, cluster[A].clock.wall_ms()))
+        with pytest.raises(NodeChangeRefused, match="node replace node-3"):
+            await cluster[A].service.nodes.join(invitation.request(public_text(OTHER), HIGHEST, cluster[A].clock.wall_ms()))
+        await cluster.settle(10)
+        assert cluster[B].runtime.nodes.public_keys[C] == (public_text(KEY),)
+
+
+@simulated
+async def test_keys_that_are_replaced_without_a_majority_outlast_a_newer_list():
+    """Tests I8."""
+    async with InProcessCluster(access="tokens", replicas=3) as cluster:
+        await cluster[A].service.nodes.set_placement("operator", PlacementUpdate(replicas=3))
+        nodes, before = cluster[A].runtime.nodes, cluster[A].runtime.nodes.current
+        for node in (B, C):
+            await cluster[node].crash()
+        await cluster.settle(10)
+        with pytest.raises(ReadUnavailable):
+            await replacement(cluster[A], B, KEY)
+        invited_ = [await replacement(cluster[A], node, key, A) for node, key in ((B, KEY), (C, OTHER))]
+        assert [invitation.sources for invitation, _ in invited_] == [(A,), (A,)]
+        await asyncio.gather(*(cluster[A].service.nodes.join(request) for _, request in invited_))
+        await nodes.adopt(replace(before, version=before.version + 9, read_replicas=2))
+        assert (nodes.public_keys[B], nodes.public_keys[C]) == ((public_text(KEY),), (public_text(OTHER),))
+        assert (nodes.current.read_replicas, nodes.version) == (2, before.version + 10)
+        removed = node_edits.remove(replace(before, nodes={**before.nodes, C: replace(before.nodes[C], state="gone")}), C)
+        assert before.with_new_keys_of(removed).having("removed") == (C,)
 
 
 def test_a_truncated_invitation_is_refused_with_an_explanation():

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from copy import copy
 from dataclasses import replace
 
 import pytest
@@ -319,7 +320,7 @@ async def test_a_rolled_back_disk_is_detected_even_after_all_nodes_restart() -> 
 
 
 @simulated
-async def test_exactly_one_of_two_processes_with_the_same_identity_survives() -> None:
+async def test_the_process_at_the_nodes_address_keeps_the_identity() -> None:
     async with cluster_with_repository() as cluster:
         await pushed(cluster, 3)
         await cluster.settle(2)
@@ -333,12 +334,42 @@ async def test_exactly_one_of_two_processes_with_the_same_identity_survives() ->
         await cluster.settle(1)
         await clone[B].start()  # both processes now send requests, but peers can reach only the clone
         await cluster.settle(60)
-        ends = sorted((standing(cluster, B), standing(clone, B)))
-        assert ends == ["member", "stopped"], ends
-        stopped = cluster if standing(cluster, B) == "stopped" else clone
-        assert "another process uses the identity node-2" in stopped[B].service.status.state().problem
+        assert (standing(cluster, B), standing(clone, B)) == ("stopped", "member")
+        assert "another process uses the identity node-2" in cluster[B].service.status.state().problem
         assert (await cluster.push(A, 4, 3)).kind is COMMITTED
         await clone[B].runtime.stop()
+
+
+@simulated
+async def test_a_copy_at_another_address_never_displaces_the_node_however_often_it_restarts() -> None:
+    """Tests I9."""
+    async with cluster_with_repository() as cluster:
+        await pushed(cluster, 3)
+        await cluster.settle(2)
+        clone = InProcessCluster((A, B, C))
+        clone.network, clone.signers, clone.members = copy(cluster.network), cluster.signers, cluster.members
+        clone.network.places = {peer: cluster.network.places[peer] for peer in (A, C)}  # nobody can reach the clone
+        clone.epochs = 100
+        clone[B].journal, clone[B].store = cluster[B].copy_disk()
+        epoch = cluster[B].journal.epochs.epoch
+        assert (await cluster.push(B, 4, 3)).kind is COMMITTED
+        for start in (1, 2, 3):
+            clone[B].journal.epochs.epoch = replace(
+                epoch, boot=epoch.boot + 2 * start, boot_id=f"copy-{start}", writes_at_boot=epoch.writes
+            )
+            await clone[B].start()
+            await cluster.settle(10)
+            assert (standing(cluster, B), standing(clone, B)) == ("member", "stopped")
+            assert "a copy of node-2 runs at another address" in cluster[A].service.status.state().problem
+            origin = Origin(clone[B].journal.epochs.epoch)  # as in a reply that the copy sends through the broker
+            assert not cluster[A].runtime.cluster.peers.epochs.counts(B, origin)
+            await cluster[B].crash()
+            await cluster.settle(10)
+            await cluster[B].start()
+            await cluster.settle(10)
+            await clone[B].runtime.stop()
+        assert (await cluster.push(B, 5, 4)).kind is COMMITTED
+        assert cluster[B].journal.identity.incarnation == 1
 
 
 @simulated

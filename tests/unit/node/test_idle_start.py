@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from node.storage.git.locations import RESCUED
+from node.common.platform.operator_files import RESCUED
 from tests.longruns.crash.subject import Subject
 from tests.longruns.crash.values import A, config
 from tests.support.cluster.idle_repositories import Idlers, name_of

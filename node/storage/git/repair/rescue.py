@@ -7,11 +7,12 @@ import time
 from collections.abc import Collection
 from pathlib import Path
 
+from node.common.platform.operator_files import RESCUED
 from node.protocol.model.ids import RefName
 from node.protocol.model.register import Register
 from node.storage.errors import refusal
 from node.storage.files import fsync
-from node.storage.git.locations import QUARANTINE, RESCUED
+from node.storage.git.locations import QUARANTINE
 from node.storage.git.refs import RefFiles, Touched
 from node.storage.git.repositories import Repositories
 

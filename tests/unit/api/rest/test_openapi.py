@@ -47,6 +47,7 @@ def test_the_openapi_document_lists_exactly_the_public_paths() -> None:
         ("PATCH", "/-/nodes"),
         ("PATCH", "/-/nodes/{node}"),
         ("DELETE", "/-/nodes/{node}"),
+        ("POST", "/-/nodes/{node}/replacement"),
         ("POST", "/-/invitations"),
         ("POST", "/-/join"),
         ("POST", "/-/recover"),

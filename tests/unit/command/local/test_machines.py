@@ -61,7 +61,7 @@ def test_the_systemd_unit_signals_only_the_main_process() -> None:
     assert init(*URLS) == Exit.OK
     assert "\nKillMode=mixed\n" in Path("git1.example.org/gitquorum.service").read_text()
     page = "".join(path.read_text() for path in sorted(Path(command.__file__).parents[1].glob("docs/run/*.md")))
-    assert page.count("\n".join(machines.start_commands(Path(machines.NODE_FOLDER)))) == page.count("enable --now") == 2
+    assert page.count("\n".join(machines.start_commands(Path(machines.NODE_FOLDER)))) == page.count("enable --now") == 1
     assert "systemctl enable --now /" not in page
 
 

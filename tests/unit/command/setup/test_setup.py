@@ -1,7 +1,10 @@
 """``gitquorum setup`` up to the start of the node: its checks, its refusals and its reruns."""
 
+import json
 import os
+import shlex
 import socket
+import subprocess
 import time
 from contextlib import closing, nullcontext
 from pathlib import Path
@@ -11,9 +14,12 @@ import pytest
 from node.command import own_folder
 from node.command.deploy.machines import init_machines
 from node.command.doctor import disks
+from node.command.local import authority
+from node.command.machine_node import as_owner_of
 from node.command.output import Exit, Output
 from node.command.setup import checks, service, setup, waiting
 from node.config import Config
+from node.crypto import tls
 from node.crypto.invitations import InvitationText
 from tests.support.cluster.service_machine import IS_ROOT, UID, ServiceMachine
 from tests.support.fakes.command_cluster import base_port
@@ -159,6 +165,76 @@ def test_a_rerun_finishes_a_run_that_was_killed_at_any_step(machine) -> None:
             each.close()
 
 
+def test_force_puts_the_earlier_node_aside_once_and_only_if_the_checks_pass(machine, monkeypatch) -> None:
+    def again(*more):
+        return machine.run("setup", "--url", machine.url, "--admin", "bob", *more)
+
+    assert found(machine).code == Exit.OK
+    with as_owner_of(machine.folder):
+        (machine.folder / "data/ada/web.git").mkdir(parents=True)
+    key = (machine.folder / "key.pem").read_bytes()
+    assert "with its 1 repository (ada/web)" in refusal(machine, again, Exit.USAGE)
+    refusal(machine, lambda: again("--force", "--dry-run"), Exit.OK)
+    with monkeypatch.context() as full:
+        full.setattr(disks, "FREE_BYTES_MIN", 2**70)
+        refusal(machine, lambda: again("--force"))
+    assert again("--force").code == Exit.OK
+    assert [path.read_bytes() for path in machine.folder.glob(".former/*/key.pem")] == [key]
+    assert len(list(machine.folder.glob("data/.former/*/ada/web.git"))) == 1
+    assert (machine.folder / "key.pem").read_bytes() != key
+    refusal(machine, lambda: again("--force"), Exit.OK)
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [
+        ("schedule-backup", "name the folder"),
+        ("schedule-backup /backup --at 25:00", "write --at like"),
+        ("schedule-backup /back%up", "may have only letters"),
+        ("schedule-backup {folder}/backup", "would be lost with the node"),
+        ("schedule-backup {root}/bin", "is not a backup folder"),
+        ("set-public-url http://git.example.org", "must begin with https"),
+        ("install-certificate {root}", "cannot be read"),
+        ("setup --restore {root}/bin --force --join gqi_x", "learns them from the cluster"),
+    ],
+)
+def test_bad_input_changes_nothing_on_a_machine(machine, words, said) -> None:
+    assert found(machine).code == Exit.OK
+    assert said in refusal(machine, lambda: machine.run(*words.format_map(vars(machine)).split()), Exit.USAGE)
+
+
+def test_a_certificate_is_copied_for_the_node_if_it_covers_its_name(machine, tmp_path, monkeypatch) -> None:
+    def lineage(name):
+        authority.create(tmp_path)
+        authority.issue(tmp_path, [name])
+        for own, certbots in (("cert.pem", "fullchain.pem"), ("tls.pem", "privkey.pem")):
+            (tmp_path / own).replace(tmp_path / certbots)
+        return {"RENEWED_LINEAGE": str(tmp_path)}
+
+    monkeypatch.setattr(tls, "POLL_S", 0)
+    assert found(machine).code == Exit.OK
+    other = lineage("other.example.org")
+    assert "does not cover 127.0.0.1" in refusal(machine, lambda: machine.run("install-certificate", **other), Exit.USAGE)
+    own = lineage("127.0.0.1")
+    assert "lock out the clients" in machine.run("install-certificate", "--dry-run", **own).out
+    assert machine.run("install-certificate", **own).code == Exit.OK
+    assert (machine.folder / "cert.pem").read_bytes() == (tmp_path / "fullchain.pem").read_bytes()
+    assert ((key := (machine.folder / "tls.pem").stat()).st_uid, key.st_mode & 0o777) == (UID, 0o600)
+
+
+@pytest.mark.skipif(not IS_ROOT, reason="only root has rights to give up")
+def test_doctor_names_a_file_that_only_root_can_read_and_its_command_fixes_that(machine) -> None:
+    def commands():
+        findings = json.loads(machine.run("doctor", "--json").out)
+        return [line for each in findings if each["check"] == "configuration" for line in each["commands"]]
+
+    assert found(machine).code == Exit.OK
+    os.chown(machine.folder / "tls.pem", 0, 0)
+    (command,) = commands()
+    subprocess.run(shlex.split(command), check=True)
+    assert (commands(), (machine.folder / "tls.pem").stat().st_uid) == ([], UID)
+
+
 def test_a_node_that_keeps_exiting_ends_the_wait(machine, monkeypatch) -> None:
     monkeypatch.setattr(setup, "wait_for_node", waiting.wait_for_node)
     monkeypatch.setattr(service, "restarts", iter(range(0, 100, 2)).__next__)
@@ -212,9 +288,13 @@ def test_commands_use_the_machines_node_only_if_nothing_else_is_chosen(machine, 
         assert (code(), machine.run("node", "reset", "node-1").code) == (Exit.NOT_FOUND, expected)
     logins.unlink()
 
-    assert "no cluster in" in refusal(machine, lambda: machine.run("down", "--purge", "--yes"), Exit.OK)
-    for words in ("kill node-1", "start node-1", "env", "link cut", "broker kill"):
-        assert str(machine.folder) not in refusal(machine, lambda words=words: machine.run(*words.split()), Exit.NOT_FOUND)
+    assert "nothing to stop" in refusal(machine, lambda: machine.run("down", "--purge", "--yes"), Exit.OK)
+    with monkeypatch.context() as running:
+        running.setattr(service, "may_be_running", lambda: True)
+        assert "systemctl stop gitquorum" in refusal(machine, lambda: machine.run("down"), Exit.USAGE)
+    for words in ("kill node-1", "start node-1", "env", "link cut", "broker kill", "broker start"):
+        said = refusal(machine, lambda words=words: machine.run(*words.split()), Exit.NOT_FOUND)
+        assert ("systemctl start gitquorum" in said, "gitquorum up" in said) == (True, False)
 
     with monkeypatch.context() as guest:
         guest.setattr(os, "access", lambda *_: False)

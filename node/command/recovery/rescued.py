@@ -1,0 +1,105 @@
+"""``gitquorum repo rescue``: brings back the pushes that exist only in a node's ``.rescued`` folder, as new repositories."""
+
+import os
+import re
+import tempfile
+from contextlib import chdir
+from hashlib import sha256
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from node.command.access.records import owner_name
+from node.command.client import get
+from node.command.local.home import Home
+from node.command.local.reset import data_dir_of
+from node.command.machine_node import MachineNode, as_owner_of, choose_home
+from node.command.options import Apply, From, NodeUrl, home_of
+from node.command.output import CommandError, Exit, Output, some
+from node.command.own_folder import use_folder
+from node.command.repo.importing.local import LocalGitFailed, LocalRepository
+from node.command.repo.importing.repository import Job, import_repository
+from node.common.platform.operator_files import SAVED, unsaved
+from node.storage.files import fsync
+
+OWNER = "rescued"
+NAME_LENGTH_MAX = 80
+
+_LABEL = re.compile(r"^refs/rescued/[^/]+/")
+
+
+def _with_files(context: typer.Context) -> Home:
+    """Prefers the machine's node to a login, because only that has files."""
+    home = home_of(context)
+    if not context.obj.home_is_named:
+        use_folder(context, home := choose_home(home, "node", named=False), named=False)
+    if isinstance(home, MachineNode):
+        context.with_resource(chdir("/"))  # git fails in a folder that it may not read, and warns of such a home
+        os.environ["HOME"] = "/nonexistent"
+        context.with_resource(as_owner_of(home.folder))
+    return home
+
+
+def rescue(
+    home: Annotated[Home, From(_with_files)],
+    url: NodeUrl,
+    output: Output,
+    owner: Annotated[str | None, typer.Option(help=f"The owner of the new repositories. Default: {OWNER}.")] = None,
+    yes: Apply = False,
+) -> None:
+    """Copy pushes that only this machine's .rescued folders have into new private repositories. It deletes nothing."""
+    folders = [each for node in home.load().nodes if node.config.is_file() for each in unsaved(data_dir_of(node))]
+    if folders and owner is None and get(url, f"/access/{OWNER}").body.get("kind"):
+        raise CommandError(f"{OWNER} is an account or a group, and could read the pushes; choose one with --owner", Exit.USAGE)
+    found, lines = [], []
+    for folder in folders:
+        refs = {_LABEL.sub("refs/", ref): oid for ref, oid in LocalRepository(folder).refs().items()}
+        lacking = _lacking(folder, refs)
+        name = f"{owner_name(owner or OWNER)}/{_new_name(folder)}" if lacking else None
+        if yes:
+            if name:
+                _import(url, folder, refs, name, output)
+            (folder / SAVED).touch()
+            fsync(folder)
+        found.append({"folder": str(folder), "refs": lacking, "repo_id": name})
+        lines.append(
+            f"{folder}: " + (f"{some(lacking)} {'are in' if yes else 'go to'} {name}" if name else "nothing is missing")
+        )
+    lines += ["nothing was changed; to do it, add --yes"] * bool(folders and not yes)
+    output.result({"done": yes, "rescued": found}, "\n".join(lines) or "no rescued repository on this machine is unsaved")
+
+
+def _lacking(folder: Path, refs: dict[str, str]) -> list[str]:
+    """Returns the refs whose targets this node's current copy does not reach. Without a copy, that is all of them."""
+    owner, _, rest = folder.name.partition("--")
+    current = LocalRepository(folder.parents[1] / owner / f"{rest.rpartition('.git-')[0]}.git")
+    try:
+        present = current.present(refs.values())
+        lines = current.lines("rev-list", "--objects", "--stdin", "--not", "--all", given=present)
+        reached = present.difference(line.partition(" ")[0] for line in lines)
+    except LocalGitFailed:
+        reached = set()
+    return sorted(ref for ref, oid in refs.items() if oid not in reached)
+
+
+def _new_name(folder: Path) -> str:
+    """The name depends only on the folder, so that a rerun continues an interrupted import."""
+    former = folder.name.rpartition(".git-")[0].replace("--", "-", 1)
+    return f"{former[:NAME_LENGTH_MAX]}-{sha256(f'{folder}{folder.stat().st_ino}'.encode()).hexdigest()[:6]}"
+
+
+def _import(url: str, folder: Path, refs: dict[str, str], name: str, output: Output) -> None:
+    """Imports through a temporary repository that has the refs under their original names."""
+    with tempfile.TemporaryDirectory(prefix="gitquorum-rescue-") as temporary:
+        view = LocalRepository(Path(temporary))
+        view.create(LocalRepository(folder).object_format())
+        (view.path / "objects/info/alternates").write_text(f"{folder.absolute() / 'objects'}\n")
+        view.run("update-ref", "--stdin", given=(f"create {ref} {oid}" for ref, oid in refs.items()))
+        view.run("symbolic-ref", "HEAD", LocalRepository(folder).run("symbolic-ref", "HEAD"))
+        job = Job(temporary, name, update=get(url, f"/repos/{name}").ok, missing_files=True, allow_unrelated=True)
+        report = import_repository(url, job, output)
+    for line in (*report.left_out, *report.warnings):
+        output.warning(f"{name}: {line}")
+    if report.problem:
+        raise CommandError(report.problem)

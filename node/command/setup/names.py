@@ -1,0 +1,143 @@
+"""The names at which clients reach a machine's node: the cluster's common URL, and a certificate from another CA."""
+
+import time
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Annotated
+from urllib.parse import urlsplit
+
+import typer
+from cryptography import x509
+
+from node.command.client import NodeSilent, get
+from node.command.local import authority
+from node.command.local.home import write_private_text
+from node.command.local.settings_file import set_values
+from node.command.machine_node import as_owner_of
+from node.command.options import Confirm
+from node.command.output import CommandError, Exit, Output
+from node.command.setup.machine import DryRun, Machine, check_others_ready, restart, show_first
+from node.command.setup.plan import checked_url
+from node.config import Config
+from node.crypto import tls
+from node.crypto.authority import names_in, read_certificates
+from node.crypto.key_files import locked
+from node.crypto.tls import CertificateRefused, ServerCertificate
+from node.storage.files import fsync
+
+CHAIN, PRIVATE_KEY = "fullchain.pem", "privkey.pem"
+"""The names that certbot uses."""
+
+Force = Annotated[bool, typer.Option("--force", help="Restart the node even while another one is down.")]
+
+
+def set_public_url(
+    home: Machine,
+    url: Annotated[str, typer.Argument(help="The URL for clients, such as https://git.example.org.")],
+    output: Output,
+    confirm: Confirm,
+    *,
+    force: Force = False,
+    dry_run: DryRun = False,
+) -> None:
+    """Give the cluster one name for clients. Run it as root, on one machine after another. It restarts the node."""
+    if (parts := urlsplit(url := checked_url(url))).scheme != "https":
+        raise CommandError("the URL must begin with https://", Exit.USAGE)
+    with as_owner_of(home.folder):
+        before = Config.from_file(home.config)
+        host = parts.hostname or ""
+        values = {"public_url": url, "host_names": list(dict.fromkeys((*before.host_names, *[host] * (":" not in host))))}
+        config = Config(**before.model_dump() | values)
+        own_ca, covered = authority.in_use(home.folder), _covers(config.tls_certificate, host)
+    steps = [f"use {url} instead of {before.client_url} in links, clone URLs and sign-ins; the node's own name keeps working"]
+    steps += [f"issue a certificate that covers {host}"] * (own_ca and not covered)
+    steps += [f"need {url} as a redirect URL at each issuer"] * any(each.client_id for each in config.issuers)
+    if not (force or dry_run):
+        check_others_ready(home)
+    if not show_first([*steps, "restart the node"], output, confirm, dry_run=dry_run):
+        return
+    with as_owner_of(home.folder):
+        if own_ca and not covered:
+            authority.issue(home.folder, authority.hosts_of(config))
+        set_values(home.config, values)
+    restart(home, output)
+    if not (own_ca or covered):
+        output.warning(f"the node's certificate lacks {host}; unless a proxy ends TLS, get one that covers it")
+    output.result({"public_url": url}, f"{config.me} serves {url}; repeat this on the other machines")
+
+
+def install_certificate(
+    home: Machine,
+    source: Annotated[
+        Path,
+        typer.Argument(
+            envvar="RENEWED_LINEAGE", metavar="FOLDER", help=f"The folder with {CHAIN} and {PRIVATE_KEY}, as certbot makes it."
+        ),
+    ],
+    output: Output,
+    confirm: Confirm,
+    *,
+    force: Force = False,
+    dry_run: DryRun = False,
+) -> None:
+    """Give this machine's node a certificate from another CA. Run it as root, or as certbot's --deploy-hook."""
+    with as_owner_of(home.folder):
+        config, own_ca = Config.from_file(home.config), authority.in_use(home.folder)
+    own_url = config.urls[config.me]
+    ends_at = _checked(source, urlsplit(own_url).hostname or "")
+    files = {authority.KEY: (source / PRIVATE_KEY).read_bytes(), authority.CERTIFICATE: (source / CHAIN).read_bytes()}
+    paths = {"tls_key": authority.KEY, "tls_certificate": authority.CERTIFICATE}
+    moves = any(getattr(config, setting) != home.folder.resolve() / name for setting, name in paths.items())
+    steps = [f"serve the certificate in {source}, which ends on {ends_at:%Y-%m-%d}, and which the node does not renew"]
+    steps += [f"lock out the clients that trust only {authority.CA}, until they sign in again without it"] * own_ca
+    steps += [
+        f"fail the clients of {host}, which it lacks"
+        for host in authority.hosts_of(config)
+        if not _covers(source / CHAIN, host)
+    ]
+    steps += ["name the copies in node.toml, and restart the node"] * moves
+    if moves and not (force or dry_run):
+        check_others_ready(home)
+    if not show_first(steps, output, confirm, dry_run=dry_run):
+        return
+    with as_owner_of(home.folder), locked(home.folder):
+        for name, content in files.items():
+            write_private_text(home.folder / name, content)
+        if moves:
+            set_values(home.config, paths)
+        fsync(home.folder)
+    if moves:
+        restart(home, output)
+    _warn_unless_trusted(own_url, output)
+    output.result({"expires": f"{ends_at:%Y-%m-%d}"}, f"{config.me} has the new certificate, valid until {ends_at:%Y-%m-%d}")
+
+
+def _checked(source: Path, own_host: str) -> datetime:
+    """Returns when the certificate ends. Raises ``CommandError`` if the node could not use it."""
+    try:
+        validity = ServerCertificate(source / CHAIN, source / PRIVATE_KEY).validity
+    except CertificateRefused as error:
+        raise CommandError(f"nothing was changed: {error}", Exit.USAGE) from error
+    if (found := validity.finding(datetime.now(UTC))) and found.refused:
+        raise CommandError(f"nothing was changed: {found.detail}", Exit.USAGE)
+    if not _covers(source / CHAIN, own_host):
+        raise CommandError(f"nothing was changed: {source / CHAIN} does not cover {own_host}, the node's own name", Exit.USAGE)
+    return validity.ends_at
+
+
+def _covers(file: Path | None, host: str) -> bool:
+    try:
+        names = {str(each.value).lower() for each in names_in(read_certificates(file)[0])} if file else set()
+    except (ValueError, x509.ExtensionNotFound):
+        return False
+    return not names.isdisjoint((host, f"*.{host.partition('.')[2]}"))
+
+
+def _warn_unless_trusted(url: str, output: Output) -> None:
+    time.sleep(tls.POLL_S)
+    try:
+        get(url, "/livez")
+    except NodeSilent as error:
+        if error.tls_failed:
+            advice = "on each machine, put the CA into /usr/local/share/ca-certificates/, and run: update-ca-certificates"
+            output.warning(f"this machine's commands do not trust the new certificate; {advice}")

@@ -1,0 +1,72 @@
+"""``gitquorum uninstall``: undoes ``setup`` and ``make install``. The program goes last, so that a rerun can finish."""
+
+import shutil
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from node.command.deploy.machines import PROGRAM
+from node.command.machine_node import MachineNode, as_owner_of, system_path
+from node.command.options import Apply
+from node.command.output import CommandError, Exit, Output
+from node.command.own_folder import use_folder
+from node.command.setup import former, service
+from node.common.platform.operator_files import SCHEDULE
+
+LINK = "/usr/local/bin/gitquorum"
+
+
+def uninstall(
+    context: typer.Context,
+    output: Output,
+    *,
+    purge: Annotated[bool, typer.Option("--purge", help="Also delete the node's repositories, keys and settings.")] = False,
+    force: Annotated[bool, typer.Option("--force", help="Continue although the node is still a member of a cluster.")] = False,
+    yes: Apply = False,
+) -> None:
+    """Remove the service and the program from this machine. The data stays, and make install and setup bring the node back."""
+    service.check_root()
+    home, program = MachineNode(), system_path(PROGRAM).parents[1]
+    with service.alone():
+        with as_owner_of(home.folder):
+            use_folder(context, home, named=True)
+            peers, stored = former.standings(home, trust_list=True)[1], former.repositories_in(home.folder)
+        steps = ["stop the node and its nightly backup, and remove their units", f"remove the program in {program}"]
+        if home.folder.exists():
+            steps.append(f"{'permanently delete' if purge else 'keep'} {home.folder}, with the node's keys and {stored}")
+        if peers:
+            steps.append(f"leave {', '.join(peers)} without this member; to avoid that, drain and remove the node first")
+        if yes and peers and not force:
+            raise CommandError(
+                f"this node is still in a cluster with {', '.join(peers)}. Remove it first "
+                "(docs/run/scaling.md, Remove a node), or add --force",
+                Exit.USAGE,
+            )
+        lines = ["Done:" if yes else "Nothing was changed. With --yes, uninstall would:", *(f"  {step}" for step in steps)]
+        if yes:
+            service.remove()
+            with as_owner_of(home.folder):
+                (home.folder / SCHEDULE).unlink(missing_ok=True)
+            if purge:
+                _purge(home.folder)
+        output.result({"done": yes, "purged": yes and purge, "steps": steps}, "\n".join(lines))
+        if yes:
+            if (link := system_path(LINK)).is_symlink() and link.resolve().is_relative_to(program.resolve()):
+                link.unlink()
+            if program.exists():
+                shutil.rmtree(program)
+
+
+def _purge(folder: Path) -> None:
+    """Empties the folder, and keeps the mount points of volumes. ``rmtree`` follows no link."""
+    for place in (folder / "data", folder):
+        if place.is_symlink() or not place.is_dir():
+            continue
+        for path in place.iterdir():
+            if path.is_symlink() or not path.is_dir():
+                path.unlink()
+            elif not path.is_mount():
+                shutil.rmtree(path)
+        if not (place.is_mount() or any(place.iterdir())):
+            place.rmdir()

@@ -1,0 +1,92 @@
+"""Tells how a node is installed, and which commands start it, stop it, edit its settings and show its log there.
+
+All advice takes these commands from here, so that it works where it is printed. A node's URL reveals its installation, because
+Compose and the Helm chart choose the host names.
+"""
+
+import re
+import shlex
+from dataclasses import dataclass
+from typing import Literal
+from urllib.parse import urlsplit
+
+from node.common.text.hosts import is_loopback_host
+
+SERVICE = "gitquorum"
+NODE_FOLDER = "/srv/gitquorum"
+"""The path of a node's folder on its machine."""
+
+_POD = re.compile(r"([^.]+)\.([a-z0-9-]+)-nodes\.([a-z0-9-]+)\.svc")
+
+
+@dataclass(frozen=True, slots=True)
+class Installation:
+    """The commands for one node. Each can be pasted into a shell at ``place``."""
+
+    kind: Literal["local", "systemd", "compose", "kubernetes"]
+    place: str
+    """Where the commands are run, such as ``on git2.example.org``. It is empty for a local cluster."""
+    start: tuple[str, ...]
+    stop: tuple[str, ...]
+    restart: tuple[str, ...]
+    logs: str
+    edit: str
+    prefix: str = ""
+    """What precedes a ``gitquorum`` command that needs the node's files."""
+
+    def run(self, command: str) -> str:
+        return f"{self.prefix}{command}"
+
+    def advice(self, *commands: str) -> str:
+        """Formats commands for a sentence."""
+        return " && ".join(commands) + f" ({self.place})" * bool(self.place)
+
+
+def installation_of(node: str, url: str) -> Installation:
+    parts = urlsplit(url)
+    host = parts.hostname or ""
+    if found := _POD.fullmatch(host):
+        return _kubernetes(*found.groups())
+    if parts.scheme == "http" and host == node:
+        return _compose(node)
+    return local(node) if parts.scheme == "http" and is_loopback_host(host) else systemd(host)
+
+
+def local(node: str) -> Installation:
+    start, kill = f"gitquorum start {node}", f"gitquorum kill {node}"
+    edit = _editor(f".gitquorum/{node}/node.toml")
+    return Installation("local", "", (start,), (kill,), (kill, start), f"gitquorum logs --node {node}", edit)
+
+
+def systemd(host: str = "") -> Installation:
+    """Without a ``host``, the node runs on this machine."""
+    start, stop, restart = ((f"systemctl {verb} {SERVICE}",) for verb in ("start", "stop", "restart"))
+    edit = _editor(f"{NODE_FOLDER}/node.toml")
+    return Installation("systemd", host and f"on {host}", start, stop, restart, f"journalctl -u {SERVICE} -n 20", edit)
+
+
+def _compose(node: str) -> Installation:
+    start, stop, restart = ((f"docker compose {verb} {node}",) for verb in ("up -d", "stop", "restart"))
+    logs, edit = f"docker compose logs {node}", _editor(f".gitquorum-compose/{node}/node.toml")
+    return Installation("compose", "beside compose.yaml", start, stop, restart, logs, edit, f"docker compose exec {node} ")
+
+
+def _kubernetes(pod: str, release: str, namespace: str) -> Installation:
+    """The StatefulSet replaces a deleted pod. A single pod cannot be stopped, so ``stop`` stops all of them."""
+    kubectl = f"kubectl -n {namespace}"
+    replace, stop = (
+        (f"{kubectl} delete --ignore-not-found pod/{pod}",),
+        (f"{kubectl} scale statefulset/{release} --replicas 0",),
+    )
+    edit = f"helm -n {namespace} upgrade {release} ./chart --reuse-values --set-file extraConfig=FILE"
+    logs, prefix = f"{kubectl} logs {pod}", f"{kubectl} exec {pod} -- "
+    return Installation("kubernetes", "with access to Kubernetes", replace, stop, replace, logs, edit, prefix)
+
+
+def _editor(path: str) -> str:
+    return f"${{EDITOR:-vi}} {shlex.quote(path)}"
+
+
+def helm_release(host: str) -> str:
+    """Returns NAMESPACE/RELEASE, as ``init --helm`` takes it, or an empty string if the host is no pod of the chart."""
+    return f"{found[3]}/{found[2]}" if (found := _POD.fullmatch(host)) else ""
