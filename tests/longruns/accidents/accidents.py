@@ -4,17 +4,17 @@ Total data loss is never simulated: at least one member always keeps its disk. A
 only if a reachable peer has seen the node's newer state. Nothing else could detect the rollback (docs/reference/limits.md).
 """
 
-import re
 import shutil
 import time
 from itertools import count
 
 from node.command.local import processes
 from node.command.local.home import write_private_text
+from node.crypto.keys import public_text, read_private
 from node.storage.node_list import DiskFolder, load_nodes
 
-SAVED_FILES = ("node.toml", "key.pem", "hook.key", "ssh.key")
-"""The files to back up, according to docs/run/backup.md."""
+SAVED_FILES = ("node.toml", "key.pem", "hook.key", "ssh.key", "ca.pem", "ca.key", "cert.pem", "tls.pem")
+"""The files to back up, according to docs/run/recovery.md."""
 FULL = "free_bytes_min = 1_000_000_000_000_000\n"
 NODES_MAX = 6
 NOTICED_S = 2.5
@@ -38,32 +38,25 @@ class Accidents:
         if nodes[0].region or len(nodes) >= NODES_MAX or len(self._ready()) < len(nodes):
             return False
         total = min(NODES_MAX, len(nodes) + self._rng.choice((1, 2)))
-        return self._deployment.run("up", "--nodes", total).code == 0
+        return self._deployment.grow(total)
 
     def drain(self):
         return self._command("node", "drain", self._rng.choice(self._deployment.nodes).id)
 
     def remove(self):
         """Removes a node. In half of the cases the node keeps running, as it would on a separate machine."""
-        node, before = self._rng.choice(self._deployment.nodes), self._deployment.home.load()
-        if len(self._ready()) < len(before.nodes) or not self._command("node", "drain", node.id, "--watch"):
+        node = self._rng.choice(nodes := self._deployment.nodes)
+        if len(self._ready()) < len(nodes) or not self._command("node", "drain", node.id, "--watch"):
             return False
-        if not self._command("node", "remove", node.id, "--yes"):
-            return False
-        if self._rng.random() < 0.5:
-            self._deployment.home.save(before)
-            self._start(node)
-        return True
+        return self._deployment.remove(node, self._any_node(), keep_running=self._rng.random() < 0.5)
 
     def lose_nodes(self):
         """Destroys machines and their keys. Often picks two voters of a deleted repository."""
         if not (victims := self._victims(most=3, preferred=self._voters_in_trash())):
             return False
         for node in victims:
-            members = node.config.read_text()
-            self.lost_keys[node.id] = re.search(rf'\nid = "{node.id}"\n.*\npublic_keys = \["(.*?)"', members)[1]
-            processes.kill(node)
-            shutil.rmtree(node.folder)
+            self.lost_keys[node.id] = public_text(read_private(node.key))
+            self._deployment.destroy(node)
             self._copies.pop(node.id, None)
         self._lose(f"lost for good: {_names(victims)}")
         return True
@@ -71,7 +64,8 @@ class Accidents:
     def crash(self):
         if len(running := self._deployment.running) < 2:
             return False
-        return self._deployment.run("kill", self._rng.choice(running).id).code == 0
+        self._deployment.crash(self._rng.choice(running))
+        return True
 
     def cut_region(self):
         if not self._deployment.nodes[0].region or self._deployment.run("link", "cut").code:
@@ -87,7 +81,7 @@ class Accidents:
         copy = self._deployment.home.folder.with_name(f"copy-{next(self._numbers)}")
         self._copies[node.id] = shutil.copytree(node.folder, copy, ignore=shutil.ignore_patterns("process.json", "log"))
         self._deployment.record(f"copied the folder of {node.id}")
-        self._start(node)
+        self._deployment.start(node)
         return True
 
     def restore_old_folder(self):
@@ -99,7 +93,7 @@ class Accidents:
         shutil.rmtree(node.folder / part)
         shutil.copytree(self._copies[node.id] / part, node.folder / part)
         self._lose(f"restored an old copy of {node.id}/{part}")
-        self._start(node)
+        self._deployment.start(node)
         time.sleep(NOTICED_S)
         return True
 
@@ -120,7 +114,7 @@ class Accidents:
         shutil.rmtree(founder.data)
         shutil.copytree(copy / "data", founder.data)
         self._lose(f"stopped all nodes, and restored {founder.id}/data from before the growth")
-        self._start(founder)
+        self._deployment.start(founder)
         time.sleep(NOTICED_S)
         return True
 
@@ -133,7 +127,7 @@ class Accidents:
             if path.name not in SAVED_FILES:
                 shutil.rmtree(path) if path.is_dir() else path.unlink()
         self._lose(f"rebuilt {node.id} from its saved files")
-        self._start(node)
+        self._deployment.start(node)
         time.sleep(NOTICED_S)
         return True
 
@@ -146,7 +140,7 @@ class Accidents:
             shutil.rmtree(node.data)
             node.data.mkdir()
         self._lose(f"emptied the data of {_names(victims)}")
-        self._start(*victims)
+        self._deployment.start(*victims)
         return True
 
     def mount_late(self):
@@ -182,7 +176,7 @@ class Accidents:
             for path in vars(DiskFolder.of_key(node.key)).values() if forget else ():
                 path.unlink(missing_ok=True)
         self._deployment.record(f"started before their volumes were mounted: {_names(nodes)}")
-        self._start(*nodes)
+        self._deployment.start(*nodes)
         time.sleep(2 * NOTICED_S)
 
     def _mount(self, nodes):
@@ -193,7 +187,7 @@ class Accidents:
             shutil.rmtree(node.data)
             (node.folder / "volume").rename(node.data)
             self._deployment.record(f"mounted the volume of {node.id}")
-            self._start(node)
+            self._deployment.start(node)
             time.sleep(pause_s := self._rng.choice((0.0, 1.0)))
             paused |= pause_s > 0 and len(nodes) / 2 < mounted < len(nodes)
         return paused
@@ -310,16 +304,7 @@ class Accidents:
     def configure(self, node, text):
         processes.kill(node)
         write_private_text(node.config, text)
-        self._start(node)
-
-    def _start(self, *nodes):
-        """Starts the nodes as a supervisor would, and returns when they are listening or have exited."""
-        for node in nodes:
-            processes.start(node)
-        give_up_at = time.monotonic() + 60
-        for node in nodes:
-            while processes.running(node) and self._deployment.get(node, "/livez") is None and time.monotonic() < give_up_at:
-                time.sleep(0.1)
+        self._deployment.start(node)
 
 
 def _names(nodes):

@@ -4,6 +4,7 @@ import io
 import json
 import re
 import shlex
+import shutil
 import time
 from contextlib import redirect_stderr, redirect_stdout, suppress
 from dataclasses import dataclass
@@ -62,6 +63,47 @@ class Deployment:
         line = line.replace(str(self.home.folder.parent), "…")  # the temporary folder differs from run to run
         self.trace.append(f"{time.monotonic() - self._began_at:7.1f} {line}")
 
+    def found(self, port, *options):
+        self.must("up", "--base-port", port, "--broker", "direct", "--admin", "ada", *options)
+
+    def grow(self, total):
+        return self.run("up", "--nodes", total).code == 0
+
+    def crash(self, node):
+        self.must("kill", node.id)
+
+    def destroy(self, node):
+        processes.kill(node)
+        shutil.rmtree(node.folder)
+
+    def remove(self, node, via, *, keep_running):
+        before = self.home.load()
+        if self.run("node", "remove", node.id, "--yes", "--node", via.id).code:
+            return False
+        if keep_running:
+            self.home.save(before)
+            self.start(node)
+        return True
+
+    def start(self, *nodes):
+        """Starts the nodes as a supervisor would, and returns when they are listening or have exited."""
+        for node in nodes:
+            processes.start(node)
+        give_up_at = time.monotonic() + 60
+        for node in nodes:
+            while processes.running(node) and self.get(node, "/livez") is None and time.monotonic() < give_up_at:
+                time.sleep(0.1)
+
+    def close(self):
+        self.run("down")
+
+    def doctor(self, rng):
+        return self.run("doctor", "--json")
+
+    def take(self, step):
+        """Runs one of doctor's commands for another machine, and returns whether that was possible."""
+        raise Violation(f"a local cluster has no other machine for: {step['command']}")
+
     def run(self, *arguments):
         return self.paste(shlex.join(("gitquorum", "-C", str(self.home.folder), *map(str, arguments))))
 
@@ -86,6 +128,9 @@ class Deployment:
     @property
     def nodes(self):
         return list(self.home.load().nodes)
+
+    def node(self, name):
+        return next(node for node in self.nodes if node.id == name)
 
     @property
     def running(self):
@@ -116,10 +161,13 @@ class Deployment:
             return None
         return int(re.search(rb"version (\d+) committed", report)[1]), b"taken by the outpost" in report
 
+    def _operator(self, node):
+        return self._credentials.operator()
+
     def request(self, node, method, path, body=None, headers=None):
         """Returns the status, the headers and the body. The status is 0 if the node does not answer."""
-        secret = {"Authorization": f"Bearer {self._credentials.operator()}"}
-        connection = client.connection_to(node.url, client.TIMEOUT_S)
+        secret = {"Authorization": f"Bearer {self._operator(node)}"}
+        connection = client.connection_to(node.url, client.TIMEOUT_S, verify=False)
         try:
             with suppress(OSError, HTTPException):
                 connection.request(method, path, body, secret | (headers or {}))

@@ -4,11 +4,14 @@ Each push creates a unique tag, so a repository's tags show which pushes it cont
 """
 
 import math
+import time
 from dataclasses import dataclass, field
 from itertools import count
 
 from node.access.records import ACCESS_REPOSITORY
 from tests.longruns.accidents.deployment import Refs, Violation
+
+RECONCILED_S = 30
 
 
 @dataclass(eq=False)
@@ -82,6 +85,7 @@ class Ledger:
     def audit(self, rng):
         """Checks that every push exists or was announced as lost, and that every repository accepts a new push."""
         deployment, found = self._deployment, {}
+        self._wait_for_outposts()
         self._empty_trash()
         names = [each["repo_id"] for each in deployment.must("repo", "list", "--json").json]
         self.live, self.trash, pushes = {}, [], {each.ref: each for each in self.pushes}
@@ -101,6 +105,14 @@ class Ledger:
         for name in self.live:
             if not self.push(name, node := rng.choice(deployment.nodes)):
                 raise Violation(f"doctor reports no problem, but {node.id} accepts no push to {name}")
+
+    def _wait_for_outposts(self):
+        """Gives the outposts time to send their pushes home. ``doctor`` does not report a delay of a few seconds."""
+        for _ in range(RECONCILED_S):
+            pages = filter(None, (self._deployment.get(node, "/-/outposts") for node in self._deployment.running))
+            if not any(each["unsent_refs"] for page in pages for each in page["outposts"]):
+                return
+            time.sleep(1)
 
     def _empty_trash(self):
         for each in self._deployment.must("repo", "trash", "--json").json["repositories"]:

@@ -108,6 +108,8 @@ class Machine(Box):
         self.journal.epochs.epoch = replace(self.journal.epochs.epoch, boot_id=f"process-{self.pid}")
 
     async def crash(self):
+        epoch = self.journal.epochs.epoch
         await super().crash()
-        self._simulation.disks[self.pid] = self.journal, self.store, self.stamp.stamp
+        self._simulation.disks[self.pid] = self.journal.copy(), self.store, self.stamp.stamp
+        self.journal.epochs.epoch = epoch  # a message that is still in flight must not show the next start
         self._label.write_text(str(self.pid))

@@ -18,6 +18,7 @@ from tests.longruns.accidents.deployment import Deployment, Violation
 from tests.longruns.accidents.determinism import seeded_randomness
 from tests.longruns.accidents.forking import forking
 from tests.longruns.accidents.ledger import Ledger
+from tests.longruns.accidents.machines import Machines
 from tests.longruns.accidents.shortcuts import shortcuts
 from tests.longruns.accidents.simulation import Simulation
 from tests.support.cluster.harness import free_port_range
@@ -32,6 +33,7 @@ CLUSTERS = (
     ("--regions", "us:3,eu:2"),
     ("--regions", "us:3,eu:1"),
 )
+MACHINES = tuple(("--nodes", count) for count in (1, 3, 3, 3, 4, 5))
 WEIGHTS = {
     "grow": 2,
     "drain": 1,
@@ -71,26 +73,26 @@ class Report:
 
 
 @contextmanager
-def local_cluster(seed=0, *, real=False):
+def local_cluster(seed=0, *, real=False, machines=False):
     """Yields a ``Deployment`` without a cluster, and its ``Simulation``. The simulation is ``None`` if ``real`` is set."""
     with ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="accidents-", dir=IN_MEMORY))
         stack.enter_context(patch.dict(os.environ, {f"GITQUORUM_{name.upper()}": str(each) for name, each in SETTINGS.items()}))
-        stack.enter_context(shortcuts(SETTINGS))
+        stack.enter_context(shortcuts(SETTINGS | {"mutual_tls": "off"}))  # simulated nodes have no sockets
         home = Home(Path(folder) / "cluster")
         if not real:
             stack.enter_context(seeded_randomness(seed))
         simulation = None if real else stack.enter_context(Simulation(home).running())
-        deployment = Deployment(home)
+        deployment = stack.enter_context(Machines(home).with_systemd()) if machines else Deployment(home)
         if real:
             stack.enter_context(forking())
-            stack.callback(deployment.run, "down")
+            stack.callback(deployment.close)
         yield deployment, simulation
 
 
 def run(seed, *, real=False, verbose=False):
-    """Runs one seed and returns a ``Report``. ``verbose`` adds the simulated nodes' logs to the report's trace."""
-    with local_cluster(seed, real=real) as (deployment, simulation):
+    """Runs one seed and returns a ``Report``. Odd seeds use machines. ``verbose`` adds the nodes' logs to the trace."""
+    with local_cluster(seed, real=real, machines=seed % 2 == 1) as (deployment, simulation):
         report = Report(seed, trace=deployment.trace)
         if simulation and verbose:
             simulation.log = deployment.record
@@ -122,7 +124,7 @@ class Seed:
     def _found(self, port):
         """Starts a cluster and backs up one node's folder. Most cluster layouts also get a predefined first accident."""
         deployment, rng, accidents = self._deployment, self._rng, self._accidents
-        deployment.must("up", "--base-port", port, "--broker", "direct", "--admin", "ada", *rng.choice(CLUSTERS))
+        deployment.found(port, *rng.choice(MACHINES if isinstance(deployment, Machines) else CLUSTERS))
         for name in ("acme/web", "acme/api", "acme/docs")[: rng.randint(2, 3)]:
             self._ledger.create(name, rng.choice(deployment.nodes))
         accidents.copy_folder(rng.choice(deployment.nodes))
@@ -150,11 +152,14 @@ class Seed:
         """Repeatedly runs ``doctor`` and its suggested commands, until no problem is reported."""
         steps, advised_at = 0, time.monotonic()
         time.sleep(2.0)
-        while (result := self._deployment.run("doctor", "--json")).code:
+        while (result := self._deployment.doctor(self._rng)).code:
             problems = [each for each in result.json if each["state"] == "problem"]
             for each in problems:
                 self._deployment.record(f"  {each['check']}: {each['detail']} -> {each['fix']} {each['may_lose'] or ''}")
-            if any([self._follow(each) for each in problems]):  # noqa: C419 - every finding is followed
+            # Only the operator knows whether a silent machine is gone for good, so those that still exist come first.
+            taken = [step for each in problems for step in each["elsewhere"] if self._deployment.take(step)]
+            self._counts.update(["advice: on another machine"] * len(taken))
+            if taken or any([self._follow(each) for each in problems]):  # noqa: C419 - every finding is followed
                 steps, advised_at = steps + 1, time.monotonic()
             if steps > STEPS_MAX or time.monotonic() - advised_at > PATIENCE_S:
                 raise Violation(f"doctor's advice does not help: {'; '.join(each['detail'] for each in problems)}")
@@ -163,7 +168,7 @@ class Seed:
     def _follow(self, finding):
         """Runs the commands that a finding suggests, or frees disk space if it says so. Returns whether action was needed."""
         if finding["fix"].startswith("free space") and (not finding["commands"] or self._rng.random() < 0.5):
-            self._accidents.free_space(self._deployment.home.load().node(re.match(r"node-\d+", finding["detail"])[0]))
+            self._accidents.free_space(self._deployment.node(re.match(r"node-\d+", finding["detail"])[0]))
             return True
         for line in finding["commands"]:
             if "--accept-loss" in line:
@@ -171,7 +176,8 @@ class Seed:
                     raise Violation(f"all disks are intact, but doctor proposes a loss: {line}")
                 self._ledger.accept(finding["may_lose"])
             result = self._deployment.paste(line)
-            command = re.match(r"gitquorum (?:-C \S+ )?((?:node |repo |link )?\S+)", line)[1]
+            command = re.match(r"gitquorum (?:-C \S+ )?((?:node |repo |link )?\S+)|systemctl \w+", line)
+            command = command[1] or command[0]
             self._counts[f"advice: {command}"] += 1
             if result.code and not (command == "start" and result.code == 4):  # the node runs, but is waiting for peers
                 raise Violation(f"doctor's command failed: {line}: {result.err}")

@@ -11,6 +11,7 @@ import subprocess
 import time
 from contextlib import ExitStack, contextmanager
 from functools import cache, partial, reduce
+from http.client import HTTPConnection
 from itertools import count, permutations, takewhile
 from types import SimpleNamespace
 from unittest.mock import patch
@@ -27,9 +28,11 @@ from api.git.smart_http import SmartHttp
 from api.server import middleware
 from node.command import client
 from node.command.cluster import waiting
+from node.command.doctor import disks
 from node.command.doctor import machine as machine_checks
 from node.command.local import account, link, processes, sockets, up
 from node.command.local.link_files import direction_name
+from node.command.remote import trust
 from node.crypto.keys import KeyRefused
 from node.ports.errors import NodeError, PeerUnreachable
 from tests.longruns.accidents.determinism import NumberedTask
@@ -62,20 +65,27 @@ class Simulation:
     @contextmanager
     def running(self):
         replacements = {
-            time: {"sleep": self._sleep, "monotonic": self.loop.time, "time": lambda: 1_700_000_000 + self.loop.time()},
+            time: {
+                "sleep": self._sleep,
+                "monotonic": self.loop.time,
+                "time": self._now,
+                "time_ns": lambda: int(self._now() * 1e9),
+            },
             **{module: {"monotonic": self.loop.time} for module in (middleware, receive_pack, request_log)},
             # Waiting for a real program, such as git, must not advance the simulated time by however long that program takes.
             subprocess: {"time": SimpleNamespace(sleep=time.sleep)},
-            client: {"ThreadPoolExecutor": _SerialExecutor},
+            client: {"ThreadPoolExecutor": _SerialExecutor, "HTTPSConnection": _without_tls},
             socket: {"create_connection": partial(_Socket, self)},
             processes: {"running": self._running, "start": self._start, "kill": self._kill, "stop": self._stop},
             link: {"_apply": self._apply_link},
             _Upstream: {"simulation": self},
             # Stub out the checks that apply only to the test machine itself.
+            disks: {"FREE_BYTES_MIN": 0},
             sockets: {"is_free": lambda *_: True},
             account: {"renew": lambda _: None},
             up: {"check_environment": lambda: None, "POLL_S": POLL_S},
             waiting: {"POLL_S": POLL_S},
+            trust: {"tls_context": lambda _: None},
             machine_checks: {"requirements": list, "server_script": lambda: "rabbitmq-server"},
         }
         with ExitStack() as stack:
@@ -101,12 +111,17 @@ class Simulation:
         self.loop.run_until_complete(self.loop.shutdown_asyncgens())
         self.loop.close()
 
+    def _now(self):
+        return 1_700_000_000 + self.loop.time()
+
     def _sleep(self, seconds):
         self.loop.run_until_complete(asyncio.sleep(seconds))
 
     # ------------------------------------------------------------ processes
 
     def _running(self, local_node):
+        if local_node.address:  # a command does not know the process of a service
+            return None
         return self._link if local_node.id == "link" else self.machines.get(local_node.id)
 
     def _start(self, local_node, command=None, environ=None):
@@ -175,6 +190,10 @@ class SerialLoop(SimulatedLoop):
         except Exception as error:
             future.set_exception(error)
         return future
+
+
+def _without_tls(*arguments, context, **options):
+    return HTTPConnection(*arguments, **options)
 
 
 class _SerialExecutor(ExitStack):

@@ -13,7 +13,7 @@ from tests.longruns.accidents.seed import run
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("seed", [0, 2, 70, 74, 206, 344])
+@pytest.mark.parametrize("seed", [0, 2, 11, 31, 70, 92, 204, 344])
 def test_the_commands_suggested_by_doctor_repair_operator_errors(seed):
     report = run(seed)
     assert not report.violation, "\n".join(report.trace)
@@ -38,6 +38,7 @@ def test_a_simulated_run_fails_when_a_bug_fix_is_disabled(fix):
 
 
 @pytest.mark.long
-def test_the_commands_suggested_by_doctor_work_on_real_processes():
-    report = run(1, real=True)
+@pytest.mark.parametrize("seed", [3, 8], ids=["machines", "local"])
+def test_the_commands_suggested_by_doctor_work_on_real_processes(seed):
+    report = run(seed, real=True)
     assert not report.violation, "\n".join(report.trace)
