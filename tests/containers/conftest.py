@@ -9,6 +9,7 @@ import pytest
 from tests.containers import engine as engines
 from tests.containers.containers import Containers
 from tests.containers.engine import Engine
+from tests.containers.hosts import after_make_install, checkout, host_image
 from tests.support.cluster.harness import Work
 
 _FAILED = pytest.StashKey[bool]()
@@ -41,6 +42,23 @@ def image(engine: Engine) -> Iterator[str]:
     engine.build()
     yield engine.image
     engine.forget()
+
+
+@pytest.fixture(scope="session")
+def systemd_image(engine: Engine, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with host_image(engine, tmp_path_factory.mktemp("hosts")) as tag:
+        yield tag
+
+
+@pytest.fixture(scope="session")
+def sources() -> bytes:
+    return checkout()
+
+
+@pytest.fixture(scope="session")
+def installed_image(engine: Engine, systemd_image: str, sources: bytes) -> Iterator[str]:
+    with after_make_install(engine, systemd_image, sources) as tag:
+        yield tag
 
 
 @pytest.fixture(scope="session")

@@ -1,4 +1,4 @@
-"""Reads the set-up commands from ``docs/run/deploy.md``, and runs them on hosts exactly as the page prints them.
+"""Reads commands from the pages in ``docs/run``, and runs them on hosts exactly as the page prints them.
 
 The first line of a block names its machines. Like a reader, ``Reader`` pastes in the invitations and the CA's fingerprint, and
 answers the prompt of ``login`` with the token. Nothing else passes from one host to another.
@@ -9,11 +9,11 @@ import shlex
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
+from node.crypto.invitations import InvitationText
 from tests.containers.engine import ROOT
 from tests.containers.hosts import CHECKOUT, Host
 from tests.support.cluster.harness import Ran
 
-PAGE = ROOT / "docs/run/deploy.md"
 LAPTOP = "laptop"
 USER = "ada"
 """The laptop's user, who is not root."""
@@ -33,15 +33,15 @@ class Block:
         return [command.strip() for line in lines for command in re.split(r"&&|\|\||[;|]", line)]
 
 
-def blocks(heading: str) -> list[Block]:
-    """Returns every block in the section."""
-    section = PAGE.read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    found = []
-    for script in re.findall(r"^```\w*\n(.*?)^```$", section, re.MULTILINE | re.DOTALL):
-        where = re.match(r"# On (.+)\n", script)
-        assert where, f"this block does not name its machines:\n{script}"
-        found.append(Block((LAPTOP,) if where[1] == "your own machine" else tuple(re.split(", | and ", where[1])), script))
-    return found
+def blocks(heading: str, page: str = "deploy") -> list[Block]:
+    """Returns the section's blocks that name their machines."""
+    section = (ROOT / f"docs/run/{page}.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    found = re.findall(r"^```sh\n(# On ([^\n]+)\n.*?)^```$", section, re.MULTILINE | re.DOTALL)
+    assert found, f"{heading} has no block that names its machines"
+    return [
+        Block((LAPTOP,) if where == "your own machine" else tuple(re.split(", | and ", where)), script)
+        for script, where in found
+    ]
 
 
 def as_user(laptop: Host, script: str, *, ok: bool = True, stdin: str = "") -> Ran:
@@ -85,6 +85,6 @@ class Reader:
         return host.run(script, cwd=CHECKOUT)
 
     def _invitation(self, host: Host) -> str:
-        """The page invites the machines in the order of their numbers, beginning with git2."""
+        """Returns the latest invitation for this host."""
         invitations = re.findall(r"\bgqi_\S+", "\n".join(self.printed))
-        return invitations[int(host.name.removeprefix("git")) - 2]
+        return [each for each in invitations if InvitationText.parse(each).url == host.url][-1]

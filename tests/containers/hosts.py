@@ -54,6 +54,8 @@ class Host:
 
     name: str
     container: str
+    recipe: tuple[str, ...]
+    """The arguments of ``docker create``."""
 
     @property
     def url(self) -> str:
@@ -81,6 +83,15 @@ class Host:
         """Ends all processes at once. The name still resolves, but nothing answers at the address."""
         docker("kill", self.container)
 
+    def create(self) -> None:
+        docker("create", "--name", self.container, "--label", LABEL, *self.recipe)
+
+    def reinstall(self) -> None:
+        """Destroys the host, and boots a fresh one with the same name and address."""
+        docker("rm", "--force", "--volumes", self.container)
+        self.create()
+        self.boot()
+
     def logs(self) -> str:
         return f"---- {self.name} ----\n{self.run('journalctl --no-pager --lines 40', ok=False).said}"
 
@@ -100,6 +111,20 @@ def host_image(engine: Engine, folder: Path) -> Iterator[str]:
 
 
 @contextmanager
+def after_make_install(engine: Engine, image: str, sources: bytes) -> Iterator[str]:
+    """Yields the image of a host on which ``make install`` has run, so that each test need not build the program."""
+    tag = f"{engine.token}:installed"
+    with booted(engine.token, image, ["model"]) as hosts:
+        hosts["model"].unpack(sources)
+        hosts["model"].run("make install", cwd=CHECKOUT)
+        docker("commit", hosts["model"].container, tag, timeout_s=BUILD_TIMEOUT_S)
+    try:
+        yield tag
+    finally:
+        docker("rmi", tag)
+
+
+@contextmanager
 def booted(prefix: str, image: str, names: list[str]) -> Iterator[dict[str, Host]]:
     """Boots hosts on a network of their own. Their names are in ``/etc/hosts``, because Docker's DNS forgets a stopped host."""
     with ExitStack() as stack:
@@ -107,10 +132,11 @@ def booted(prefix: str, image: str, names: list[str]) -> Iterator[dict[str, Host
         addresses = dict(zip(names, _create_network(network), strict=False))
         stack.callback(docker, "network", "rm", network)
         known = [f"--add-host={name}.{DOMAIN}:{address}" for name, address in addresses.items()]
-        hosts = {name: Host(name, f"{prefix}-{name}") for name in names}
-        for name, host in hosts.items():
+        hosts = {}
+        for name in names:
             place = ("--network", network, "--ip", addresses[name], "--network-alias", f"{name}.{DOMAIN}", "--hostname", name)
-            docker("create", "--name", host.container, "--label", LABEL, *place, *known, *_OPTIONS, image)
+            host = hosts[name] = Host(name, f"{prefix}-{name}", (*place, *known, *_OPTIONS, image))
+            host.create()
             stack.callback(docker, "rm", "--force", "--volumes", host.container)
             host.boot()
         yield hosts

@@ -14,7 +14,7 @@ import pytest
 from node import __version__
 from tests.containers.deploy_page import LAPTOP, PROJECT, USER, Reader, as_user, blocks
 from tests.containers.engine import Engine
-from tests.containers.hosts import Host, booted, checkout, host_image
+from tests.containers.hosts import Host, booted
 from tests.support.cluster.harness import Ran, refs_of
 from tests.support.waiting import wait
 
@@ -47,17 +47,6 @@ with pika.BlockingConnection(broker) as connection:
         if envelope := channel.basic_get("gitquorum.inspect", auto_ack=True)[2]:
             print(envelope.decode())
 """
-
-
-@pytest.fixture(scope="module")
-def systemd_image(engine: Engine, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with host_image(engine, tmp_path_factory.mktemp("hosts")) as tag:
-        yield tag
-
-
-@pytest.fixture(scope="module")
-def sources() -> bytes:
-    return checkout()
 
 
 @pytest.fixture
@@ -116,7 +105,8 @@ def set_up(hosts: dict[str, Host], heading: str) -> Reader:
     assert not [each for each in commands if re.search(r"\b(scp|rsync|sftp|ssh|curl|wget) ", each.replace("--ssh", ""))]
 
     reader.follow(steps[0])
-    prepare_laptop(laptop, hosts["git1"])
+    hosts["git1"].copy_to(laptop, "opt/gitquorum", "usr/local/bin/gitquorum")  # this saves a build
+    prepare_laptop(laptop)
     for step in steps[1:-1]:
         reader.follow(step)
     assert re.search(r"committed on [23]/3", reader.follow(steps[-1]).err)
@@ -128,9 +118,8 @@ def set_up(hosts: dict[str, Host], heading: str) -> Reader:
     return reader
 
 
-def prepare_laptop(laptop: Host, server: Host) -> None:
-    """Gives the laptop a user with a repository. To save a build, it gets the program from a server that is no node yet."""
-    server.copy_to(laptop, "opt/gitquorum", "usr/local/bin/gitquorum")
+def prepare_laptop(laptop: Host) -> None:
+    """Gives the laptop a user with a repository."""
     laptop.run(f"useradd --create-home {USER}; install -d -o {USER} {PROJECT}")
     as_user(laptop, f"git config --global user.name {USER}; git config --global user.email {USER}@example.org")
     as_user(laptop, "git init --initial-branch main; echo Hello > README.md; git add .; git commit --message Begin")
