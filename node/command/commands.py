@@ -183,7 +183,7 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
         "backup": _group(
             "Save all repositories and accounts in a folder: gitquorum backup FOLDER --keep 30.",
             _BackupGroup,
-            make="backup.backup:backup",
+            make="backup.backup:make",
             verify="backup.verify:verify",
             prune="backup.prune:prune",
         ),

@@ -21,6 +21,7 @@ from contextlib import closing, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from itertools import chain, filterfalse
+from pathlib import Path
 from typing import Annotated, Any
 
 import typer
@@ -42,6 +43,7 @@ from node.command.disk_map import DiskMap, TemporaryFileFailed, disk_set
 from node.command.local.home import Home
 from node.command.options import BackupFolder, NodeUrl
 from node.command.output import CommandError, Exit, Output, Progress, megabytes
+from node.crypto.invitations import Welcome
 from node.protocol.model.ids import Digest, RepoId
 from node.protocol.model.register import Register
 from node.service.read.incomplete import unfinished_command
@@ -55,7 +57,7 @@ MISSED_IN_A_ROW_MAX = 10
 """This many failures in a row indicate a problem with the node or the cluster rather than with the repositories."""
 
 
-def backup(
+def make(
     url: NodeUrl,
     path: BackupFolder,
     keep: Annotated[int | None, typer.Option(min=1, metavar="N", help="Then remove old backups, as backup prune does.")],
@@ -66,10 +68,17 @@ def backup(
         bool,
         typer.Option("--with-keys", help="On a node's machine: also save the shared keys and settings, for setup --restore."),
     ] = False,
-) -> dict[str, Any]:
+) -> None:
     """Back up a running cluster. Copies only data that is not yet in the folder. The word "make" is optional."""
     keys = keys_at(home, url) if with_keys else None
-    with as_backup_owner(home, path), closing(Source(url)) as source, writing(path) as folder:
+    with as_backup_owner(home, path):
+        backup(url, path, keep, output, keys)
+    record_good_backup(home, path)
+
+
+def backup(url: str, path: Path, keep: int | None, output: Output, keys: Welcome | None = None) -> dict[str, Any]:
+    """Makes a backup, and returns its summary. Raises ``CommandError`` if it lacks anything."""
+    with closing(Source(url)) as source, writing(path) as folder:
         run = Run(source, folder, _latest(source, folder, output), output)
         if keys:
             save_keys(path, keys)
@@ -123,7 +132,6 @@ def backup(
     if run.unsearched:
         unsearched = ", ".join(map(run.reference, sorted(run.unsearched)))
         raise CommandError(f"git cannot read {unsearched} in backup {number}; run: gitquorum backup verify {folder.quoted}")
-    record_good_backup(home, path)
     return result
 
 

@@ -162,7 +162,7 @@ def test_doctor_warns_before_a_certificate_expires(
         with capture_logs():  # a shared server from other tests may still write logs in this process
             capsys.readouterr()
             assert run(Home(node.folder), "doctor", "--json") == Exit.FAILED, "the node does not run"
-            shown = asdict(found) | {"commands": [], "may_lose": []}
+            shown = asdict(found) | {"commands": [], "may_lose": [], "elsewhere": []}
             assert shown in json.loads(capsys.readouterr().out), "the folder of one node is enough"
 
 
