@@ -29,6 +29,8 @@ HEDGE_S = 0.01
 LATE_MAX = 256
 """The maximum number of queries left running after their read has finished. Cancelling a query would close its connection."""
 
+_Queries = set[asyncio.Task[Status | None]]
+
 
 class VotersChanged(ReadUnavailable):
     """A voter reported a different voter set (P1). ``later`` contains that set if it is newer. Otherwise the voter is stale."""
@@ -45,10 +47,12 @@ class Majority:
         self._me = me
         self._peers = peers
         self._clock = clock
-        self._late: set[asyncio.Task[Status | None]] = set()
+        self._late: _Queries = set()
         self._turn = 0
         self._queries: dict[NodeId, SharedQueries] = {}
         self._answered_at: dict[NodeId, float] = {}
+        self._resumed_at = -math.inf
+        """When this process was last found to have been suspended. A timeout then says nothing about a peer."""
 
     async def close(self) -> None:
         await cancel_all(self._late)
@@ -64,8 +68,8 @@ class Majority:
         self.check(voters, own)
         began_at = self._clock.now()
         found = await self.gather(voters, own)
-        if len(found) < voters.majority and self._clock.now() - began_at > 2 * ASK_TIMEOUT_S:
-            found = await self.gather(voters, own)  # silence ends a query sooner, so this process or a peer was suspended
+        if len(found) < voters.majority and self._resumed_at > began_at:
+            found = await self.gather(voters, own)
         if len(found) < voters.majority:
             raise self._too_few(voters, found)
         return found
@@ -82,7 +86,7 @@ class Majority:
         heard = {self._me: own} if self._counts(voters, own) else {}
         answers = fresh(heard, self._peers.epochs.incarnations)
         asked: dict[asyncio.Task[Status | None], NodeId] = {}
-        waiting: set[asyncio.Task[Status | None]] = set()
+        waiting: _Queries = set()
         left, hedge_at = self._in_turn(self._in_reach(voters)) + self._slow(voters), self._clock.now() + HEDGE_S
         behind = False
         try:
@@ -93,8 +97,7 @@ class Majority:
                     left = left[count:]
                     asked |= asking
                     waiting |= asking.keys()
-                wait_s = max(0.0, hedge_at - self._clock.now()) if left else None
-                done, waiting = await asyncio.wait(waiting, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
+                done, waiting = await self._first(waiting, hedge_at if left else self._clock.now() + ASK_TIMEOUT_S / 4)
                 for task in done:
                     if (status := task.result()) is None:
                         continue
@@ -110,6 +113,14 @@ class Majority:
         if behind and len(answers) < voters.majority:
             raise VotersChanged
         return answers
+
+    async def _first(self, waiting: _Queries, due_at: float) -> tuple[_Queries, _Queries]:
+        """Waits until a query has ended, or until ``due_at``. Returns the queries that have ended, and the others."""
+        wait_s = max(0.0, due_at - self._clock.now())
+        found = await asyncio.wait(waiting, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
+        if (now := self._clock.now()) > due_at + ASK_TIMEOUT_S / 2:
+            self._resumed_at = now
+        return found
 
     def has_answered(self, voters: VoterSet, since: float) -> bool:
         """Whether enough voters for a majority have answered a query since that time, about any repository."""
