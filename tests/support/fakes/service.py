@@ -100,7 +100,7 @@ class FakeNodes:
     def check_region(self, region):
         pass
 
-    add = invite = join = update = remove = set_placement = _refuse
+    add = invite = invite_replacement = join = update = remove = set_placement = _refuse
 
 
 class FakeUpgrades:
