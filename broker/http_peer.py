@@ -21,7 +21,7 @@ CONNECTIONS = {"quick": 64, "bulk": 16, "delegate": 64, "stage-file": 48, "downl
 _POOLS = dict.fromkeys(("stage", "history", "make-copy"), "bulk") | {word: word for word in ("delegate", "stage-file")}
 CONNECT_TIMEOUT_S = 2.0
 IDLE_S = 12.0
-"""The idle timeout of a connection. The server's timeout is 30 s, so the two sides seldom close it at the same time."""
+"""The idle timeout of a connection. It is below every ``Config.idle_timeout_s``, so this side closes first."""
 TURN_S = 60.0
 """How long a download waits for a free connection."""
 CHUNK_BYTES = 256 * 1024

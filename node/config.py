@@ -371,6 +371,12 @@ class Config(BaseSettings):
     body_timeout_s: Positive = Field(
         default=30.0, description="The node disconnects a client that sends nothing of its request body for this long."
     )
+    idle_timeout_s: float = Field(
+        default=620.0,  # load balancers keep theirs for 60 s (AWS, nginx), 90 s (Traefik), 240 s (Azure) or 600 s (Google)
+        ge=15,  # peers keep theirs for 12 s
+        le=86_400,
+        description="How long an idle connection stays open. Exceed your load balancer's value.",
+    )
     pack_bytes_max: int = Field(default=2 * 1024**3, ge=1024, description="Largest pack of a push.")
     json_bytes_max: int = Field(default=64 * 1024, ge=1024, description="Largest JSON request body.")
     push_commands_bytes_max: int = Field(default=4 * 1024**2, ge=4096, description="Largest list of ref updates of a push.")

@@ -107,9 +107,12 @@ class Connections:
 
     def expire(self, now: float) -> None:
         """Closes the connections that are overdue. It is called at least once a second."""
-        crowded = self.crowded
-        for connection in (*self.served, *self.leaving):
-            connection.check(now, crowded)
+        excess = len(self.served) - self.limits.connections_max * self.limits.crowded_share
+        for connection in sorted(self.served, key=lambda each: each.since):
+            connection.check(now, crowded=excess > 0)
+            excess -= connection.transport.is_closing()
+        for connection in tuple(self.leaving):
+            connection.check(now, crowded=True)
 
     def release(self, connection: "Connection") -> bool:
         """Frees a refused client's slot at once. Returns False if too many refused connections are still open."""
@@ -399,6 +402,11 @@ class Connection(HttpToolsProtocol):
             self.transport.abort()
 
     # ------------------------------------------------------------ timeouts
+
+    @property
+    def since(self) -> float:
+        """When the connection entered its current phase."""
+        return self._since
 
     def check(self, now: float, crowded: bool) -> None:
         """Closes the connection if the client is too slow. ``Connections.expire`` calls this periodically."""

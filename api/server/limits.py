@@ -16,15 +16,16 @@ class Limits:
     connections_max: int = 512
     """The maximum number of concurrent connections. Additional connections receive a 503 and are closed."""
     crowded_share: float = 0.5
-    """When more than this fraction of ``connections_max`` is in use, headers must arrive within ``crowded_patience_s``."""
+    """While more than this fraction of ``connections_max`` is in use, connections that have waited ``crowded_patience_s`` for
+    a request are closed, the oldest first."""
     crowded_patience_s: float = 2.0
     leaving_max: int = 128
     """How many refused connections may stay open to receive their error response. Additional connections are reset."""
     header_timeout_s: float = 10.0
     """The time allowed for the headers, counted from the start of a new connection, or from the first byte on a reused one.
     nginx allows 60 s and Apache's mod_reqtimeout 20 s, but a git client sends its headers in one packet."""
-    keep_alive_s: float = 30.0
-    """The idle timeout. It exceeds aiohttp's 15 s, so that a peer's pool never reuses a socket that is closing."""
+    keep_alive_s: float = 620.0
+    """Set from ``Config.idle_timeout_s``. A pool that keeps its connections for longer may reuse a socket that is closing."""
     body_stall_s: float = 30.0
     """A client must send at least ``body_bytes_min`` of its request body per interval. Set from ``Config.body_timeout_s``."""
     body_bytes_min: int = 1024
@@ -56,4 +57,6 @@ class Limits:
 
     @classmethod
     def of(cls, config: Config) -> "Limits":
-        return cls(connections_max=config.connections_max, body_stall_s=config.body_timeout_s)
+        return cls(
+            connections_max=config.connections_max, body_stall_s=config.body_timeout_s, keep_alive_s=config.idle_timeout_s
+        )

@@ -16,9 +16,11 @@ from typing import Any
 import pytest
 
 from api.app import create_app
+from api.forwarding import upstream
 from api.server.client_transport import ClientTransport
 from api.server.limits import Limits
 from api.server.server import listen, serve
+from broker import http_peer
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.service.read.reads import Consistency
@@ -473,6 +475,31 @@ async def test_clients_beyond_the_connection_limit_get_an_immediate_503(tmp_path
             client.writer.close()
 
 
+async def test_a_crowded_server_closes_only_its_longest_idle_connections(tmp_path: Path) -> None:
+    request = b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n"
+    async with serving(tmp_path, replace(QUICK, connections_max=8, header_timeout_s=2, keep_alive_s=60)) as server:
+        clients = []
+        for _ in range(6):
+            clients.append(client := await server.connect())
+            await client.send(request)
+            assert (await client.answer())[0] == 200
+        for client in clients[:2]:
+            assert await asyncio.wait_for(client.reader.read(), 10) == b""
+        await asyncio.sleep(2 * QUICK.crowded_patience_s)
+        for client in clients[2:]:
+            await client.send(request)
+            assert (await client.answer())[0] == 200
+        for client in clients:
+            client.writer.close()
+
+
+def test_idle_connections_outlast_the_pools_of_load_balancers_and_peers(tmp_path: Path) -> None:
+    assert Limits.of(make_config(tmp_path)).keep_alive_s > 600  # Google's load balancer, which cannot be set lower
+    assert Limits.of(make_config(tmp_path, idle_timeout_s=3700)).keep_alive_s == 3700
+    with pytest.raises(ValueError, match="idle_timeout_s"):
+        make_config(tmp_path, idle_timeout_s=max(http_peer.IDLE_S, upstream.IDLE_S))
+
+
 async def test_hundreds_of_slow_clients_do_not_block_a_normal_one(tmp_path: Path) -> None:
     limits = replace(QUICK, connections_max=100, header_timeout_s=30, keep_alive_s=30)
     async with serving(tmp_path, limits) as server:
@@ -589,7 +616,9 @@ PROGRAM = """
 import asyncio, sys
 from pathlib import Path
 from api.app import create_app
+from api.forwarding import upstream
 from api.server.server import listen, serve
+from broker import http_peer
 from tests.support.fakes.service import FakeService, make_config
 
 async def main():
