@@ -17,9 +17,10 @@ from starlette.types import Scope
 from api.outpost_routing import has_outpost_route, nearest
 from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
-from api.request_log import log_entry_of
+from api.request_log import TOKEN_HEADERS, client_address, log_entry_of
 from node.access import rules
 from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Decision, Right, Ruling, Target, Who, right_of
+from node.common.text.hosts import network_of
 from node.ports.errors import AccessRefused
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
@@ -237,13 +238,12 @@ def note(access: Access, who: Who, what: str, repository: str, scope: Scope, *, 
     if access.open:
         return
     if who.holder == CLUSTER or (reads and repository and not access.snapshot.repository(repository).public):
-        address = scope["client"][0] if scope.get("client") else ""
         log.info(
             "access",
             account=who.name,
             what=what,
             repository=repository,
-            address=address,
+            address=client_address(scope),
             request_id=log_entry_of(scope).request_id,
         )
 
@@ -289,13 +289,12 @@ def named(request: Request) -> RepositoryName:
 def client_of(access: Access, who: Who, scope: Scope) -> str:
     """Returns the key that identifies a client for fair scheduling: its account, its repository token, or else its address.
     An open cluster does not use addresses, because all of its clients are anonymous and run on this machine."""
-    address = scope.get("client")
-    return rules.client_of(who.name) or (address[0] if address and not access.open else "")
+    return rules.client_of(who.name) or ("" if access.open else network_of(client_address(scope)))
 
 
 def authorizations(request: Request) -> list[str]:
     """Returns the ``Authorization`` headers. If there are none, falls back to the token headers that GitLab tools send."""
-    tokens = (value for name in ("private-token", "job-token", "deploy-token") for value in request.headers.getlist(name))
+    tokens = (value for name in TOKEN_HEADERS for value in request.headers.getlist(name))
     return request.headers.getlist("authorization") or [f"Bearer {token}" for token in tokens if token]
 
 

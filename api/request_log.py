@@ -28,6 +28,10 @@ TIMED = frozenset({"clone", "push", "rest", "page"})
 UNLOGGED = frozenset({"peer", "probe"})
 """Routes that are not logged, because their callers are programs that poll constantly and report any failure themselves."""
 
+TOKEN_HEADERS = ("private-token", "job-token", "deploy-token")
+"""The headers in which GitLab's tools send a token."""
+
+_CREDENTIALS = frozenset(name.encode() for name in ("authorization", *TOKEN_HEADERS))
 _ABOUT = ("reason", "account", "repository", "transaction", "request_id", "alias")
 _TRANSACTION = re.compile(r"/transactions/([^/?]+)")
 
@@ -49,6 +53,8 @@ class RequestLogEntry:
     account: str = ""
     repository: str = ""
     transaction: str = ""
+    sign_in_failed: bool = False
+    """Whether the sign-in page refused the request. Everywhere else, status 401 shows a failed sign-in."""
     alias: str = ""
     """The event name that an earlier release logged for this result (``node.common.log_aliases``)."""
 
@@ -77,6 +83,11 @@ def log_entry_of(scope: Scope) -> RequestLogEntry:
     return log_entry
 
 
+def client_address(scope: Scope) -> str:
+    """Returns the client's IP address, also if the request came through a trusted proxy or another node."""
+    return str(scope["client"][0]) if scope.get("client") else ""
+
+
 class RequestLog:
     """Counts and logs the requests of one node."""
 
@@ -89,12 +100,15 @@ class RequestLog:
         self._debug = debug
         self._refusals = Throttle("request, info")
         self._failures = Throttle("request, warning")
+        self._sign_ins = Throttle("sign-in failed")
 
     def end(self, log_entry: RequestLogEntry, scope: Scope) -> None:
         """Counts and logs a request whose response has ended or was abandoned."""
         status, route = log_entry.status, log_entry.route
-        if status == 401 and all(name != b"authorization" for name, _ in scope["headers"]):
+        if status == 401 and all(name not in _CREDENTIALS for name, _ in scope["headers"]):
             return  # git always tries without credentials first
+        if (status == 401 or log_entry.sign_in_failed) and route != "peer":
+            self.sign_in_failed(client_address(scope), route=route, **_about(log_entry))
         result = log_entry.result or (
             "left" if not status else "ok" if status < 400 else "refused" if status < 500 else "failed"
         )
@@ -103,20 +117,25 @@ class RequestLog:
         if route in TIMED and log_entry.answered_at:
             self.seconds[route].add(seconds)
         if (self._debug or result != "ok" or seconds >= SLOW_S) and route not in UNLOGGED:
-            self._log(log_entry, result, seconds)
+            self._log(log_entry, result, seconds, client_address(scope))
         if self._link is not None and log_entry.transaction:
             given = [value for name, value in scope["headers"] if name == b"traceparent"]
             if len(given) == 1:
                 self._link(log_entry.transaction, given[0].decode("latin-1"))
 
-    def unread(self, problem: Problem) -> None:
+    def sign_in_failed(self, address: str, **about: str) -> None:
+        """Logs a refused credential. The event has its own rate limit, so that other refusals cannot crowd it out."""
+        if self._sign_ins.admits():
+            log.info("sign-in failed", address=address, **about)
+
+    def unread(self, problem: Problem, client: tuple[str, int] | None) -> None:
         """Records a connection or request that the server rejected before routing it."""
         log_entry = RequestLogEntry("", "unread", monotonic(), status=problem.kind.status)
         log_entry.refuse(problem)
-        self.end(log_entry, {})
+        self.end(log_entry, {"client": client})
 
-    def _log(self, log_entry: RequestLogEntry, result: RequestResult, seconds: float) -> None:
-        about = {name: said for name in _ABOUT if (said := getattr(log_entry, name))}
+    def _log(self, log_entry: RequestLogEntry, result: RequestResult, seconds: float, address: str) -> None:
+        about = _about(log_entry) | ({"address": address} if address else {})
         line = {"route": log_entry.route, "told": result, "ms": round(1000 * seconds), "status": log_entry.status, **about}
         if result in ("failed", "unknown") or (seconds >= SLOW_S and result == "ok"):
             if self._failures.admits():
@@ -125,3 +144,7 @@ class RequestLog:
             log.debug("request", **line)
         elif self._refusals.admits():
             log.info("request", **line)
+
+
+def _about(log_entry: RequestLogEntry) -> dict[str, str]:
+    return {name: said for name in _ABOUT if (said := getattr(log_entry, name))}

@@ -7,6 +7,7 @@ variables ``GITQUORUM_…``. All other code gets a ``Config`` and never reads th
 import re
 from collections.abc import Iterator
 from functools import cached_property
+from ipaddress import ip_network
 from pathlib import Path
 from typing import Annotated, Literal, Self
 from urllib.parse import urlsplit
@@ -218,6 +219,9 @@ class Config(BaseSettings):
     )
     host_names: tuple[str, ...] = Field(
         default=(), description="Other host names that clients use for this node, besides those in members and public_url."
+    )
+    trusted_proxies: tuple[str, ...] = Field(
+        default=(), description="Addresses and networks that may name a client's address (docs/run/deploy.md#client-addresses)."
     )
     tls_certificate: Path | None = Field(
         default=None,
@@ -572,6 +576,20 @@ class Config(BaseSettings):
         for name in value:
             if not re.fullmatch(r"([\w-]{1,63}\.)*[\w-]{1,63}", name):
                 raise ValueError(f"{name!r} is not a host name like git.example.org")
+        return value
+
+    @field_validator("trusted_proxies")
+    @classmethod
+    def _proxies(cls, value: tuple[str, ...]) -> tuple[str, ...]:
+        for entry in value:
+            try:
+                network = ip_network(entry)
+            except ValueError:
+                raise ValueError(f"{entry!r} is not an address like 10.0.0.5, or a network like 10.0.0.0/24") from None
+            if network.prefixlen == 0:
+                raise ValueError(f"{entry} would let every client claim any address: list only the proxies")
+            if network.version == 6 and network.network_address.ipv4_mapped:
+                raise ValueError(f"write {entry} as an IPv4 address or network")
         return value
 
     @field_validator("public_ssh")

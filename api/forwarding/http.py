@@ -28,7 +28,7 @@ from api.git.pkt import FLUSH_PKT, pkt
 from api.git.receive_pack import LINGER_S as PUSH_LINGER_S
 from api.git.side_band import RESULT
 from api.problems import Problem, problem
-from api.request_log import log_entry_of
+from api.request_log import client_address, log_entry_of
 from api.server.connection import RELAYED
 from node.common.tasks import cancel_all
 from node.config import Config
@@ -261,12 +261,11 @@ class _Relay:
             self._sent.set()
         dropped = _HOP_BY_HOP if has_body else _HOP_BY_HOP | {b"content-length"}
         headers = [(name.decode(), value.decode(errors="replace")) for name, value in scope["headers"] if name not in dropped]
-        address = scope["client"][0] if scope.get("client") else ""
         context = _Context(
             method,
             scope["scheme"],
             None if host is None else host.decode("latin-1"),
-            address,
+            client_address(scope),
             to.repository,
             self._config.consistency,
             scope["state"].get(FIRST_SEND, False),

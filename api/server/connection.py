@@ -32,8 +32,10 @@ from api.problems import problem, raw_answer
 from api.request_log import RequestLog, log_entry_of
 from api.server.client_transport import ClientTransport
 from api.server.limits import Limits
+from api.server.trusted_proxies import TrustedProxies
 from node.common.counts import Load
 from node.common.platform.system import TCP_NOTSENT_LOWAT
+from node.common.text.hosts import parse_address
 
 PLUG_BYTES = 16 * 1024
 """Between two sendfile calls, this many bytes are sent with an ordinary write, so that asyncio's flow control applies."""
@@ -136,11 +138,15 @@ class Connection(HttpToolsProtocol):
         _loop: asyncio.AbstractEventLoop | None = None,
         *,
         connections: Connections,
+        proxies: TrustedProxies,
     ) -> None:
         super().__init__(config, server_state, {**app_state, SHARED: {}}, _loop)
         # Treat data after "Connection: close" as an error that closes the connection. uvicorn would tolerate such data.
         self.parser.set_dangerous_leniencies(lenient_data_after_close=False)
         self._connections = connections
+        self._proxies = proxies
+        self.proxy: str | None = None
+        """The address at the other end, if it is a trusted proxy. The PROXY protocol replaces the socket's address."""
         self._served_app = self.app
         self.app = self._serve
         self._phase = ConnectionPhase.IDLE
@@ -173,10 +179,15 @@ class Connection(HttpToolsProtocol):
         transport.set_write_buffer_limits(high=0)  # the transport counts as writable only when its buffer is empty
         self._encrypted = transport.get_extra_info("sslcontext") is not None
         super().connection_made(ClientTransport(transport, self.loop, self._limits))
+        if self.client is not None:  # a socket that was reset at once has no address
+            self.set_client(str(parse_address(self.client[0])))
         self._connections.served = self.connections
         self._enter(ConnectionPhase.IDLE)
         if not self._connections.admits():
             self._refuse("busy", "This node has reached its connection limit; try again later, or ask another node.")
+
+    def set_client(self, address: str) -> None:
+        self.client, self.proxy = (address, 0), address if address in self._proxies else None
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._connections.leaving.discard(self)
@@ -259,6 +270,8 @@ class Connection(HttpToolsProtocol):
     def on_headers_complete(self) -> None:
         if flaw := framing_flaw(self.parser.get_method(), self.parser.get_http_version(), self.headers):
             raise self._refusing("bad-framing", flaw)
+        if self.proxy is not None:
+            self.scope["client"] = self._proxies.client_behind(self.proxy, self.headers), 0
         if self._encrypted:
             self.scope["extensions"] = {"mutual_tls": {}} if self.transport.get_extra_info("mutual_tls") else {}
         # This call creates the response task. The whole body may be parsed before that task starts.
@@ -382,7 +395,7 @@ class Connection(HttpToolsProtocol):
             return
         cycle = self.cycle
         if cycle is None or cycle.response_complete:
-            self._connections.request_log.unread(problem(slug, detail))
+            self._connections.request_log.unread(problem(slug, detail), self.client)
         else:
             log_entry_of(dict(cycle.scope)).refuse(problem(slug, detail))
             cycle.disconnected = True

@@ -27,7 +27,9 @@ import uvicorn
 
 from api.server.connection import Connection, Connections
 from api.server.limits import Limits
+from api.server.proxy_protocol import HeaderLayer
 from api.server.tls import TlsLayer
+from api.server.trusted_proxies import TrustedProxies
 from node.common.tasks import cancel_all
 from node.config import Config
 from node.crypto.peer_tls import PeerTls
@@ -64,7 +66,8 @@ async def serve(
     """
     connections = connections or Connections(Limits.of(config))
     listening = list(sockets) if sockets is not None else [listen(config.host, config.port)]
-    server = FrontServer(app, connections, certificate, peers, on_started, on_draining, busy)
+    proxies = TrustedProxies(config.trusted_proxies)
+    server = FrontServer(app, connections, proxies, certificate, peers, on_started, on_draining, busy)
     watchers = [
         asyncio.create_task(ends(event), name="serve-stop")
         for event, ends in ((stop, server.stop_when), (cut, server.cut_when))
@@ -98,6 +101,7 @@ class FrontServer(uvicorn.Server):
         self,
         app: Any,
         connections: Connections,
+        proxies: TrustedProxies,
         certificate: ServerCertificate | None,
         peers: PeerTls | None,
         on_started: Callable[[], None],
@@ -108,6 +112,7 @@ class FrontServer(uvicorn.Server):
         self._busy = busy
         self._cut = False
         self._connections, limits = connections, connections.limits
+        self._proxies = proxies
         self._certificate = certificate
         self._peers = peers
         self._on_started = on_started
@@ -131,8 +136,9 @@ class FrontServer(uvicorn.Server):
         )
 
     def _accept(self, **uvicorns: Any) -> asyncio.Protocol:
-        connection = Connection(**uvicorns, connections=self._connections)
-        return connection if self._certificate is None else TlsLayer(self._certificate.context, connection, self._peers)
+        connection = Connection(**uvicorns, connections=self._connections, proxies=self._proxies)
+        inner = connection if self._certificate is None else TlsLayer(self._certificate.context, connection, self._peers)
+        return HeaderLayer(inner, lambda: connection.proxy, connection.set_client)
 
     async def stop_when(self, event: asyncio.Event) -> None:
         await event.wait()

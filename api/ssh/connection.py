@@ -64,9 +64,10 @@ class SshConnection:
 
     async def _serve_client(self, admit: Callable[["SshConnection", str], bool]) -> None:
         try:
-            async with asyncio.timeout(ipc.SIGN_IN_S):
-                by = await self._sign_in()
+            by = await self._sign_in()
             who = identify(self._access.snapshot, by, self._access.now)
+            if who.problem:
+                self._log_failure(who.problem)
             # Count connections by owner, because an account can create any number of deploy keys.
             if not admit(self, "" if who.problem else who.holder.partition("/")[0]):
                 raise _Ended(_CROWDED)
@@ -85,14 +86,26 @@ class SshConnection:
         self._line.close()
 
     async def _sign_in(self) -> Credential:
-        while True:
-            match (await self._receive())[0]:
-                case Offered(fingerprint):
-                    ipc.send(self._line, await self._known(fingerprint))
-                case Proved(fingerprint):
-                    return Credential(key=fingerprint)
-                case _:
-                    raise _Ended
+        """Waits until the client has proved a key. A client that offers none, such as ``ssh-keyscan``, is not logged."""
+        offered = ""
+        try:
+            async with asyncio.timeout(ipc.SIGN_IN_S):
+                while True:
+                    match (await self._receive())[0]:
+                        case Offered(fingerprint):
+                            offered = fingerprint
+                            ipc.send(self._line, await self._known(fingerprint))
+                        case Proved(fingerprint):
+                            return Credential(key=fingerprint)
+                        case _:
+                            raise _Ended
+        except (_Ended, TimeoutError) as ended:
+            if offered:
+                self._log_failure(str(ended) or f"no key was accepted; the last one offered was {offered}")
+            raise
+
+    def _log_failure(self, reason: str) -> None:
+        self._ssh_context.request_log.sign_in_failed(self._address, route="ssh", reason=reason)
 
     async def _known(self, fingerprint: str) -> Known:
         """Looks up a key that the client offers. Expired keys are accepted, so that commands can report the expiry. Agents

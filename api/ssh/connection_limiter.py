@@ -1,6 +1,5 @@
 """Limits connections fairly. When the limit is reached, the client with the most connections loses its oldest connection."""
 
-from ipaddress import IPv6Address, ip_address, ip_network
 from math import inf
 from time import monotonic
 from typing import Generic, Protocol, TypeVar
@@ -53,11 +52,3 @@ class ConnectionLimiter(Generic[Who]):
             self._by_client[client].remove(who)
             if not self._by_client[client]:
                 del self._by_client[client]
-
-
-def network_of(address: str) -> str:
-    """Returns the address, or for IPv6 its /64 network, because one machine may own all of those addresses."""
-    found = ip_address(address.partition("%")[0])
-    if not isinstance(found, IPv6Address):
-        return address
-    return str(found.ipv4_mapped or ip_network((found, 64), strict=False))

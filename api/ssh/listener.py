@@ -7,19 +7,22 @@ The port is open only while the node can serve reads (see ``/readyz``). A closed
 import asyncio
 import errno
 import socket
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 
 import structlog
 
+from api.server import proxy_protocol
 from api.server.server import listen, until_idle
+from api.server.trusted_proxies import TrustedProxies
 from api.ssh.call import SshContext
 from api.ssh.connection import SshConnection
-from api.ssh.connection_limiter import ConnectionLimiter, network_of
+from api.ssh.connection_limiter import ConnectionLimiter
 from node.common.counts import Load
 from node.common.logs import Throttle
 from node.common.tasks import Tasks
+from node.common.text.hosts import network_of, parse_address
 from node.crypto.host_keys import HostKeys
 from node.service.cluster.readiness import SshState
 from node.ssh.fork_server import ForkServer
@@ -29,6 +32,11 @@ SIGNING_IN_MAX = 100
 SIGN_IN_SURE_S = 10.0
 """After this time, a new connection may evict an unfinished sign-in, even if both come from one address, such as a proxy."""
 SIGNED_IN_MAX = 128
+UNNAMED_MAX = 256
+"""The limit on connections from trusted proxies that have not named their client yet."""
+SILENT_S, HEADER_S = 1.0, 10.0
+"""How long a trusted proxy may take to begin and to end its header. Some clients and health checks wait for the server's
+greeting, so a silent connection is served without a header."""
 
 POLL_S, CLOSED_POLL_S = 1.0, 0.1
 """How often the node checks whether the port should be open."""
@@ -57,7 +65,8 @@ class SshListener:
         self._signing_in = ConnectionLimiter[SshConnection](SIGNING_IN_MAX, lead=1, sure_s=SIGN_IN_SURE_S)
         self._signed_in = ConnectionLimiter[SshConnection](SIGNED_IN_MAX, lead=2)
         self._listener: socket.socket | None = None
-        self._watch, self._connections = Tasks(), Tasks()
+        self._proxies = TrustedProxies(config.trusted_proxies)
+        self._watch, self._unnamed, self._connections = Tasks(), Tasks(), Tasks()
         self._open: set[SshConnection] = set()
         self._ends_at: float | None = None
         self._failures = Throttle("ssh connection refused")
@@ -83,6 +92,7 @@ class SshListener:
             self._close()
             if self._ends_at is not None:
                 await until_idle(self.busy, self._ends_at)
+            await self._unnamed.end()
             await self._connections.end()
             await self._fork_server.close()
 
@@ -93,7 +103,7 @@ class SshListener:
 
     def busy(self) -> bool:
         """Whether a client is signing in or running a command."""
-        return any(connection.busy for connection in self._open)
+        return len(self._unnamed) > 0 or any(connection.busy for connection in self._open)
 
     # ------------------------------------------------------------ the port
 
@@ -142,14 +152,42 @@ class SshListener:
 
     def _accept(self, listener: socket.socket, host_keys: HostKeys) -> None:
         """Accepts one connection per event loop iteration."""
+        with self._refusing():
+            client, (peer, *_) = listener.accept()
+            if (address := str(parse_address(peer))) not in self._proxies:
+                with client:
+                    self._start(client, address, host_keys)
+            elif len(self._unnamed) < UNNAMED_MAX:
+                self._unnamed.spawn(self._start_proxied(client, address, host_keys)).add_done_callback(lambda _: client.close())
+            else:
+                self._signing_in.refused += 1
+                client.close()
+
+    async def _start_proxied(self, client: socket.socket, proxy: str, host_keys: HostKeys) -> None:
+        client.setblocking(False)
         try:
-            client, (address, *_) = listener.accept()
-            with client:
-                if self._signing_in.make_room(network := network_of(address)):
-                    connection = SshConnection(self._fork_server.fork(client, host_keys.private), address, self._ssh_context)
-                    self._signing_in.add(connection, network)
-                    self._open.add(connection)
-                    self._connections.spawn(connection.run(self._admit)).add_done_callback(partial(self._left, connection))
+            async with asyncio.timeout(HEADER_S):
+                address = await proxy_protocol.read_client(client, SILENT_S)
+        except proxy_protocol.BadHeader as error:
+            proxy_protocol.log_refusal(proxy, error)
+        except OSError:
+            return  # a health check has closed its connection, or the header has timed out
+        else:
+            with self._refusing():
+                self._start(client, address or proxy, host_keys)
+
+    def _start(self, client: socket.socket, address: str, host_keys: HostKeys) -> None:
+        if self._signing_in.make_room(network := network_of(address)):
+            connection = SshConnection(self._fork_server.fork(client, host_keys.private), address, self._ssh_context)
+            self._signing_in.add(connection, network)
+            self._open.add(connection)
+            self._connections.spawn(connection.run(self._admit)).add_done_callback(partial(self._left, connection))
+
+    @contextmanager
+    def _refusing(self) -> Iterator[None]:
+        """Handles the errors of accepting a connection and of starting its process."""
+        try:
+            yield
         except (BlockingIOError, ConnectionError):
             self._signing_in.refused += 1
         except OSError as error:  # out of file descriptors: close the port, or the event loop would retry accept endlessly

@@ -13,7 +13,7 @@ from api.freshness import freshness_of
 from api.incomplete import require_complete
 from api.problems import problem
 from api.rate_limiter import RateLimiter
-from api.request_log import log_entry_of
+from api.request_log import client_address, log_entry_of
 from api.web import cluster, downloads, pushes
 from api.web.addresses import Address
 from api.web.page_request import NotFound, PageRequest
@@ -66,7 +66,7 @@ def _is_repeat_visit(req: PageRequest, watchers: Watchers) -> bool:
     """Whether the viewer is an operator whose visit to the cluster page was logged recently."""
     if not req.by.operator:
         return False
-    key, now = (req.who.name, req.request.client.host if req.request.client else ""), monotonic()
+    key, now = (req.who.name, client_address(req.request.scope)), monotonic()
     if key in watchers and now - watchers[key] < WATCHING_S:
         return True
     watchers[key] = now

@@ -40,6 +40,7 @@ async def begin(req: PageRequest) -> Page | Response:
     try:
         return _with_session(req, back, await req.service.sign_ins.pasted(secret))
     except SignInRefused as refused:
+        _log_failure(req, refused)
         return _form(req, back, 422, problem=f"Not signed in: {refused}")
 
 
@@ -91,9 +92,14 @@ def _issuer(req: PageRequest) -> Issuer:
 
 def _refused(req: PageRequest, back: str, error: Exception) -> Page:
     """Shows the form again after a failed sign-in. The message gets no final period, because it may end in a command."""
-    unavailable = isinstance(error, SignInUnavailable)
-    log_entry_of(req.request.scope).record("failed" if unavailable else "refused", str(error))
-    return _form(req, back, 503 if unavailable else 422, failure=f"Not signed in: {error}")
+    _log_failure(req, error)
+    return _form(req, back, 503 if isinstance(error, SignInUnavailable) else 422, failure=f"Not signed in: {error}")
+
+
+def _log_failure(req: PageRequest, error: Exception) -> None:
+    log_entry = log_entry_of(req.request.scope)
+    log_entry.sign_in_failed = not isinstance(error, SignInUnavailable)
+    log_entry.record("refused" if log_entry.sign_in_failed else "failed", str(error))
 
 
 def _form(req: PageRequest, back: str, status: int = 200, *, problem: str = "", failure: str = "") -> Page:

@@ -1,10 +1,25 @@
-"""Classifies the host in a URL or an address."""
+"""Classifies and formats the host in a URL or an address."""
 
-from ipaddress import ip_address
+from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 
 
 def is_loopback_host(host: str | None) -> bool:
     try:
-        return ip_address(host or "").is_loopback
+        return parse_address(host or "").is_loopback
     except ValueError:
         return host == "localhost"  # any other name may resolve to any address
+
+
+def parse_address(text: str) -> IPv4Address | IPv6Address:
+    """Parses an IP address, and drops its zone. A socket that serves both families shows an IPv4 client as
+    ``::ffff:192.0.2.7``, which becomes ``192.0.2.7``. Raises ``ValueError``."""
+    found = ip_address(text.partition("%")[0])
+    return (found.ipv4_mapped or found) if isinstance(found, IPv6Address) else found
+
+
+def network_of(address: str) -> str:
+    """Returns the key for limits per address. For IPv6 it is the /64 network, because one machine may own all of it."""
+    if ":" not in address:
+        return address
+    found = parse_address(address)
+    return str(ip_network((found, 64), strict=False) if isinstance(found, IPv6Address) else found)

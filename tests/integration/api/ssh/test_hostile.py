@@ -20,7 +20,8 @@ from api.git.budget import Share
 from api.git.pkt import FLUSH_PKT, pkt
 from api.ssh import connection as ssh_connection
 from api.ssh import listener, negotiation
-from api.ssh.connection_limiter import ConnectionLimiter, network_of
+from api.ssh.connection_limiter import ConnectionLimiter
+from node.common.text.hosts import network_of
 from node.protocol.model.ids import ZERO_OID, NodeId
 from node.ssh import ipc
 from tests.support.in_process.ssh_listener import WEB, SshSite, children, ssh_site, started, wait_for
