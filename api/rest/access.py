@@ -1,6 +1,7 @@
 """``/whoami``, ``/access``, ``/tokens``: accounts, groups, tokens and rights over REST."""
 
 import asyncio
+from collections.abc import Iterable
 from itertools import islice
 from typing import Annotated, Any, Literal
 
@@ -24,12 +25,14 @@ from api.rest.schemas.access import (
     AccessPage,
     RepositoryAccess,
     Role,
+    SettingChange,
     TokenMade,
     WhoAmI,
 )
 from api.rest.schemas.common import at
 from api.rest.schemas.outcomes import Unsettled
 from api.rest.tagged import TaggedRoute
+from node.access import changes
 from node.access.editable import editable
 from node.access.log import RecordChange, concerns
 from node.access.records import ACCESS_REPOSITORY, check_name, for_logs
@@ -37,6 +40,7 @@ from node.access.ref_patterns import LIMIT_PATTERNS_MAX
 from node.access.roles import role_of_account, roles_of, visible_to
 from node.access.rules import CLUSTER, Right, right_of, right_to_record
 from node.access.tokens import MINUTES_MAX
+from node.common.text.access_records import shown_change
 from node.config import Config
 from node.facade import Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -48,6 +52,7 @@ Account = Annotated[str | None, Query(max_length=64, description="Show only chan
 OneAccount = Annotated[str | None, Query(max_length=64, description="Show only this account, and what everybody may do.")]
 OneRecord = Annotated[str | None, Query(max_length=129, description="Show only the record with this name.")]
 RoleLimit = Annotated[int | None, Query(ge=1, le=PAGE_MAX, description="The maximum number of items. Default: all.")]
+DryRun = Annotated[bool, Query(description="Check the change and list it, but write nothing.")]
 EntryLimit = Annotated[
     int | None,
     Query(
@@ -135,7 +140,7 @@ class AccessRoutes:
         add("GET", "/whoami", self.whoami, "whoAmI", documented({200: WhoAmI}, READ_PROBLEMS))
         add("GET", "/access", self.show, "listAccess", page, query=["cursor", "limit", "name", "entries"])
         add("GET", "/access/log", self.log, "readAccessLog", log_page, query=["account", "since", "limit"])
-        add("PATCH", "/access", self.change, "changeAccess", changed, body=PATCH_BODY)
+        add("PATCH", "/access", self.change, "changeAccess", changed, query=["dry_run"], body=PATCH_BODY)
         add("POST", "/tokens", self.create_token, "createToken", token, body=TOKEN_BODY)
         add(
             "GET",
@@ -193,9 +198,9 @@ class AccessRoutes:
         about = None if account is None else check_owner(account)
         page = await self._service.access_log.page(since, limit, fresh.consistency, fresh.at_least)
         wanted = [each for each in page.changes if about is None or concerns(each, about)]
-        changes = await visible_changes(self._service, request.state.who, wanted)
+        visible = await visible_changes(self._service, request.state.who, wanted)
         all_ = is_admin(self._service.access, request)
-        shown = AccessLog(changes=[_change(each, hashes=all_) for each in changes], next=page.next)
+        shown = AccessLog(changes=[_change(each, hashes=all_) for each in visible], next=page.next)
         query = {"account": about} if about else {}
         headers = None if page.next is None else link_next(request, since=page.next, limit=limit, **query)
         return answer(shown, headers=headers)
@@ -223,12 +228,12 @@ class AccessRoutes:
         shown = RepositoryAccess(repo_id=snapshot.lists.shown(register), access=roles, next=following)
         return answer(shown, headers=link_next(request, cursor=following, limit=limit) if following else None)
 
-    async def change(self, request: Request) -> Response:
+    async def change(self, request: Request, dry_run: DryRun = False) -> Response:
         """Change accounts, groups, tokens and rights. Responds once a quorum of nodes has the change on disk."""
         patch = await read_json(request, dict[str, Any], self._config)
-        outcome = await self._service.edits.edit(by(request), patch)
-        note(request, outcome)
-        return changed_answer(outcome)
+        done = await self._service.edits.apply(by(request), patch, dry_run=dry_run)
+        note(request, done.outcome)
+        return changed_answer(done.outcome, changes=shown_changes(done.changes))
 
     async def create_token(self, request: Request) -> Response:
         """Create a token. Its secret is shown only in this response."""
@@ -256,10 +261,14 @@ class AccessRoutes:
         return answer(shown, 201)
 
 
-def changed_answer(outcome: Outcome | None) -> Response:
+def shown_changes(found: Iterable[changes.SettingChange]) -> list[SettingChange]:
+    return [SettingChange(**shown_change(each)) for each in found]
+
+
+def changed_answer(outcome: Outcome | None, **more: Any) -> Response:
     """Builds the response to a change of records. ``outcome`` is ``None`` if nothing needed to change."""
     if outcome is None:
-        return answer(AccessChanged(changed=False, version=0, transaction_id="", committed_on=[], quorum=0))
+        return answer(AccessChanged(changed=False, version=0, transaction_id="", committed_on=[], quorum=0, **more))
     if refused := not_committed(outcome):
         return refused
     shown = AccessChanged(
@@ -268,6 +277,7 @@ def changed_answer(outcome: Outcome | None) -> Response:
         transaction_id=outcome.txn,
         committed_on=[*committed_on(outcome)],
         quorum=outcome.quorum,
+        **more,
     )
     return answer(shown)
 

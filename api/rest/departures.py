@@ -8,11 +8,13 @@ from fastapi import Path, Query, Request, Response
 from pydantic import BaseModel, Field
 
 from api.authorization import by
+from api.rest.access import shown_changes
 from api.rest.answers import answer, link_next
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.parameters import CURSOR_LENGTH_MAX, Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
+from api.rest.schemas.access import CHANGE, SettingChange
 from api.rest.schemas.common import example
 from api.rest.tagged import TaggedRoute
 from node.access.departure import effects
@@ -57,10 +59,13 @@ class Effect(BaseModel):
 class DeparturePage(BaseModel):
     """A page of effects. It may be empty although more follow."""
 
-    model_config = example({"name": "bob", "kind": "user", "effects": [_EFFECT], "next": "MSBjaQ"})
+    model_config = example({"name": "bob", "kind": "user", "effects": [_EFFECT], "changes": [CHANGE], "next": "MSBjaQ"})
     name: str
     kind: str = Field(description="user, group, removed, or unreadable.")
     effects: list[Effect]
+    changes: list[SettingChange] = Field(
+        description="What POST has changed. For GET, what it would change, and on the first page the disabling or removal."
+    )
     next: str | None = Field(description="Cursor of the next page.")
 
 
@@ -114,7 +119,8 @@ class DepartureRoutes:
         shown = documented({200: DeparturePage}, (*refusals, *READ_PROBLEMS), headers=link)
         settled = documented({200: DeparturePage}, (*refusals, *BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS))
         add("GET", "/-/departures", self.leftovers, "listLeftovers", left, query=["cursor"])
-        add("GET", "/-/departures/{owner}", self.show, "showDeparture", shown, query=["action", "hand_over", "cursor", "limit"])
+        choices = ["action", "revoke", "hand_over", "cursor", "limit"]
+        add("GET", "/-/departures/{owner}", self.show, "showDeparture", shown, query=choices)
         add("POST", "/-/departures/{owner}", self.settle, "settleDeparture", settled, body=SETTLE_BODY)
 
     async def show(
@@ -122,14 +128,16 @@ class DepartureRoutes:
         request: Request,
         owner: Owner,
         action: Annotated[Action, Query(description="The change whose effects are meant.")] = "remove",
-        hand_over: Annotated[str, Query(max_length=64, description="Also check that this account can take over.")] = "",
+        revoke: Annotated[bool, Query(description="Also list the changes that revoking would make.")] = False,
+        hand_over: Annotated[str, Query(max_length=64, description="Also list the changes if this account takes over.")] = "",
         cursor: Cursor = None,
         limit: Limit = 100,
     ) -> Response:
         """List what stops, survives or becomes unusable if an account or a group is disabled or removed. Changes nothing."""
-        departure = Departure(check_owner(owner), action == "remove", successor=hand_over and check_owner(hand_over))
+        departure = Departure(check_owner(owner), action == "remove", revoke, hand_over and check_owner(hand_over))
         shown = _shown(owner, await self._service.departures.page(by(request), departure, read_cursor(cursor), limit))
-        return answer(shown, headers=link_next(request, action=action, cursor=shown.next, limit=limit) if shown.next else None)
+        choices = {"action": action, "revoke": "true" if revoke else None, "hand_over": hand_over or None}
+        return answer(shown, headers=link_next(request, **choices, cursor=shown.next, limit=limit) if shown.next else None)
 
     async def settle(self, request: Request, owner: Owner) -> Response:
         """Revoke or hand over one page of effects, and list those. Repeat with the cursor until there is none. This neither
@@ -159,7 +167,8 @@ class DepartureRoutes:
 
 def _shown(name: str, page: EffectPage, settled: Departure | None = None) -> DeparturePage:
     found = [_effect(each, remedy_of(settled)(each) if settled else None) for each in page.effects]
-    return DeparturePage(name=name, kind=page.kind, effects=found, next=page.next and write_cursor(page.next))
+    following = page.next and write_cursor(page.next)
+    return DeparturePage(name=name, kind=page.kind, effects=found, changes=shown_changes(page.changes), next=following)
 
 
 def _effect(effect: effects.Effect, done: str | None = None) -> Effect:

@@ -7,6 +7,16 @@ from pydantic import BaseModel, Field
 
 from api.rest.schemas.common import TIME, TXN, example
 
+CHANGE = {
+    "record": "alice/project",
+    "setting": "grants",
+    "name": "bob",
+    "before": "read",
+    "after": "write",
+    "trashed": "",
+    "text": "alice/project: grant bob: read → write",
+}
+
 
 class WhoAmI(BaseModel):
     """The identity of a request's sender."""
@@ -74,17 +84,31 @@ class AccessLog(BaseModel):
     next: int | None = Field(description="``since`` of the next page; the Link header has it too.")
 
 
+class SettingChange(BaseModel):
+    """A change of one setting of a record, or of one of its entries."""
+
+    model_config = example(CHANGE)
+    record: str = Field(description="An account, a group, a repository or a hook.")
+    setting: str = Field(description="The record's field. Empty if a whole hook is added or removed.")
+    name: str = Field(description="The member, grantee, pattern, credential or issuer. Empty if the setting has no entries.")
+    before: Any = Field(description="Null if absent. For a long list that is removed as a whole, its length.")
+    after: Any = Field(description="Null if absent.")
+    trashed: str = Field(description="The repository's ID, if it is in the trash.")
+    text: str
+
+
 class AccessChanged(BaseModel):
     """Confirms that a change of access rights is stored on a quorum of nodes."""
 
     model_config = example(
         {"changed": True, "version": 7, "transaction_id": TXN, "committed_on": ["node-1", "node-2", "node-3"], "quorum": 2}
     )
-    changed: bool = Field(description="False if nothing needed to change, so nothing was written.")
+    changed: bool = Field(description="False if nothing was written: nothing needed to change, or it was a dry run.")
     version: int
     transaction_id: str
     committed_on: list[str]
     quorum: int
+    changes: list[SettingChange] = Field(default=[], description="What PATCH /access has changed, or would change.")
 
 
 class TokenMade(BaseModel):

@@ -6,6 +6,7 @@ from api.web import forms
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
 from node.access.departure.effects import HEADINGS, Effect
+from node.common.text.access_records import sentence_of
 from node.protocol.model.names import check_owner
 from node.service.departures.departures import Departure
 
@@ -40,21 +41,28 @@ async def remove(req: PageRequest, fields: Fields) -> Response:
 
 
 async def _confirmed(req: PageRequest, fields: Fields, message: str) -> Departure:
-    """Returns what the user has confirmed. A handover widens access, so it needs the token again."""
+    """Returns what the user has confirmed. A handover widens access, so it needs the token again. If the user has chosen
+    another successor than the page was made for, it is shown again with what that account would gain."""
     name, action, successor = req.parts["name"], fields["do"], fields.get("successor", "").strip().lower()
     departure = Departure(name, action == "remove", "revoke" in fields, successor and check_owner(successor))
     effects: list[Effect] = []
+    changes: dict[str, None] = {}
     cursor: str | None = ""
     for _ in range(PAGES_MAX):
         if cursor is not None and len(effects) < SHOWN_MAX:
-            _, found, cursor = await req.service.departures.page(req.by, departure, cursor, SHOWN_MAX - len(effects))
-            effects += found
+            page = await req.service.departures.page(req.by, departure, cursor, SHOWN_MAX - len(effects))
+            effects, cursor = effects + page.effects, page.next
+            changes |= dict.fromkeys(sentence_of(each) for each in page.changes if each.record != name)
+    if successor and fields.get("previewed", successor) != successor:
+        fields = {field: value for field, value in fields.items() if field != "sure"}
     message += " This is your own account, so you will lose access to this page." * (name == req.who.holder)
     details = {
         "headings": HEADINGS,
         "effects": effects,
+        "changes": changes,
+        "previewed": successor,
         "rest": cursor and f"{_command(req, departure)} --dry-run",
-        "asked": ("revoke", "successor"),
+        "asked": ("revoke", "successor", "previewed"),
     }
     title, opens = f"{action.title()} {name}", departure.removing or bool(successor)
     forms.confirm(req, fields, title, message, opens=opens, template="departure.html", details=details)
@@ -67,10 +75,10 @@ async def _settle(req: PageRequest, departure: Departure) -> None:
         if cursor is not None:
             cursor = (await req.service.departures.settle(req.by, departure, cursor)).next
     if cursor is not None:
-        options = " --revoke" * departure.revoke + f" --hand-over {departure.successor}" * bool(departure.successor)
-        raise NotDone(f"Not finished: too much is left for one request. Run: {_command(req, departure)}{options}")
+        raise NotDone(f"Not finished: too much is left for one request. Run: {_command(req, departure)}")
 
 
 def _command(req: PageRequest, departure: Departure) -> str:
     kind = "user" if req.parts["kind"] == "account" else "group"
-    return f"gitquorum {kind} {'remove' if departure.removing else 'disable'} {departure.name}"
+    options = " --revoke" * departure.revoke + f" --hand-over {departure.successor}" * bool(departure.successor)
+    return f"gitquorum {kind} {'remove' if departure.removing else 'disable'} {departure.name}{options}"

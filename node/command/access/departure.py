@@ -1,7 +1,7 @@
 """``gitquorum user disable | remove`` and ``group remove``. Each first shows what the change affects, as the node computes it
 (``/-/departures``), and can revoke or hand over what is left."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import Annotated, Any
@@ -10,7 +10,7 @@ from urllib.parse import quote
 import typer
 
 from node.access.departure.effects import HEADINGS
-from node.command.access.records import Record, change, check_kind, made_by, owned_by, owner_name
+from node.command.access.records import Record, applied, check_kind, made_by, owned_by, owner_name
 from node.command.client import NodeSilent, get
 from node.command.options import Confirm, From, NodeUrl, Question, always_ask
 from node.command.output import CommandError, Exit, Output, Progress
@@ -77,7 +77,7 @@ def disable(url: NodeUrl, name: Account, output: Output, choices: Chosen, confir
     is_own = leaving.is_own()
     if is_own:
         leaving.settle()
-    change(url, {account: {"disabled": True}}, f"{account} is not locked out", check_with="gitquorum user list")
+    leaving.change({"disabled": True}, f"{account} is not locked out")
     if not is_own:
         if rest := list(pages):
             leaving.show(rest)
@@ -119,7 +119,7 @@ def _remove(leaving: "_Departure", confirm: Question) -> None:
     is_own = leaving.is_own()
     leaving.settle("" if was_removed else f"{name} was not removed, and ")
     if not was_removed:
-        if not change(url, {name: None}, f"{name} was not removed", check_with=listing):
+        if not leaving.change(None, f"{name} was not removed"):
             raise absent
         if not is_own:
             leaving.settle(f"{name} is removed, but ")  # the account may have created something until it was removed
@@ -134,12 +134,19 @@ class _Departure:
         self._action, self._output = action, output
         self._path, self._command = f"/-/departures/{name}", f"gitquorum {kind} {action} {name}"
         self._effects: dict[str, Record] = {}
+        self._planned: dict[str, Record] = {}
+        self._made: dict[str, Record] = {}
+        """The changes of records that the preview has listed, and those that were written."""
         self._is_old_node = False
 
     def pages(self) -> Iterator[Record]:
         """Yields nothing if the node is older than 0.5.0, and the command line has no option that needs a newer one."""
         path = f"{self._path}?action={self._action}&hand_over={self.choices.successor}&limit={PAGE}"
-        first, failed = get(self.url, path), f"cannot list what depends on {self.name}"
+        failed, revoking = f"cannot list what depends on {self.name}", "&revoke=true" if self.choices.revoke else ""
+        first = get(self.url, path + revoking)
+        if revoking and first.body.get("type") == "/problems/invalid-request":  # 0.5.0 refuses this parameter
+            first, revoking = get(self.url, path), ""
+        path += revoking
         if first.status == 404 and not str(first.body.get("type")).endswith("owner-absent"):
             if self.choices != Choices():
                 raise CommandError("this node is too old for --dry-run, --revoke and --hand-over: upgrade it", Exit.USAGE)
@@ -163,10 +170,26 @@ class _Departure:
                 ]
         if pages and not effects:
             lines.append(f"nothing depends on {self.name}")
+        planned = _by_text(each for page in pages for each in page.get("changes", ()))
+        self._planned |= planned
+        lines += self._listed("Would change:", planned)
+        if self.choices.successor and any("changes" not in page for page in pages):
+            self._output.warning(f"this node is too old to list what {self.choices.successor} gains, which may include grants")
         if lines and self._output.as_json and not self.choices.dry_run:
             self._output.progress("\n".join(lines))
         elif lines and not self._output.as_json:
             self._output.result(None, "\n".join(lines))
+
+    def _listed(self, heading: str, changes: dict[str, Record]) -> list[str]:
+        """Omits the departing record itself, for which the effects and the outcome speak."""
+        lines = [f"  {printable(each['text'])}" for each in changes.values() if each["record"] != self.name]
+        return [heading, *lines] if lines else []
+
+    def change(self, fields: Record | None, failed: str) -> bool:
+        """Disables or removes, and returns whether that has changed anything."""
+        answer = applied(self.url, {self.name: fields}, failed, check_with=f"gitquorum {self.kind} list")
+        self._made |= _by_text(answer.get("changes", (each for each in self._planned.values() if each["record"] == self.name)))
+        return bool(answer.get("changed"))
 
     def is_own(self) -> bool:
         """Whether the caller is about to lose the right to settle anything."""
@@ -182,13 +205,14 @@ class _Departure:
             )
             page = settled(answer, f"{state}not everything was revoked or handed over, so run the command again")
             self._effects |= {effect["text"]: effect for effect in page["effects"]}
+            self._made |= _by_text(page.get("changes", ()))
             progress.report(f"revoked or handed over {(count := count + len(page['effects'])):,} so far")
             if page["next"] is None:
                 return
             body["cursor"] = page["next"]
 
     def report(self, result: Record, outcome: str) -> None:
-        effects, lines = list(self._effects.values()), [outcome]
+        effects, lines = list(self._effects.values()), [*self._listed("Changed:", self._made), outcome]
         known = [
             {effect["kind"]: effect["name"], "repository" if "/" in effect["record"] else "account": effect["record"]}
             for effect in effects
@@ -204,4 +228,10 @@ class _Departure:
             if count := sum(effect[field] and not effect["done"] for effect in effects):
                 lines.append(f"to {words} {count:,} of the above: {self._command} {option}")
         more: dict[str, Any] = {"may_know": known} if self.kind == "user" else {}
+        more["changes"] = [each for _, each in sorted((self._planned if self.choices.dry_run else self._made).items())]
         self._output.result(result | more | {"dry_run": self.choices.dry_run, "effects": effects}, "\n".join(lines))
+
+
+def _by_text(changes: Iterable[Record]) -> dict[str, Record]:
+    """Several pages may list the same change. If they change one rule in turn, each change is kept."""
+    return {f"{each['text']} {each['trashed']}": each for each in changes}

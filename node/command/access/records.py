@@ -182,10 +182,15 @@ def _is_by(held: Record, who: str) -> bool:
 
 def change(url: str, patch: dict[str, Any], failed: str, *, check_with: str) -> bool:
     """Applies a patch and returns whether anything changed. ``failed`` and ``check_with`` are texts for error messages."""
+    return bool(applied(url, patch, failed, check_with=check_with).get("changed"))
+
+
+def applied(url: str, patch: dict[str, Any], failed: str, *, check_with: str) -> Record:
+    """Like ``change``, but returns the answer. It lacks ``changes`` if the node is old, or the outcome had to be looked up."""
     answer = write(url, "PATCH", "/access", patch, check_with=check_with, if_committed={"changed": True})
     if answer.status == 404:
         raise CommandError(f"{failed}: there is no such repository, or you may not read it", Exit.NOT_FOUND)
-    return bool(settled(answer, failed).get("changed"))
+    return settled(answer, failed)
 
 
 def check_kind(url: str, name: str, kind: str) -> None:

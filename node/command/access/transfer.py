@@ -14,6 +14,7 @@ from typing import Annotated, Any
 
 import typer
 
+from node.access.changes import changes_of
 from node.access.edit import edited, storable
 from node.access.hooks import PREFIX
 from node.access.parts import ID_BYTES, split, tags_of
@@ -25,6 +26,7 @@ from node.command.client import get
 from node.command.options import Apply, NodeUrl
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import each_listed
+from node.common.text.access_records import shown_change
 from node.common.text.files import InvalidFile, read_json
 from node.protocol.levels import HIGHEST
 from node.protocol.model.names import NameRefused
@@ -71,20 +73,20 @@ def import_(
     patch = difference(_living(before), as_migrated(possible, before))
     patch |= {name: wanted[name] for name in renames_in(wanted) if name not in before}
     if not patch:
-        output.result({"patch": {}, "changed": False}, "the cluster already matches the file")
+        output.result({"patch": {}, "changed": False, "changes": []}, "the cluster already matches the file")
         return {}
     steps = steps_of(patch, before)
-    _dry_run_steps(steps, before)
+    changes = _dry_run_steps(steps, before)
     rows = [(name, setting, _short(value)) for name, each in patch.items() for setting, value in _leaves(name, each)]
     if not yes:
         said = table(("record", "setting", "would be"), rows)
-        output.result({"patch": patch, "changed": False}, said)
+        output.result({"patch": patch, "changed": False, "changes": changes}, said)
         output.progress("nothing was changed; to do it, add --yes")
         return patch
     for number, portion in enumerate(steps, start=1):
         failed = f"stopped before step {number} of {len(steps)}; run it again to resume"
         change(url, portion, failed, check_with=f"gitquorum access import {file}")
-    output.result({"patch": patch, "changed": True}, table(("record", "setting", "is now"), rows))
+    output.result({"patch": patch, "changed": True, "changes": changes}, table(("record", "setting", "is now"), rows))
     return patch
 
 
@@ -175,17 +177,20 @@ def _revocations(patch: Record) -> Record:
     return taken
 
 
-def _dry_run_steps(steps: list[Record], before: dict[str, Record]) -> None:
-    """Tries the steps on a local copy, validating them as a node would. This way a bad file cannot stop an import halfway."""
-    new_id = partial(secrets.token_hex, ID_BYTES)
+def _dry_run_steps(steps: list[Record], before: dict[str, Record]) -> list[Record]:
+    """Tries the steps on a local copy, validating them as a node would, and returns their changes. This way a bad file cannot
+    stop an import halfway."""
+    new_id, changes = partial(secrets.token_hex, ID_BYTES), list[Record]()
     copy = Snapshot().updated(
         tags_of({name: split(decode(name, json.dumps(each).encode()), new_id) for name, each in before.items()})
     )
     for step in steps:
         try:
-            copy = copy.updated(storable(edited(copy, step), HIGHEST, new_id))
+            changes += map(shown_change, changes_of(copy, changed := edited(copy, step)))
+            copy = copy.updated(storable(changed, HIGHEST, new_id))
         except (RecordRefused, NameRefused) as error:
             raise CommandError(f"nothing was changed: {error}", Exit.USAGE) from error
+    return changes
 
 
 def as_stored(found: dict[str, Record]) -> dict[str, Record]:
@@ -229,8 +234,10 @@ def _leaves(name: str, patch: Any, path: str = "") -> Iterator[tuple[str, Any]]:
 def _short(value: Any) -> str:
     if value is None:
         return "removed"
+    if isinstance(value, dict) and "sha256" in value:  # a token, whose scope matters more than its hash
+        value = {"may": "write"} | {field: each for field, each in value.items() if field != "sha256"}
     text = value if isinstance(value, str) else json.dumps(value)
-    return text if len(text) <= VALUE_LENGTH_MAX else f"{text[:VALUE_LENGTH_MAX]}…"
+    return text if len(text) <= VALUE_LENGTH_MAX or not isinstance(value, str) else f"{text[:VALUE_LENGTH_MAX]}…"
 
 
 def _order(name: str, patch: Any) -> int:

@@ -1,8 +1,10 @@
 """Describes records and their changes in words, for the command line and the web UI. A record is given as its JSON."""
 
 from collections.abc import Iterator, Mapping
+from dataclasses import asdict
 from typing import Any
 
+from node.access.changes import SettingChange
 from node.access.ssh_keys import fingerprint_of_line
 from node.common.text.printable import printable
 
@@ -27,6 +29,27 @@ def words(before: Record | None, after: Record | None) -> Iterator[str]:
         elif old[name] != new[name]:
             was, now = _text(old[name]), _text(new[name])
             yield f"{name}: a new secret" if was == now else f"{name}: {was} → {now}"
+
+
+def shown_change(change: SettingChange) -> dict[str, Any]:
+    """Returns a change as REST and ``--json`` show it."""
+    return asdict(change) | {"text": sentence_of(change)}
+
+
+def sentence_of(change: SettingChange) -> str:
+    record = f"{change.record}{' (in the trash)' if change.trashed else ''}"
+    if not change.setting:
+        return f"{record}: {'added' if change.after else 'removed'}"
+    values = [change.before, change.after]
+    if change.setting == "tokens":  # an empty dict would be mistaken for a protection rule
+        values = [{"may": "write", **each} if isinstance(each, dict) else each for each in values]
+    noun = {**ONE_OF, "tokens": "token", "protect": "rule"}.get(change.setting, "") if change.name else ""
+    what = f"{noun} {printable(change.name)}" if noun else change.setting
+    was, now = ("none" if each is None else _text(each) for each in values)
+    if was != now:
+        return f"{record}: {what}: {was} → {now}"
+    heir = change.after.get("by") if isinstance(change.after, dict) and change.after != change.before else ""
+    return f"{record}: {what}: {f'attributed to {printable(heir)}' if heir else 'replaced'}"
 
 
 def _settings(record: Record) -> dict[str, Any]:

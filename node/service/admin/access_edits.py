@@ -13,6 +13,7 @@ from weakref import WeakValueDictionary
 
 import structlog
 
+from node.access.changes import SettingChange, changes_of
 from node.access.edit import (
     Changed,
     KeyTaken,
@@ -65,6 +66,7 @@ FORGET_S = 2.0
 
 Patch = Mapping[str, object]
 Check = Callable[[Snapshot], object]
+Wished = Callable[[Snapshot, Who], Changed]
 Needed = Mapping[Name, Right]
 """The rights that an edit requires. There is always at least one."""
 _TokenQueue = tuple[Credential, Name, str]
@@ -82,6 +84,15 @@ class NewToken:
     """The display name, such as ``ada/laptop``."""
     token: Token
     outcome: Outcome
+
+
+@dataclass(slots=True)
+class Edited:
+    """The result of an edit, or of its dry run."""
+
+    outcome: Outcome | None = None
+    """``None`` if nothing was sent."""
+    changes: Sequence[SettingChange] = ()
 
 
 class AccessEdits:
@@ -125,6 +136,11 @@ class AccessEdits:
         Raises:
             AccessRefused, RecordRefused, NameRefused, RepositoryAbsent, ReadUnavailable, Busy: nothing was changed.
         """
+        return (await self.apply(by, patch, expect)).outcome
+
+    async def apply(self, by: Credential, patch: Patch, expect: Check | None = None, *, dry_run: bool = False) -> Edited:
+        """Like ``edit``, but also lists the changes. A ``dry_run`` takes every step except the write."""
+        result = Edited()
 
         def wished(access: Snapshot, who: Who) -> Changed:
             self._judge_all(by, dict.fromkeys(names, right_for(access, by, patch)))  # the token may have been replaced since
@@ -144,12 +160,14 @@ class AccessEdits:
                 self._judge(by, CLUSTER)
                 needed[CLUSTER] = Right.ADMIN
             check_issuers(access, changed, self._issuers)
+            result.changes = changes_of(access, changed)
             return changed
 
         patch = {await self.present_name(by, name): wish for name, wish in patch.items()}
         names = [check_name(name) for name in patch] or [CLUSTER]
         needed = dict.fromkeys(names, right_for(self._access.snapshot, by, patch))
-        return await self.change(by, needed, wished)
+        result.outcome = await self.change(by, needed, wished, dry_run=dry_run)
+        return result
 
     async def create_token(self, by: Credential, wish: TokenRequest) -> NewToken:
         """Creates a token. Waiting requests with the same credential and holder share one write, unless they rotate a token.
@@ -276,7 +294,7 @@ class AccessEdits:
 
     # ------------------------------------------------------------ writing
 
-    async def change(self, by: Credential, needed: Needed, wished: Callable[[Snapshot, Who], Changed]) -> Outcome | None:
+    async def change(self, by: Credential, needed: Needed, wished: Wished, *, dry_run: bool = False) -> Outcome | None:
         """Authorize and write an edit. Edits of one record are serialized. Only authorized clients may queue edits, and only a
         few each. Otherwise a client could block its own revocation by keeping the record busy."""
         client = await self._client(by, needed)
@@ -284,14 +302,14 @@ class AccessEdits:
             async with AsyncExitStack() as stack:
                 for name in sorted(needed):
                     await stack.enter_async_context(self._turns.setdefault(name, asyncio.Lock()))
-                return await self._change_now(by, needed, wished)
+                return await self._change_now(by, needed, wished, dry_run)
 
     async def _client(self, by: Credential, needed: Needed) -> str:
         """Requires every right in ``needed``, and returns the client whose limits apply. Raises ``AccessRefused``."""
         who, *_ = [await self._access.require(by, right, self._target(name)) for name, right in sorted(needed.items())]
         return client_of(who.name)
 
-    async def _change_now(self, by: Credential, needed: Needed, wished: Callable[[Snapshot, Who], Changed]) -> Outcome | None:
+    async def _change_now(self, by: Credential, needed: Needed, wished: Wished, dry_run: bool) -> Outcome | None:
         for _ in range(TRIES):
             if not await self._access.try_refresh():
                 raise ReadUnavailable("access rights cannot be changed without a majority")
@@ -318,6 +336,8 @@ class AccessEdits:
                     if tag_of(name) not in old:
                         raise RepositoryAbsent(f"repository {name} does not exist")
                     self._judge(by, check_name(name.partition("/")[0]))  # a deleted repository's grants no longer count
+            if dry_run:
+                return None
             outcome = await self._write(by, needed, changed, old, guards)
             if outcome.kind is not OutcomeKind.REJECTED:
                 for removed in (name for name, record in changed.items() if isinstance(record, Removed)):

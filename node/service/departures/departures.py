@@ -13,9 +13,11 @@ from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
+from node.access.changes import SettingChange, changes_of
 from node.access.departure.effects import Effect, Patch, joined
 from node.access.departure.removed import removed_names
 from node.access.departure.survey import Section, Survey
+from node.access.edit import edited
 from node.access.records import Group, RecordRefused, Removed, User, tag_of
 from node.access.rules import Credential, Right
 from node.catalog.index import Kind
@@ -31,7 +33,7 @@ from node.service.admin.access_edits import AccessEdits
 from node.service.admin.lists import ListWriter, NotWritten
 from node.service.departures.cleanup import Cleanup
 from node.service.departures.held_locks import held_locks
-from node.service.departures.patches import trash_patched, write_in_steps
+from node.service.departures.patches import trash_changes, trash_patched, write_in_steps
 from node.service.lfs.locks import LockService
 from node.service.read.directory import Directory
 
@@ -63,6 +65,8 @@ class EffectPage(NamedTuple):
     """One of ``user``, ``group``, ``removed`` and ``unreadable``."""
     effects: list[Effect]
     next: str | None
+    changes: Sequence[SettingChange] = ()
+    """What the departure would change in the records, or what ``settle`` has changed."""
 
 
 class Departures:
@@ -83,23 +87,28 @@ class Departures:
         self._writer = writer
 
     async def page(self, by: Credential, departure: Departure, cursor: str, limit: int) -> EffectPage:
-        """Returns about ``limit`` effects. Raises ``AccessRefused``, ``RecordRefused`` and ``NodeError``."""
-        return await self._page(await self._survey(by, departure), cursor, limit)
+        """Returns about ``limit`` effects, and the changes that ``settle`` would make for them. The first page also has the
+        disabling or the removal itself. Raises ``AccessRefused``, ``RecordRefused`` and ``NodeError``."""
+        survey = await self._survey(by, departure)
+        page, access, changes = await self._page(survey, cursor, limit), survey.access, list[SettingChange]()
+        own = [] if cursor else [(departure.name, None if departure.removing else {"disabled": True})]
+        for name, fields in (*own, *_remedies(departure, page.effects, in_trash=False).items()):
+            changes += changes_of(access, edited(access, {name: fields}))
+            await asyncio.sleep(0)
+        for key, fields in _remedies(departure, page.effects, in_trash=True).items():
+            changes += trash_changes(access, RepoId(key), fields)
+        return page._replace(changes=changes)
 
     async def settle(self, by: Credential, departure: Departure, cursor: str) -> EffectPage:
         """Applies the departure's remedies to one page, and returns the effects that had one. It neither disables nor removes.
         After an error, some remedies may have been applied, and the call can be repeated."""
         survey = await self._survey(by, departure)
-        page, chosen = await self._page(survey, cursor, SETTLED_MAX), remedy_of(departure)
-
-        def patch(*, in_trash: bool) -> Patch:
-            effects = (effect for effect in filter(chosen, page.effects) if bool(effect.trashed) == in_trash)
-            return joined(filter(None, (each.revocation if chosen(each) == "revoked" else each.handover for each in effects)))
-
-        await write_in_steps(self._edits, by, patch(in_trash=False), survey.access)
+        page = await self._page(survey, cursor, SETTLED_MAX)
+        changes = await write_in_steps(self._edits, by, _remedies(departure, page.effects, in_trash=False), survey.access)
         admit = partial(self._access.require, by, Right.ADMIN)
-        for key, fields in patch(in_trash=True).items():
+        for key, fields in _remedies(departure, page.effects, in_trash=True).items():
             await self._writer.change((await admit()).name, partial(trash_patched, RepoId(key), fields, survey.access), admit)
+            changes += trash_changes(survey.access, RepoId(key), fields)
         for repository, lock in (effect.lock for effect in page.effects if effect.lock and departure.revoke):
             name = survey.access.lists.resolve(RepositoryName.parse(survey.access.lists.name_of(repository)))
             outcome = await self._locks.unlock(name, lock, by=by, force=True)
@@ -107,7 +116,7 @@ class Departures:
                 raise NotWritten(outcome)
         if page.next is None:
             self._cleanup.on_removal(departure.name)
-        return page._replace(effects=list(filter(chosen, page.effects)))
+        return page._replace(effects=list(filter(remedy_of(departure), page.effects)), changes=changes)
 
     async def leftovers(self, by: Credential, after: str) -> tuple[dict[str, list[Effect]], str | None]:
         """Examines the next removed names. Returns, for each that has left something to revoke or hand over, such effects on
@@ -240,6 +249,13 @@ class Departures:
 
 def remedy_of(departure: Departure) -> Callable[[Effect], str | None]:
     return lambda effect: effect.remedy(revoke=departure.revoke, hand_over=bool(departure.successor))
+
+
+def _remedies(departure: Departure, effects: Sequence[Effect], *, in_trash: bool) -> Patch:
+    """Returns the patch that revokes or hands over these effects, for either the records or the trash."""
+    chosen = remedy_of(departure)
+    remedied = (effect for effect in filter(chosen, effects) if bool(effect.trashed) == in_trash)
+    return joined(filter(None, (each.revocation if chosen(each) == "revoked" else each.handover for each in remedied)))
 
 
 def _paced(section: Callable[[Survey, str], Section]) -> Callable[[Survey, str], _Found]:

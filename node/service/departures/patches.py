@@ -8,10 +8,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from node.access import parts
+from node.access.changes import SettingChange, between
 from node.access.departure.effects import Patch, still_applies
 from node.access.departure.survey import saved_settings
 from node.access.edit import CHANGED_BYTES_MAX
-from node.access.records import stored, tag_of, with_fields
+from node.access.records import RepositoryRecord, stored, tag_of, with_fields
 from node.access.rules import Credential
 from node.access.snapshot import Snapshot
 from node.catalog.repository_edits import Tags, listed
@@ -26,16 +27,19 @@ STEP_RECORDS_MAX = 50
 _CHANGED = "another request has just changed the same settings: try again"
 
 
-async def write_in_steps(edits: AccessEdits, by: Credential, patch: Patch, basis: Snapshot) -> None:
+async def write_in_steps(edits: AccessEdits, by: Credential, patch: Patch, basis: Snapshot) -> list[SettingChange]:
     """Each step requires that its entries are still as in ``basis``, so a token that was replaced meanwhile is not revoked.
 
     Raises:
         Busy, NotWritten, and the errors of ``AccessEdits.edit``. Earlier steps stay written.
     """
+    changes: list[SettingChange] = []
     for step in _steps(patch, basis):
-        outcome = await edits.edit(by, step, partial(_expect, step, basis))
-        if outcome is not None and outcome.kind is not OutcomeKind.COMMITTED:
-            raise NotWritten(outcome)
+        done = await edits.apply(by, step, partial(_expect, step, basis))
+        if done.outcome is not None and done.outcome.kind is not OutcomeKind.COMMITTED:
+            raise NotWritten(done.outcome)
+        changes += done.changes
+    return changes
 
 
 def trash_patched(repository: RepoId, fields: Patch, basis: Snapshot, now: Snapshot) -> Tags:
@@ -45,14 +49,26 @@ def trash_patched(repository: RepoId, fields: Patch, basis: Snapshot, now: Snaps
     if listing is None or settings is None:
         raise Busy(_CHANGED)
     for field, changes in fields.items():
-        held = getattr(settings, field)
-        if any(held.get(label) != getattr(before, field)[label] for label in changes):
+        if any(getattr(settings, field).get(label) != getattr(before, field)[label] for label in changes):
             raise Busy(_CHANGED)
-        new = {label: change and replace(held[label], **change) for label, change in changes.items()}
-        settings = with_fields(settings, {field: parts.changed(held, new)})
+    settings = _patched(settings, fields)
     entries = parts.tags_of({listing.key: settings})
     del entries[tag_of(listing.key)]  # that record belongs to whichever repository has the name now
     return entries | listed(now.lists, repository, replace(listing, settings=stored(settings)))
+
+
+def trash_changes(access: Snapshot, repository: RepoId, fields: Patch) -> Iterator[SettingChange]:
+    """Lists what ``trash_patched`` changes."""
+    if before := saved_settings(access, repository):
+        yield from between(access.lists.name_of(repository).lower(), before, _patched(before, fields), repository)
+
+
+def _patched(settings: RepositoryRecord, fields: Patch) -> RepositoryRecord:
+    for field, changes in fields.items():
+        held = getattr(settings, field)
+        new = {label: change and replace(held[label], **change) for label, change in changes.items()}
+        settings = with_fields(settings, {field: parts.changed(held, new)})
+    return settings
 
 
 def _expect(step: Patch, basis: Snapshot, now: Snapshot) -> None:

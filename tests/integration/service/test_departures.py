@@ -209,3 +209,43 @@ async def test_the_page_settles_what_an_account_creates_just_before_its_removal(
     assert ("late" in service.access.snapshot.named(WEB.key).tokens) == fails
     said = "is removed, but not everything was revoked" if fails else "The account is removed."
     assert said in await root.reads(answer.headers["location"])
+
+
+def places(changes):
+    return {(each["record"], each["setting"], each["name"]) for each in changes}
+
+
+async def test_the_preview_lists_exactly_the_changes_that_are_made(world, capsys):
+    async with terminal(world, capsys) as shell:
+        line = "user disable bob --revoke --hand-over ada"
+        planned, printed = (await ran(shell, f"{line} --dry-run"))["changes"], (await shell.run(f"{line} --dry-run")).out
+        assert places(planned) == {
+            ("bob", "disabled", ""),
+            ("solo", "members", "ada"),
+            ("bob/notes", "grants", "ada"),
+            ("acme/web", "protect", "refs/heads/release"),
+            ("acme/web", "tokens", "read"),
+            ("acme/web", "keys", "deploy"),
+            ("hook:owned", "by", ""),
+        }
+        assert "bob/notes: grant ada: none → admin" in printed
+        assert "sha256" not in json.dumps(planned)
+        assert (await ran(shell, line))["changes"] == planned
+
+
+async def test_the_page_shows_what_a_successor_gains_before_it_hands_over(world):
+    root, path = await world.account("boss", admin=True), "/-/admin/accounts/bob"
+    form = {"do": "remove", "sure": "yes", "successor": "ada", "token": root.token}
+    assert "solo: member ada: none → admin" in words(await root.post(path, form | {"previewed": ""}))
+    assert world.service.access.snapshot.user("bob")
+    assert (await root.post(path, form | {"previewed": "ada"})).status == 303
+
+
+async def test_a_dry_run_of_a_patch_lists_its_changes_and_writes_nothing(world, capsys):
+    async with terminal(world, capsys) as shell:
+        patch, before = {"acme/web": {"public": True, "grants": {"bob": None}}}, world.service.access.snapshot
+        planned = (await shell.rest("PATCH", "/access?dry_run=true", patch)).body
+        assert (planned["changed"], world.service.access.snapshot) == (False, before)
+        assert places(planned["changes"]) == {("acme/web", "public", ""), ("acme/web", "grants", "bob")}
+        assert (await shell.rest("PATCH", "/access", patch)).body["changes"] == planned["changes"]
+        assert (await shell.rest("PATCH", "/access?dry_run=true", {"acme/none": {"public": True}})).status == 404

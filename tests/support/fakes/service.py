@@ -38,7 +38,7 @@ from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.recovery.reports import RecoveryRefused, Stored, StoredPage
-from node.service.admin.access_edits import NewToken, TokenRequest
+from node.service.admin.access_edits import Edited, NewToken, TokenRequest
 from node.service.admin.access_log import AccessLogPage
 from node.service.cluster.nodes import ClusterReport
 from node.service.cluster.status import NodeState
@@ -216,6 +216,9 @@ class FakeService:
                 open_=self.access.open,
             )
         return self._outcome(self.fate, "quorum not reached (1/2): node-2 no answer") if changed else None
+
+    async def apply(self, by: Credential, patch: Mapping[str, object], **_: object) -> Edited:
+        return Edited(await self.edit(by, patch))
 
     async def page(self, since: int, limit: int, consistency: Consistency, at_least: int = 0) -> AccessLogPage:
         self._called(f"access log {consistency.value}")

@@ -40,7 +40,7 @@ async def edit(cluster, patch):
 async def listed(cluster, fate, name="bob"):
     found, cursor = [], ""
     while cursor is not None:
-        _, effects, cursor = await cluster[B].service.departures.page(OPERATOR, Departure(name, True), cursor, 40)
+        _, effects, cursor, _ = await cluster[B].service.departures.page(OPERATOR, Departure(name, True), cursor, 40)
         found += [each.text for each in effects if each.fate == fate]
     return found
 
