@@ -46,6 +46,8 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import Lock
 
 Section = Iterator[tuple[str, list[Effect]]]
+_Lists = Mapping[tuple[str, str, str], tuple[str, ...]]
+"""The lists of names in rules, by record, pattern and action."""
 
 _CREDENTIALS: Mapping[type, tuple[Kind, str, str]] = {
     Token: ("token", "tokens", "token"),
@@ -269,19 +271,35 @@ class Survey:
                 involved = gives_role or not named.isdisjoint((*self.names, *self._groups))
                 by_name = any(set(ROLES).isdisjoint(names) for (_, _, how), names in lists.items() if how == actions[-1])
                 if involved and by_name and all(lists.values()) and not self._remaining.has_pusher(record, [*lists.values()]):
-                    text, handover = f"nobody can {verb} {pattern} in {record}", self._rule_handover(record, lists)
-                    yield Effect("unusable", "rule", record, pattern, text, handover=handover)
+                    yield from self._without_pusher(record, pattern, verb, lists)
 
-    def _rule_handover(self, record: str, lists: Mapping[tuple[str, str, str], tuple[str, ...]]) -> Patch:
-        """Adds the successor to each list that excludes it, and lets it write."""
+    def _without_pusher(self, record: str, pattern: str, verb: str, lists: _Lists) -> Iterator[Effect]:
+        """The successor joins the lists that name the departing account, and those of this rule that have only names. It gains
+        no role and no place in any other list, so a second effect says what it still lacks."""
+        successor, own = self._successor, {*self.names, *self._names_of(self._groups)}
         patch: dict[str, Any] = {}
-        for (where, pattern, action), names in lists.items():
-            if "write" not in names and "read" not in names and not self._remaining.is_among(self._successor, record, names):
-                rule = patch.setdefault(where, {"protect": {}})["protect"].setdefault(pattern, {})
-                rule[action] = [*names, self._successor]
-        if "/" in record and self._remaining.right(self._successor, record) < Right.WRITE:
-            patch.setdefault(record, {})["grants"] = {self._successor: "write"}
-        return patch
+        right, lacking = self._successor_right(record), ""
+        for (where, each, action), names in lists.items():
+            if not {"read", "write"}.isdisjoint(names) or self._remaining.is_among(successor, record, names):
+                continue
+            if not own.isdisjoint(names) or ((where, each) == (record, pattern) and set(ROLES).isdisjoint(names)):
+                patch.setdefault(where, {"protect": {}})["protect"].setdefault(each, {})[action] = [*names, successor]
+            elif not ("admin" in names and right >= Right.ADMIN):
+                lacking = f"the right to {action} in the rule for {each} of {where}; see: gitquorum repo protect {where}"
+        if "/" in record and right < Right.WRITE:
+            lacking = f"the role write; to allow writing to all of {record}: gitquorum repo grant {record} {successor} write"
+        yield Effect("unusable", "rule", record, pattern, f"nobody can {verb} {pattern} in {record}", handover=patch or None)
+        if successor and lacking:
+            yield Effect("unusable", "grant", record, pattern, f"to {verb} {pattern}, {successor} still needs {lacking}")
+
+    def _successor_right(self, record: str) -> Right:
+        """The successor's right once it has become the admin of whatever has none."""
+        inherits = self.access.present_owner(record.partition("/")[0]) in self._without_admin
+        if inherits or (
+            "/" in record and any(each.kind == "repository" and each.handover for each in self._repository(record))
+        ):
+            return Right.ADMIN
+        return self._remaining.right(self._successor, record)
 
     # ------------------------------------------------------------ outside the records
 

@@ -64,8 +64,21 @@ async def listed(cluster, fate, name="bob"):
 async def test_refs_are_unusable_only_if_nobody_satisfies_all_rules(rules, unusable):
     async with company(protect=rules) as cluster:
         assert await listed(cluster, "unusable") == unusable
-        await cluster[A].service.departures.settle(OPERATOR, Departure("bob", True, successor="eve"), "")
+        await cluster[A].service.departures.settle(OPERATOR, Departure("bob", True, successor="ada"), "")
         assert await listed(cluster, "unusable") == []
+
+
+@simulated
+async def test_a_successor_joins_the_rule_and_is_told_what_else_it_needs():
+    rules = {"refs/heads/a": {"push": ["bob"]}, "refs/tags/v*": {"push": ["bob", "ada"], "force": ["bob"]}}
+    async with company(protect=rules) as cluster:
+        service, departure = cluster[A].service, Departure("bob", True, successor="eve")
+        planned = await service.departures.page(OPERATOR, departure, "", 100)
+        assert any(each.text.endswith("gitquorum repo grant acme/web eve write") for each in planned.effects)
+        await service.departures.settle(OPERATOR, departure, "")
+        await service.access.refresh()
+        now = service.access.snapshot.named(WEB.key)
+        assert (now.grants, now.protect.keys(), now.protect["refs/heads/a"].push) == ({}, rules.keys(), ("bob", "eve"))
 
 
 @simulated
