@@ -102,13 +102,14 @@ def holder_of(actor: str) -> str:
     return actor.rpartition("/")[0]
 
 
-def concerns(change: RecordChange, account: str) -> bool:
-    """Whether the change was made by this account, or modifies this account's record or grants."""
-    if change.name == account or holder_of(change.actor) == account:
+def concerns(change: RecordChange, *names: str) -> bool:
+    """Whether the change was made by an account, or modifies its record or grants. History has the name that the account had
+    at the time, so pass all of its names."""
+    if change.name in names or holder_of(change.actor) in names:
         return True
     if parts_of(change.before).keys() - {"tokens", *parts_of(change.after)}:
         return True  # all members or grants were removed or moved at once, and the account may have been among them
-    return _given(change.before, account) != _given(change.after, account)
+    return any(_given(change.before, name) != _given(change.after, name) for name in names)
 
 
 def makers_of(change: RecordChange) -> set[str]:

@@ -246,6 +246,9 @@ Name = OwnerId | RepoId | HookName
 """The name of a record. Only a repository's name contains a slash."""
 
 
+OWNER_PREFIX = "refs/tags/owner/"
+
+
 def tag_of(name: str) -> RefName:
     """Returns a record's tag. A ref component may not begin with a dot, so ``acme/.github`` becomes ``acme/%2Egithub``."""
     if name.startswith(PREFIX):

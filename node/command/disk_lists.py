@@ -1,14 +1,16 @@
-"""Builds a ``Lists`` object in a temporary file. Used by commands that read ``gitquorum/access`` outside a running node."""
+"""Reads the names in ``gitquorum/access`` outside a running node. The list of repositories is built in a temporary file."""
 
 from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 from itertools import islice
 from typing import Any, Self
 
+from node.access.records import RecordRefused, Removed, decode
 from node.catalog.repositories import Entry, Lists
 from node.command.disk_map import DiskMap
 from node.protocol.model.ids import Oid, RefName
 
-PAGE = 5000
+PAGE, RECORDS_PAGE = 5000, 500
 
 ReadBlobs = Callable[[Collection[Oid]], Mapping[Oid, bytes]]
 
@@ -20,6 +22,18 @@ def lists_of(tags: Iterable[tuple[RefName, Oid]], read: ReadBlobs) -> Lists:
         blobs = read(set(page.values()))
         lists = lists.updated({tag: blobs[oid] for tag, oid in page.items() if oid in blobs})
     return lists
+
+
+def renames_of(owners: Iterable[tuple[str, Oid]], read: ReadBlobs) -> dict[str, str]:
+    """Maps each former name among these accounts and groups to the present one. Unreadable records are skipped."""
+    renames, rest = dict[str, str](), iter(owners)
+    while page := dict(islice(rest, RECORDS_PAGE)):
+        blobs = read(set(page.values()))
+        for name, oid in page.items():
+            with suppress(RecordRefused):
+                if isinstance(record := decode(name, blobs.get(oid, b"")), Removed) and record.renamed_to:
+                    renames[name] = record.renamed_to
+    return renames
 
 
 class _Entries(DiskMap[str, Entry]):

@@ -23,7 +23,7 @@ from node.access.records import ACCESS_REPOSITORY, for_logs
 from node.catalog.nodes import NodeList
 from node.catalog.repositories import Event
 from node.command.access.records import owner_name, repository_key
-from node.command.audit.cluster import elsewhere, ids_with_name, list_blobs, settings_changed
+from node.command.audit.cluster import elsewhere, ids_with_name, list_blobs, owner_names, settings_changed
 from node.command.audit.proof import Checked, Proofs, gaps
 from node.command.audit.rights import Rights
 from node.command.audit.writers import Csv, Json, Line, Text, Writer
@@ -57,17 +57,19 @@ class AuditFilter:
     until_ms: float = float("inf")
     account: str = ""
     """Selects the changes made by this account or to this account."""
+    accounts: tuple[str, ...] = ()
+    """All names of that account."""
     repository: str = ""
     """Selects the changes to this repository, including changes to its permissions."""
     ids: frozenset[str] = frozenset()
     """The ids of all repositories that have ever used the selected name."""
 
     def request(self, change: Change, request: Request) -> bool:
-        mine = self.account in ("", holder_of(request.actor))
+        mine = not self.account or holder_of(request.actor) in self.accounts
         return self._then(request.at_ms) and mine and (not self.repository or change.repository in self.ids)
 
     def record(self, change: RecordChange) -> bool:
-        mine = not self.account or concerns(change, self.account)
+        mine = not self.account or concerns(change, *self.accounts)
         hooked = {pattern for each in (change.before, change.after) if isinstance(each, Hook) for pattern in each.repos}
         about = self.repository in ("", ACCESS_REPOSITORY.key, change.name) or not hooked.isdisjoint(
             patterns_of(self.repository)
@@ -133,7 +135,10 @@ def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Audit
     """Writes the audit, and returns the number of entries that failed verification."""
     rights, flaws = Rights(), 0
     proofs.read_lists(db, read)
+    wanted = replace(wanted, accounts=owner_names(proofs.renames, wanted.account))
     wanted = replace(wanted, ids=ids_with_name(proofs.lists, wanted.repository))
+    if former := wanted.accounts[1:]:
+        Output().warning(f"{wanted.accounts[0]} was renamed: the audit includes its former names ({', '.join(former)})")
     absent = disk_set(each for each in elsewhere(db, proofs.lists) if not wanted.repository or each in wanted.ids).keys()
     rows = chain(proofs.changes(db), gaps(db))
     while page := list(islice(rows, PAGE)):

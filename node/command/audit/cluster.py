@@ -44,6 +44,12 @@ def elsewhere(db: sqlite3.Connection, lists: Lists) -> Iterator[str]:
     return (key for key, entry in lists.entries.items() if entry.listing and not db.execute(stored, (key,)).fetchone())
 
 
+def owner_names(renames: Mapping[str, str], name: str) -> tuple[str, ...]:
+    """Returns the present name and then the former names of the account or group that has had this name."""
+    present = renames.get(name, name)
+    return present, *sorted(former for former, now in renames.items() if now == present)
+
+
 def ids_with_name(lists: Lists, name: str) -> frozenset[str]:
     """Returns the ids of the repository with this name, and of earlier repositories that used the name."""
     found, repository = set[str](), str(lists.id_of(name))

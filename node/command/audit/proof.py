@@ -10,23 +10,24 @@ The checks cannot detect a forger who removes the newest changes and also their 
 """
 
 import sqlite3
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import count
 
 from nacl.signing import VerifyKey
 
-from node.access.records import ACCESS_REPOSITORY
+from node.access.log import updates_of
+from node.access.records import ACCESS_REPOSITORY, OWNER_PREFIX
 from node.catalog.nodes import NODES_KEY, NodeList, decode_nodes
 from node.catalog.repositories import Lists, cluster_tag
 from node.command.audit.cluster import list_updates
-from node.command.disk_lists import ReadBlobs, lists_of
+from node.command.disk_lists import ReadBlobs, lists_of, renames_of
 from node.command.disk_map import DiskMap
 from node.config import Config
 from node.crypto.keys import read_public, verify_by
 from node.ports.errors import JournalRefused
 from node.protocol.model.change import Change
-from node.protocol.model.ids import NodeId, Oid, Position, RefName
+from node.protocol.model.ids import ZERO_OID, NodeId, Oid, Position, RefName
 from node.protocol.model.quorum import VoterSet
 from node.storage.journal.codec import read_certificate, read_change
 from node.storage.journal.tables.versions import all_packed
@@ -49,6 +50,8 @@ class Proofs:
         """Initially trusts only the current and ``earlier`` member sets, so that a single node cannot pose as a quorum."""
         sets = [config.voters, *(VoterSet.of(map(NodeId, names)) for names in earlier)]
         self.lists = Lists()
+        self.renames: Mapping[str, str] = {}
+        """The present name of each renamed account or group, by its former names."""
         self._founders = sets
         self._handed_to: DiskMap[str, VoterSet] = DiskMap(VoterSet)
         """Maps each repository to the voters named by its most recently checked handover."""
@@ -66,15 +69,20 @@ class Proofs:
             known += [key for key in map(read_public, (*record.public_keys, *record.retired_keys)) if key not in known]
 
     def read_lists(self, db: sqlite3.Connection, read: ReadBlobs) -> None:
-        """Reads the repository lists. Call this before ``changes``, as a repository's changes may precede its list entry."""
+        """Reads the lists and the renames. Call this before ``changes``, as a change may precede its repository's entry."""
         _unpack(db)
         oids: DiskMap[RefName, Oid] = DiskMap(Oid)
+        owners: DiskMap[str, Oid] = DiskMap(Oid)
         for row in self._checked(db, db.execute(_VERSIONS, (ACCESS_REPOSITORY.key,))):
+            for update in updates_of(row.change) if row.change and row.change.value else ():
+                if update.ref.startswith(OWNER_PREFIX):
+                    owners[update.ref.removeprefix(OWNER_PREFIX)] = update.new
             for update in list_updates(row.change) if row.change and row.change.value else ():
                 oids[update.ref] = update.new
                 if update.ref == cluster_tag(NODES_KEY) and (blob := read([update.new]).get(update.new)):
                     self.trust(decode_nodes(blob))
         self.lists = lists_of(oids.items(), read)
+        self.renames = renames_of((each for each in owners.items() if each[1] != ZERO_OID), read)
 
     def changes(self, db: sqlite3.Connection) -> Iterator[Checked]:
         """Yields the changes in order of arrival, except that a change always follows its base. Memory use is constant."""

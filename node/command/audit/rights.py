@@ -49,18 +49,21 @@ class Rights:
 
     def accounts(self) -> Iterator[dict[str, Any]]:
         """Yields the accounts with their grants. Each account is also an admin of the repositories under its name."""
-        records, given = self._now(), dict[str, list[str]]()
+        records, given, former = self._now(), dict[str, list[str]](), dict[str, list[str]]()
+        now = {name: each.renamed_to for name, each in records.items() if isinstance(each, Removed) and each.renamed_to}
+        for name, present in now.items():
+            former.setdefault(present, []).append(name)
         for name, record in records.items():
             where = (
                 record.grants if isinstance(record, RepositoryRecord) else record.members if isinstance(record, Group) else {}
             )
             for who, role in where.items():
-                present = each.renamed_to if isinstance(each := records.get(who), Removed) else ""
-                given.setdefault(present or who, []).append(f"{role} {'on' if '/' in name else 'in'} {name}")
+                given.setdefault(now.get(who, who), []).append(f"{role} {'on' if '/' in name else 'in'} {name}")
             if isinstance(record, User):
                 given.setdefault(name, []).extend(f"login at {issuer}: {subject}" for issuer, subject in record.links.items())
             if isinstance(record, Hook):
-                given.setdefault(record.by, []).append(f"{name} notifies {record.target} of {' '.join(record.repos)}")
+                notifies = f"{name} notifies {record.target} of {' '.join(record.repos)}"
+                given.setdefault(now.get(record.by, record.by), []).append(notifies)
             if isinstance(record, RepositoryRecord) and record.visibility != "private":
                 given.setdefault(EVERYBODY if record.public else ALL_ACCOUNTS, []).append(f"read on {name}")
             if isinstance(record, Group) and record.writers_create:
@@ -70,7 +73,8 @@ class Rights:
                 user = record if isinstance(record, User) else User()
                 state = "locked out" if user.disabled else "cluster admin" if user.admin else ""
                 kind = "user" if record is user else "group"
-                yield {"account": name, "kind": kind, "state": state, "rights": given.get(name, [])}
+                shown = {"account": name, "kind": kind, "state": state, "rights": given.get(name, [])}
+                yield shown | {"former_names": former[name]} if name in former else shown
         for name in (OPERATOR, EVERYBODY, ALL_ACCOUNTS):
             if name in given:
                 yield {"account": name, "kind": "", "state": "", "rights": given[name]}

@@ -42,13 +42,18 @@ class Text:
 
     def end(self, accounts: Iterable[Line], tokens: Iterable[Line], disk: Line) -> None:
         sys.stdout.write("\n")
-        rows = [(each["account"], each["kind"], each["state"], ", ".join(each["rights"])) for each in accounts]
+        rows = [(_account(each), each["kind"], each["state"], ", ".join(each["rights"])) for each in accounts]
         self._output.result(None, table(("account", "kind", "state", "has"), rows))
         sys.stdout.write("\n")
         held = [(*(t[k] for k in ("token", "may", "made")), _age(t), t["ends"] or "never", t["made_by"]) for t in tokens]
         self._output.result(None, table(("token", "may", "made", "age", "expires", "made by"), held))
         state = {True: "encrypted", False: "not encrypted", None: "encryption unknown"}
         sys.stdout.write(f"\ndisk of {disk['node']}: {state[disk['encrypted']]}\n")
+
+
+def _account(account: Line) -> str:
+    former = account.get("former_names")
+    return f"{account['account']} (formerly {', '.join(former)})" if former else str(account["account"])
 
 
 def _age(token: Line) -> str:
