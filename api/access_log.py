@@ -16,7 +16,7 @@ async def visible_changes(service: Service, who: Who, changes: Sequence[RecordCh
     if right_of(access, who, CLUSTER) >= Right.ADMIN:
         return changes
     changes = [each for each in changes if right_to_record(access, who, each.name) >= Right.ADMIN]
-    changes = [each for each in changes if makers_of(each) <= {who.holder}]  # users may reuse hook names
+    changes = [each for each in changes if makers_of(each) <= {*access.names_of(who.holder)}]  # users may reuse hook names
     created = {name: await _created_ms(service, name) for name in {each.name for each in changes}}
     return [each for each in changes if each.at_ms >= created[each.name]]
 

@@ -197,7 +197,10 @@ class AccessRoutes:
         """List who changed which record, and when. Only records that the caller may edit are shown. A page may be empty."""
         about = None if account is None else check_owner(account)
         page = await self._service.access_log.page(since, limit, fresh.consistency, fresh.at_least)
-        wanted = [each for each in page.changes if about is None or concerns(each, about)]
+        if about and not since and fresh.consistency is Consistency.LINEARIZABLE:
+            await self._service.access.try_refresh()  # the account may just have been renamed
+        names = self._service.access.snapshot.all_names(about) if about else ()
+        wanted = [each for each in page.changes if about is None or concerns(each, *names)]
         visible = await visible_changes(self._service, request.state.who, wanted)
         all_ = is_admin(self._service.access, request)
         shown = AccessLog(changes=[_change(each, hashes=all_) for each in visible], next=page.next)

@@ -312,6 +312,10 @@ class Snapshot:
         """Returns an owner's present name, followed by its former names."""
         return (owner, *(found.name for found in self.find_all(Term.RENAMED, owner))) if owner else (owner,)
 
+    def all_names(self, name: str) -> Sequence[str]:
+        """Like ``names_of``, but also takes a former name."""
+        return self.names_of(self.present_owner(name))
+
     def role_among(self, roles: Mapping[str, str], owner: str) -> str | None:
         """Returns the highest role that members or grants have under any name of this owner."""
         return max(filter(None, map(roles.get, self.names_of(owner))), key=ROLES.index, default=None) if roles else None

@@ -4,7 +4,7 @@ No index covers the log, so the filters are applied while it is read. One page r
 """
 
 import asyncio
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, date, datetime, time
 from typing import Any, NamedTuple, Self
 from urllib.parse import urlencode
@@ -15,6 +15,7 @@ from node.access.hooks import Hook
 from node.access.log import RecordChange, concerns
 from node.access.records import ACCESS_REPOSITORY, for_logs
 from node.common.text.access_records import words
+from node.facade import Service
 from node.ports.errors import HistorySkipped, RepositoryAbsent
 from node.service.read.reads import Consistency
 
@@ -33,7 +34,8 @@ class Entry(NamedTuple):
 
 
 class Filter(NamedTuple):
-    account: str
+    accounts: Sequence[str]
+    """All names of the selected account, or none."""
     record: str
     """The name of a record. An owner's name also selects its repositories, and a repository's name its webhooks."""
     text: str
@@ -41,11 +43,12 @@ class Filter(NamedTuple):
     before_ms: int | None
 
     @classmethod
-    def of(cls, fields: dict[str, str]) -> Self:
+    def of(cls, service: Service, fields: dict[str, str]) -> Self:
         """Raises ``ValueError`` if a day is not valid."""
         first, last = (_start_ms(fields[name]) if fields[name] else None for name in ("from", "to"))
         before_ms = None if last is None else last + DAY_MS
-        return cls(fields["account"].lower(), fields["record"].lower().rstrip("/"), fields["q"].casefold(), first, before_ms)
+        accounts = service.access.snapshot.all_names(fields["account"].lower()) if fields["account"] else ()
+        return cls(accounts, fields["record"].lower().rstrip("/"), fields["q"].casefold(), first, before_ms)
 
     def entries(self, changes: Iterable[RecordChange]) -> Iterator[Entry]:
         for change in filter(self._matches, changes):
@@ -54,7 +57,7 @@ class Filter(NamedTuple):
 
     def _matches(self, change: RecordChange) -> bool:
         return (
-            (not self.account or concerns(change, self.account))
+            (not self.accounts or concerns(change, *self.accounts))
             and (not self.record or any(self.record in (name, name.partition("/")[0]) for name in _names(change)))
             and (self.from_ms is None or change.at_ms >= self.from_ms)
             and (self.before_ms is None or change.at_ms < self.before_ms)
@@ -64,8 +67,9 @@ class Filter(NamedTuple):
 async def show(req: PageRequest) -> Page:
     """Lists the matching entries. The query parameter ``until`` is the newest version to show."""
     fields = {name: req.query(name).strip()[:FIELD_LENGTH_MAX] for name in FIELDS}
+    req.old = not await req.service.access.try_refresh()
     try:
-        wanted, problem = Filter.of(fields), ""
+        wanted, problem = Filter.of(req.service, fields), ""
     except ValueError:
         wanted, problem = None, "Write each day as YYYY-MM-DD, such as 2026-03-17."
     if wanted and wanted.from_ms is not None and wanted.before_ms is not None and wanted.from_ms >= wanted.before_ms:
@@ -86,7 +90,6 @@ async def show(req: PageRequest) -> Page:
 async def _search(req: PageRequest, wanted: Filter) -> tuple[list[Entry], int | None]:
     """Returns one page of entries, and the version at which the next page continues. A version is never split."""
     log, found = req.service.access_log, list[Entry]()
-    req.old = not await req.service.access.try_refresh()
     try:
         register = await req.service.reads.read(ACCESS_REPOSITORY, Consistency.LOCAL)
     except RepositoryAbsent:
