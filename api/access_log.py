@@ -6,6 +6,7 @@ from math import inf
 from node.access.log import RecordChange, makers_of
 from node.access.records import Name
 from node.access.rules import CLUSTER, Right, Who, right_of, right_to_record
+from node.access.snapshot import Snapshot
 from node.facade import Service
 from node.protocol.model.names import RepositoryName
 
@@ -15,23 +16,27 @@ async def visible_changes(service: Service, who: Who, changes: Sequence[RecordCh
     access = service.access.snapshot
     if right_of(access, who, CLUSTER) >= Right.ADMIN:
         return changes
-    changes = [each for each in changes if right_to_record(access, who, each.name) >= Right.ADMIN]
     changes = [each for each in changes if makers_of(each) <= {*access.names_of(who.holder)}]  # users may reuse hook names
-    created = {name: await _created_ms(service, name) for name in {each.name for each in changes}}
-    return [each for each in changes if each.at_ms >= created[each.name]]
+    named = [(each, _present_name(access, each)) for each in changes]
+    named = [(each, name) for each, name in named if name and right_to_record(access, who, name) >= Right.ADMIN]
+    created = {name: await _created_ms(service, name) for name in {name for _, name in named if name}}
+    return [each for each, name in named if name and each.at_ms >= created[name]]
+
+
+def _present_name(access: Snapshot, change: RecordChange) -> Name | None:
+    """Returns the name that the changed record has now. Returns ``None`` if its repository was deleted, or had another owner
+    then: a transfer does not reveal whom the previous owner gave access."""
+    if "/" not in change.name or not access.lists.enabled:
+        return change.name
+    if not (change.repository and access.lists.is_live(change.repository)):
+        return None
+    name = access.lists.subject(change.repository)
+    return name if len({access.present_owner(each.partition("/")[0]) for each in (name, change.name)}) == 1 else None
 
 
 async def _created_ms(service: Service, name: Name) -> float:
-    """Returns when the current repository got this name. Before that time, the name may have belonged to another owner."""
+    """Returns when the repository with this name was created. An erased one may have had the same ID before."""
     if "/" not in name:
         return 0
-    lists = service.access.snapshot.lists
-    if listing := lists.get(lists.id_of(name)):
-        if not lists.holder(name):
-            return inf
-        if listing.last:
-            return listing.last.at_ms
-    elif lists.complete:
-        return inf
-    first = await service.inspector.history(lists.resolve(RepositoryName.parse(name)), 0, 1)
+    first = await service.inspector.history(service.access.snapshot.lists.resolve(RepositoryName.parse(name)), 0, 1)
     return first[0].change.requests[0].at_ms if first else inf

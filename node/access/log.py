@@ -4,13 +4,16 @@ The caller reads the changes from that repository's history, and the old records
 (``parts.py``), both versions have only those that the change touched.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
-from typing import NamedTuple
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple, Self
+
+import msgspec
 
 from node.access.entries import decode_value, entry_of
-from node.access.hooks import Hook
+from node.access.hooks import Hook, patterns_of
 from node.access.records import (
     NAME_LISTS,
+    REPOSITORY_PREFIX,
     Group,
     Name,
     Record,
@@ -22,7 +25,7 @@ from node.access.records import (
     protect_of,
     with_fields,
 )
-from node.catalog.repositories import LIST_PREFIXES
+from node.catalog.repositories import ENTRY_PREFIX, LIST_PREFIXES, Lists, decode_entry, key_of
 from node.protocol.model.change import Change, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName
 from node.protocol.model.names import NameRefused
@@ -46,6 +49,36 @@ class RecordChange(NamedTuple):
     after: Record | None
     problem: str = ""
     """Why ``before`` or ``after`` cannot be read on this node. It is empty if both can be read."""
+    repository_id: str | None = None
+    """The repository that had the name at the time. It is ``None`` if the change did not touch that repository's entry in the
+    list, and empty if this node cannot read the entry."""
+
+    @property
+    def repository(self) -> str:
+        """The ID of the repository whose record changed. Without a list, that was its name."""
+        return self.name if self.repository_id is None else self.repository_id
+
+
+class Selection(NamedTuple):
+    """Selects the changes to a repository's record and to the webhooks that cover it, under any of its names."""
+
+    ids: frozenset[str] = frozenset()
+    """The repositories that have the name or have had it."""
+    patterns: frozenset[str] = frozenset()
+
+    @classmethod
+    def of(cls, lists: Lists, owners: Sequence[str], name: str, aliases: Callable[[set[str]], Iterable[str]]) -> Self:
+        """``owners`` are all names of the owner in ``name``, and ``aliases`` returns the other names of some IDs."""
+        names, ids = {f"{owner}/{name.partition('/')[2]}" for owner in owners}, set[str]()
+        for repository in map(str, map(lists.id_of, names)):
+            while repository and repository not in ids:
+                ids.add(repository)
+                repository = listing.follows if (listing := lists.get(repository)) else ""
+        ids |= names
+        return cls(frozenset(ids), frozenset(pattern for each in {*ids, *aliases(ids)} for pattern in patterns_of(each)))
+
+    def has(self, change: RecordChange) -> bool:
+        return (change.repository or change.name) in self.ids or not self.patterns.isdisjoint(hooked_by(change))
 
 
 def updates_of(change: Change) -> Iterator[RefUpdate]:
@@ -54,21 +87,44 @@ def updates_of(change: Change) -> Iterator[RefUpdate]:
 
 def blobs_of(change: Change) -> set[Oid]:
     """Returns the ids of the blobs that ``changes_of`` needs."""
-    return {oid for update in updates_of(change) for oid in (update.old, update.new)} - {ZERO_OID}
+    entries = (update for request in change.requests for update in _entry_updates(request))
+    return {oid for update in (*updates_of(change), *entries) for oid in (update.old, update.new)} - {ZERO_OID}
 
 
 def changes_of(change: Change, blobs: Mapping[Oid, bytes]) -> Iterator[RecordChange]:
     for request in change.requests:
-        old, new = touched_by(request)
+        (old, new), (ids, unknown) = touched_by(request), _repository_ids(request, blobs)
         for update in request.updates:
             try:
                 name = name_of(update.ref)
             except NameRefused:
                 continue  # this tag is not a record: it is ``KEYS_TAG``, or belongs to a part or to the catalog
             (before, one), (after, other) = _read(name, update.old, old, blobs), _read(name, update.new, new, blobs)
-            yield RecordChange(
-                change.position.version, request.at_ms, request.actor, request.node, name, before, after, one or other
-            )
+            origin = change.position.version, request.at_ms, request.actor, request.node
+            yield RecordChange(*origin, name, before, after, one or other, ids.get(name, unknown))
+
+
+def _entry_updates(request: Request) -> list[RefUpdate]:
+    """A write of a repository's record also updates its entry in the list (N4), which tells whose record it was."""
+    if not any(update.ref.startswith(REPOSITORY_PREFIX) for update in request.updates):
+        return []
+    return [update for update in request.updates if update.ref.startswith(ENTRY_PREFIX)]
+
+
+def _repository_ids(request: Request, blobs: Mapping[Oid, bytes]) -> tuple[dict[str, str], str | None]:
+    """Maps the names that repositories had before or after a request to their IDs. Also returns the ``repository_id`` for
+    any other name."""
+    ids, unknown = dict[str, str](), None
+    for update in _entry_updates(request):
+        for oid in {update.old, update.new} - {ZERO_OID}:
+            try:
+                key, listing = str(key_of(update.ref)), decode_entry(blobs.get(oid, b"")).listing
+            except msgspec.DecodeError:
+                unknown = ""
+                continue
+            if listing and listing.state == "live":
+                ids[listing.key or key] = key
+    return ids, unknown
 
 
 def touched_by(request: Request) -> tuple[Touched, Touched]:
@@ -110,6 +166,11 @@ def concerns(change: RecordChange, *names: str) -> bool:
     if parts_of(change.before).keys() - {"tokens", *parts_of(change.after)}:
         return True  # all members or grants were removed or moved at once, and the account may have been among them
     return any(_given(change.before, name) != _given(change.after, name) for name in names)
+
+
+def hooked_by(change: RecordChange) -> set[str]:
+    """Returns the patterns of a hook before and after the change."""
+    return {pattern for record in (change.before, change.after) if isinstance(record, Hook) for pattern in record.repos}
 
 
 def makers_of(change: RecordChange) -> set[str]:

@@ -246,14 +246,14 @@ Name = OwnerId | RepoId | HookName
 """The name of a record. Only a repository's name contains a slash."""
 
 
-OWNER_PREFIX = "refs/tags/owner/"
+OWNER_PREFIX, REPOSITORY_PREFIX = "refs/tags/owner/", "refs/tags/repo/"
 
 
 def tag_of(name: str) -> RefName:
     """Returns a record's tag. A ref component may not begin with a dot, so ``acme/.github`` becomes ``acme/%2Egithub``."""
     if name.startswith(PREFIX):
         return RefName(f"refs/tags/hook/{name.removeprefix(PREFIX)}")
-    return RefName(f"refs/tags/{'repo' if '/' in name else 'owner'}/{name.replace('/.', '/%2E')}")
+    return RefName((REPOSITORY_PREFIX if "/" in name else OWNER_PREFIX) + name.replace("/.", "/%2E"))
 
 
 def name_of(tag: str) -> Name:

@@ -4,15 +4,14 @@ No index covers the log, so the filters are applied while it is read. One page r
 """
 
 import asyncio
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC, date, datetime, time
 from typing import Any, NamedTuple, Self
 from urllib.parse import urlencode
 
 from api.access_log import visible_changes
 from api.web.page_request import PAGE_ROWS, Page, PageRequest
-from node.access.hooks import Hook
-from node.access.log import RecordChange, concerns
+from node.access.log import RecordChange, Selection, concerns, hooked_by
 from node.access.records import ACCESS_REPOSITORY, for_logs
 from node.common.text.access_records import words
 from node.facade import Service
@@ -36,8 +35,7 @@ class Entry(NamedTuple):
 class Filter(NamedTuple):
     accounts: Sequence[str]
     """All names of the selected account, or none."""
-    record: str
-    """The name of a record. An owner's name also selects its repositories, and a repository's name its webhooks."""
+    record: Callable[[RecordChange], bool]
     text: str
     from_ms: int | None
     before_ms: int | None
@@ -48,7 +46,7 @@ class Filter(NamedTuple):
         first, last = (_start_ms(fields[name]) if fields[name] else None for name in ("from", "to"))
         before_ms = None if last is None else last + DAY_MS
         accounts = service.access.snapshot.all_names(fields["account"].lower()) if fields["account"] else ()
-        return cls(accounts, fields["record"].lower().rstrip("/"), fields["q"].casefold(), first, before_ms)
+        return cls(accounts, _about(service, fields["record"].lower().rstrip("/")), fields["q"].casefold(), first, before_ms)
 
     def entries(self, changes: Iterable[RecordChange]) -> Iterator[Entry]:
         for change in filter(self._matches, changes):
@@ -58,7 +56,7 @@ class Filter(NamedTuple):
     def _matches(self, change: RecordChange) -> bool:
         return (
             (not self.accounts or concerns(change, *self.accounts))
-            and (not self.record or any(self.record in (name, name.partition("/")[0]) for name in _names(change)))
+            and self.record(change)
             and (self.from_ms is None or change.at_ms >= self.from_ms)
             and (self.before_ms is None or change.at_ms < self.before_ms)
         )
@@ -116,9 +114,18 @@ async def _search(req: PageRequest, wanted: Filter) -> tuple[list[Entry], int | 
     return found, until
 
 
-def _names(change: RecordChange) -> list[str]:
-    hooks = (record for record in (change.before, change.after) if isinstance(record, Hook))
-    return [change.name, *(pattern for hook in hooks for pattern in hook.repos)]
+def _about(service: Service, name: str) -> Callable[[RecordChange], bool]:
+    """Selects the changes to a record, under any of its names. An owner's name also selects its repositories, and a
+    repository's name its own webhooks."""
+    access, (owner, slash, rest) = service.access.snapshot, name.partition("/")
+    if not name:
+        return lambda _: True
+    owners = access.all_names(owner)
+    if not slash:
+        return lambda change: any(each.partition("/")[0] in owners for each in (change.name, *hooked_by(change)))
+    selected = Selection.of(access.lists, owners, name, service.directory.aliases)
+    own = frozenset(each for each in selected.patterns if "/" in each and each.endswith("*") == (rest == "*"))
+    return lambda change: change.name == name or selected._replace(patterns=own).has(change)
 
 
 def _lines(change: RecordChange) -> list[str]:

@@ -17,13 +17,12 @@ from typing import Annotated, Any
 
 import typer
 
-from node.access.hooks import Hook, patterns_of
-from node.access.log import RecordChange, blobs_of, changes_of, concerns, holder_of
+from node.access.log import RecordChange, Selection, blobs_of, changes_of, concerns, holder_of
 from node.access.records import ACCESS_REPOSITORY, for_logs
 from node.catalog.nodes import NodeList
 from node.catalog.repositories import Event
 from node.command.access.records import owner_name, repository_key
-from node.command.audit.cluster import elsewhere, ids_with_name, list_blobs, owner_names, settings_changed
+from node.command.audit.cluster import elsewhere, list_blobs, owner_names, selection, settings_changed
 from node.command.audit.proof import Checked, Proofs, gaps
 from node.command.audit.rights import Rights
 from node.command.audit.writers import Csv, Json, Line, Text, Writer
@@ -61,20 +60,16 @@ class AuditFilter:
     """All names of that account."""
     repository: str = ""
     """Selects the changes to this repository, including changes to its permissions."""
-    ids: frozenset[str] = frozenset()
-    """The ids of all repositories that have ever used the selected name."""
+    selected: Selection = Selection()  # noqa: RUF009
 
     def request(self, change: Change, request: Request) -> bool:
         mine = not self.account or holder_of(request.actor) in self.accounts
-        return self._then(request.at_ms) and mine and (not self.repository or change.repository in self.ids)
+        return self._then(request.at_ms) and mine and (not self.repository or change.repository in self.selected.ids)
 
     def record(self, change: RecordChange) -> bool:
         mine = not self.account or concerns(change, *self.accounts)
-        hooked = {pattern for each in (change.before, change.after) if isinstance(each, Hook) for pattern in each.repos}
-        about = self.repository in ("", ACCESS_REPOSITORY.key, change.name) or not hooked.isdisjoint(
-            patterns_of(self.repository)
-        )
-        return self._then(change.at_ms) and mine and (about or change.name in self.ids)
+        about = self.repository in ("", ACCESS_REPOSITORY.key, change.name) or self.selected.has(change)
+        return self._then(change.at_ms) and mine and about
 
     def _then(self, at_ms: int) -> bool:
         return self.since_ms <= at_ms < self.until_ms
@@ -136,10 +131,11 @@ def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Audit
     rights, flaws = Rights(), 0
     proofs.read_lists(db, read)
     wanted = replace(wanted, accounts=owner_names(proofs.renames, wanted.account))
-    wanted = replace(wanted, ids=ids_with_name(proofs.lists, wanted.repository))
+    wanted = replace(wanted, selected=selection(proofs.lists, proofs.renames, wanted.repository))
     if former := wanted.accounts[1:]:
         Output().warning(f"{wanted.accounts[0]} was renamed: the audit includes its former names ({', '.join(former)})")
-    absent = disk_set(each for each in elsewhere(db, proofs.lists) if not wanted.repository or each in wanted.ids).keys()
+    ids = wanted.selected.ids
+    absent = disk_set(each for each in elsewhere(db, proofs.lists) if not ids or each in ids).keys()
     rows = chain(proofs.changes(db), gaps(db))
     while page := list(islice(rows, PAGE)):
         records = [row.change for row in page if row.change and _changes_rights(row.change)]
@@ -161,8 +157,9 @@ def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Audit
             else:
                 for request in row.change.requests:
                     if wanted.request(row.change, request):
+                        name = proofs.lists.name_of(row.repository)
                         for line in _of_request(row.change, request):
-                            writer.line(line)
+                            writer.line(line if name.lower() == row.repository else {**line, "name": name})
     writer.end(rights.accounts(), rights.tokens(time.time_ns() // 1_000_000), {**disk, "elsewhere": absent} if absent else disk)
     if count := len(absent):
         some = ", ".join(map(proofs.lists.name_of, islice(absent, 3))) + (f" and {count - 3:,} more" if count > 3 else "")

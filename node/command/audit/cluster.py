@@ -3,6 +3,7 @@
 import sqlite3
 from collections.abc import Iterator, Mapping
 
+from node.access.log import Selection
 from node.catalog.nodes import NODES_KEY, decode_nodes
 from node.catalog.repositories import CLUSTER_PREFIX, ENABLED, LIST_PREFIXES, Lists
 from node.protocol.model.change import Change, RefUpdate
@@ -50,10 +51,10 @@ def owner_names(renames: Mapping[str, str], name: str) -> tuple[str, ...]:
     return present, *sorted(former for former, now in renames.items() if now == present)
 
 
-def ids_with_name(lists: Lists, name: str) -> frozenset[str]:
-    """Returns the ids of the repository with this name, and of earlier repositories that used the name."""
-    found, repository = set[str](), str(lists.id_of(name))
-    while repository and repository not in found:
-        found.add(repository)
-        repository = listing.follows if (listing := lists.get(repository)) else ""
-    return frozenset({name, *found})
+def selection(lists: Lists, renames: Mapping[str, str], name: str) -> Selection:
+    """Selects the repositories that have had this name, under any name of its owner."""
+
+    def aliases(ids: set[str]) -> Iterator[str]:
+        return (key for key, entry in lists.entries.items() if entry.leads_to in ids)
+
+    return Selection.of(lists, owner_names(renames, name.partition("/")[0]), name, aliases) if name else Selection()

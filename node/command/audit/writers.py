@@ -1,6 +1,7 @@
 """The three output formats of an audit. Each line is written immediately, so years of history need not fit into memory.
 
-A line has the fields of ``FIELDS``; ``what`` is a ref, or the access record that changed.
+A line has the fields of ``FIELDS``; ``what`` is a ref, or the access record that changed. ``repository`` is an ID,
+so a line also has the present ``name`` if that differs.
 """
 
 import csv
@@ -13,7 +14,7 @@ from typing import Any, Protocol
 from node.command.output import Output, json_pieces, table
 from node.common.text.printable import printable
 
-FIELDS = ("time", "who", "node", "repository", "version", "what", "change", "problem")
+FIELDS = ("time", "who", "node", "repository", "version", "what", "change", "problem", "name")
 
 _FORMULA = re.compile(r'(^|;)([\s"]*[-+=@])')
 """Matches where a spreadsheet would start a formula. In many locales, semicolons split cells even inside quotes."""
@@ -37,7 +38,8 @@ class Text:
                 printable(f"NOT PROVEN           {line['repository']} version {line['version']}: {line['problem']}") + "\n"
             )
             return
-        columns = f"{line['time'][:19].replace('T', ' ')}  {line['who']:<20}  {line['node']:<8}  {line['repository']:<20}"
+        repository = f"{line['name']} (ID {line['repository']})" if "name" in line else line["repository"]
+        columns = f"{line['time'][:19].replace('T', ' ')}  {line['who']:<20}  {line['node']:<8}  {repository:<20}"
         sys.stdout.write(printable(f"{columns}  {line['what']} {line['change']}".rstrip()) + "\n")
 
     def end(self, accounts: Iterable[Line], tokens: Iterable[Line], disk: Line) -> None:

@@ -5,7 +5,7 @@ Names come from the list of repositories. Versions and times come from the nodes
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field, replace
 
@@ -102,6 +102,10 @@ class Directory:
     def _exactly(self, name: RepoId) -> list[tuple[RepoId, RepoId]]:
         repository = name if name == ACCESS_REPOSITORY.key else self._catalog.lists.holder(name)
         return [(name, repository)] if repository else []
+
+    def aliases(self, ids: Iterable[str]) -> list[RepoId]:
+        """Returns up to ``NAMES`` names of each of these repositories, present and former, besides its ID."""
+        return [name for each in ids for name in self._catalog.index.having(Kind.ALIAS, each, "", NAMES)]
 
     async def owns_any(self, owner: str) -> bool:
         """Whether this owner has a repository, which may be in the trash."""

@@ -105,3 +105,27 @@ async def test_a_time_leads_to_its_version_and_a_gap_is_reported(here: WebSite, 
     first = (await boss.get("/-/admin/log")).body.decode()
     assert ([record for _, record in _ROW.findall(first)], f'href="?until={gap}"' in first) == (["late"], True)
     assert f"lacks version {gap}" in await boss.reads(f"/-/admin/log?until={gap}", 503)
+
+
+async def test_the_log_follows_renames_but_a_transfer_reveals_nothing(here: WebSite) -> None:
+    async def rename(old: str, new: str) -> None:
+        name = await here.service.access.resolve(RepositoryName.parse(old), OPERATOR)
+        await here.service.names.rename(name, RepositoryName.parse(new), by=OPERATOR)
+
+    ada, eve = await here.account("ada"), await here.account("eve")
+    await here.edit({"acme": {"kind": "group", "members": {"ada": "admin"}}})
+    await here.create("acme/web")
+    await here.service.edits.edit(Credential.of(ada.token), {"acme/web": {"about": "first"}})
+    await here.service.hooks.add(Credential.of(ada.token), "ci", "https://ci.example.org/", ["acme/web"], None)
+    await rename("acme/web", "acme/site")
+    await here.create("acme/web", about="of a namesake")
+    await here.service.owners.rename("acme", "corp", by=OPERATOR)
+    await here.service.owners.rename("ada", "adele", by=OPERATOR)
+    for query in ("account=adele", "account=ada", "record=corp/site", "record=acme/site", "record=corp", "record=acme"):
+        assert {("ada/browser", "acme/web"), ("ada/browser", "hook:ci")} <= {*await entries(ada, query)}, query
+    assert "namesake" not in await ada.reads("/-/admin/log?record=corp/site")
+    rest = await ask(ada.app, "GET", "/access/log?account=adele", headers={"Authorization": f"Bearer {ada.token}"})
+    assert ("ada/browser", "acme/web") in [(each["actor"], each["record"]) for each in rest.json["changes"]]
+
+    await rename("corp/site", "eve/site")
+    assert {record for _, record in await entries(eve)} == {"eve", "eve/site"}
