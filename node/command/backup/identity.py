@@ -191,6 +191,10 @@ class Identity:
         """Returns the state in the cluster's list of repositories, or an empty string if the ID is not listed."""
         return self._listed.get(repository, ("", repository))[0]
 
+    def last_name(self, repository: RepoId) -> RepoId:
+        """Returns the name in the cluster's list of repositories, or an empty string if the ID is not listed."""
+        return self._listed.get(repository, ("", RepoId("")))[1]
+
     def origin(self, digest: str) -> Origin | None:
         """Finds the saved repository whose position has this digest."""
         return self._origins.get(digest) if digest else None

@@ -76,9 +76,9 @@ class Rebuild:
         output: Output,
         finish: Callable[[Order], object] | None,
     ) -> None:
-        named = ((backup.key_of(each), each) for each in backup.repositories if each not in backup.outposts)
+        named = ((rights.name_of(each), each) for each in backup.repositories if each not in backup.outposts)
         self.ids: Mapping[RepoId, RepoId] = DiskMap(RepoId, named)
-        """Maps saved names, in sorted order, to their IDs in the backup. A restored repository may get a different ID."""
+        """Maps saved names with their present owners, in sorted order, to the IDs in the backup. A restore may change an ID."""
         self.own: dict[RepoId, RepoId] = {}
         """Maps the repositories that this run or an earlier attempt has completely restored to their IDs in the backup."""
         self._begun: set[str] = set()
@@ -131,7 +131,7 @@ class Rebuild:
         found = self._source.named(name)
         digest = self._source.creation(found).restored_from if found else ""
         if digest != self._backup.repositories[key].position.digest and (origin := self._unfinished(key, name, found, digest)):
-            new_name = name if name != origin.name else ""
+            new_name = name if name != self._rights.owners.repository(origin.name) else ""
             self._finish_from(Order(origin.number, (origin.name,), new_name, self._order.trust_names or self._rights.is_new))
             self._begun.add(name)
             if name in self._report.failed or (found := self._source.named(name)) is None:
@@ -235,7 +235,12 @@ class Rebuild:
 
     def _write(self, key: RepoId, name: RepoId, found: Register | None) -> bool:
         wanted = wanted_of(self._folder, self._backup, key)
-        wanted = replace(wanted, name=self._order.new_name or self._backup.names.get(key, wanted.name))
+        saved_name = self._backup.names.get(key, wanted.name)
+        wanted = replace(wanted, name=self._order.new_name or self._rights.owners.moved(saved_name))
+        if wanted.name.lower() != name:
+            other = next(other for other, holder in self._other_names(RepoId(wanted.name.lower())) if holder is None)
+            advice = self._suggest(Order(self._order.number, (name,), other, self._order.trust_names))
+            raise CommandError(f"its owner was renamed, and the backup has another {wanted.name}; {advice}")
         self._report.left_out += self._not_copied(key, name, wanted)
         rest = remainder(self._source, wanted, found)
         if found and not (rest.refs or rest.files or rest.temporary):
@@ -247,8 +252,19 @@ class Rebuild:
         metadata = list(filter(is_metadata, wanted.refs))
         if metadata and (refusal := feature_of(metadata).refusal("restoring its statuses and releases", self._source.level())):
             raise CommandError(refusal)
+        if not (found or self._order.new_name):
+            self._announce_renames(key, name)
         self._send(key, name, wanted, rest, created=found is None)
         return True
+
+    def _announce_renames(self, key: RepoId, name: RepoId) -> None:
+        """Says why a repository returns under another name than the saved one, or than its last one."""
+        owners, saved = self._rights.owners, self._backup.key_of(key)
+        if name != saved:
+            self._output.warning(f"{saved} is restored as {name}, because its owner was renamed")
+        last = self._identity.last_name(key) if self._rights.same_cluster else ""
+        if last and owners.moved(last) != name:
+            self._output.warning(f"{name} is restored under that name, although it was renamed to {last} after the backup")
 
     def _not_copied(self, key: RepoId, name: RepoId, wanted: Register) -> Iterator[str]:
         yield from (f"{name}: its outpost in {region}" for home, region in self._backup.outposts.values() if home == key)

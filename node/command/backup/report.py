@@ -1,11 +1,12 @@
 """The result of a restore, which may have read several backups, and the commands that it suggests."""
 
 import shlex
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from node.command.backup.folder import Folder
 from node.command.backup.identity import Relation
+from node.command.backup.owners import Owners
 from node.command.output import CommandError
 from node.command.repo.importing.report import listed
 from node.command.repo.repositories import counted
@@ -22,6 +23,11 @@ class Order:
     accounts: bool = False
     lacking_files: frozenset[str] = frozenset()
     """The repositories that are known to lack saved large files. This is not an argument of the command."""
+
+    def translated(self, owners: Owners) -> "Order":
+        """Returns the same order with the owners' present names."""
+        only, lacking = dict.fromkeys(map(owners.repository, self.only)), map(owners.repository, self.lacking_files)
+        return replace(self, only=tuple(only), new_name=owners.chosen(self.new_name), lacking_files=frozenset(lacking))
 
     def command(self, folder: Folder) -> str:
         words = ["--number", str(self.number), *(word for name in self.only for word in ("--only", name))]

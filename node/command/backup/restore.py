@@ -18,6 +18,7 @@ from node.command.access.records import repository_key
 from node.command.backup.folder import Backup, Damaged, Folder, OnlyCopy, reading
 from node.command.backup.identity import CONTINUING, Identity, is_from
 from node.command.backup.notes import Notes
+from node.command.backup.owners import Owners
 from node.command.backup.rebuild import Rebuild, is_system
 from node.command.backup.report import Order, Report
 from node.command.backup.rights import Rights
@@ -25,6 +26,7 @@ from node.command.backup.source import Source
 from node.command.cluster import selfcheck
 from node.command.options import BackupFolder, NodeUrl
 from node.command.output import CommandError, Exit, Output
+from node.command.recovery import copies as listing
 from node.command.repo.repositories import repository_name
 from node.protocol.model.ids import RepoId
 
@@ -96,20 +98,22 @@ class Run:
         if resumed and order.new_name:
             return
         backup, rights = self._open(order)
+        asked, order, now = order, order.translated(rights.owners), rights.owners.repository
         copies = self._folder.only_copies(backup) if self._any_backup and not order.new_name else ()
-        wanted = [each for each in copies if each.reason != "unverified" and (not order.only or each.name in order.only)]
-        self.report.reserved.update(each.name for each in wanted)
-        absent = set(order.only).difference(backup.key_of(key) for key in backup.repositories if key != ACCESS_REPOSITORY.key)
-        if not resumed and (nowhere := absent.difference(each.name for each in wanted if each.name != ACCESS_REPOSITORY.key)):
-            raise self._absent(order, min(nowhere))
-        self._note(order, request)
+        wanted = [each for each in copies if each.reason != "unverified" and (not order.only or now(each.name) in order.only)]
+        self.report.reserved.update(now(each.name) for each in wanted)
+        absent = set(order.only).difference(rights.name_of(key) for key in backup.repositories if key != ACCESS_REPOSITORY.key)
+        elsewhere = {now(each.name) for each in wanted} - {ACCESS_REPOSITORY.key}
+        if not resumed and (nowhere := absent - elsewhere):
+            raise self._absent(order, min(nowhere), rights.owners)
+        self._note(asked, request)
         self._restore(order, backup, rights, skip=absent)
         self._restore_only_copies(replace(order, trust_names=order.trust_names or rights.is_new), wanted)
         for number in resumed:
             self._list_omissions(replace(order, number=number))
         if not order.only:
             self._compare_accounts(order.number, rights)
-            self.report.left_out += self._only_in_earlier(order, backup) if self._any_backup else ()
+            self.report.left_out += self._only_in_earlier(order, backup, rights.owners) if self._any_backup else ()
 
     def _resume(self, order: Order, request: Sequence[str]) -> list[int]:
         """Finishes the same request from the earlier backups that it began with. Returns their numbers. On the cluster
@@ -130,6 +134,7 @@ class Run:
     def _list_omissions(self, order: Order) -> None:
         """Lists what an interrupted restore has left out of the repositories that it had already restored."""
         backup, rights = self._open(order)
+        order = order.translated(rights.owners)
         rebuild = Rebuild(self._source, self._folder, backup, order, self._identity, rights, self.report, self._output, None)
         rebuild.find_own()
         self.report.left_out += rebuild.relations()
@@ -164,9 +169,8 @@ class Run:
         moved = (order.only[0], order.new_name.lower()) if order.new_name else None
         try:
             backup = self._folder.backup(order.number)
-            return backup, Rights(
-                self._source, self._folder, backup, self._identity, trust_names=order.trust_names, moved=moved
-            )
+            parts = self._source, self._folder, backup, self._identity
+            return backup, Rights(*parts, trust_names=order.trust_names, moved=moved, writes_back=order.accounts)
         except (Damaged, RecordRefused) as error:
             raise CommandError(f"backup {order.number} is not restored: {error}; choose another one with --number") from error
 
@@ -177,6 +181,7 @@ class Run:
 
     def _restore(self, order: Order, backup: Backup, rights: Rights, skip: Collection[str]) -> None:
         report, finish = self.report, self._from if self._any_backup else None
+        order, skip = order.translated(rights.owners), set(map(rights.owners.repository, skip))
         rebuild = Rebuild(self._source, self._folder, backup, order, self._identity, rights, report, self._output, finish)
         if order.number not in self._announced:
             self._announced.add(order.number)
@@ -214,18 +219,23 @@ class Run:
         )
         self._output.warning(f"{ACCESS_REPOSITORY} is not restored: {self.report.failed[ACCESS_REPOSITORY.key]}")
 
-    def _absent(self, order: Order, name: str) -> CommandError:
-        advice = "check the name and --number"
+    def _absent(self, order: Order, name: str, owners: Owners) -> CommandError:
+        """Suggests the newest backup that has the name, or else the repository that the name leads to."""
+        advice, ids = "check the name and --number", [each.id for each in listing.copies(self._source.url, name=name) or ()]
         for number, backup in self._folder.newest_first() if name != ACCESS_REPOSITORY.key else ():
-            if any(backup.key_of(key) == name for key in backup.repositories):
+            if any(owners.repository(backup.key_of(key)) == name for key in backup.repositories):
                 advice = f"to use backup {number}, run: {replace(order, number=number, only=(name,)).command(self._folder)}"
                 break
+            if ids and ids[0] in backup.repositories and is_from(self._folder, backup, self._source):
+                saved, ids = backup.key_of(ids[0]), []
+                command = replace(order, number=number, only=(saved,), new_name=order.new_name or name).command(self._folder)
+                advice = f"it was renamed, and is {saved} in backup {number}; run: {command}"
         return CommandError(f"backup {order.number} has no {name} to restore: {advice}", Exit.NOT_FOUND)
 
-    def _only_in_earlier(self, order: Order, latest: Backup) -> Iterator[str]:
+    def _only_in_earlier(self, order: Order, latest: Backup, owners: Owners) -> Iterator[str]:
         """Names the repositories that the backup before the last one has, but neither the last one nor the cluster."""
         for number, backup in islice(self._folder.newest_first(order.number), 1):
             for key in (key for key in backup.repositories if key not in latest.repositories and key not in backup.outposts):
-                if not is_system(name := backup.key_of(key)) and self._source.named(name) is None:
+                if not is_system(name := owners.repository(backup.key_of(key))) and self._source.named(name) is None:
                     command = Order(number, (name,), trust_names=order.trust_names).command(self._folder)
                     yield f"{name}: it is not in the last backup; to use backup {number}, run: {command}"

@@ -30,6 +30,7 @@ from node.command.backup.keys import KEYS
 from node.command.backup.notes import Notes
 from node.command.backup.objects import objects_of
 from node.command.backup.omissions import omissions
+from node.command.backup.owners import Owners
 from node.command.backup.proof import value_of
 from node.command.backup.protection import Protections
 from node.command.backup.source import Source
@@ -50,19 +51,14 @@ class Rights:
         *,
         trust_names: bool = False,
         moved: tuple[str, str] | None = None,
+        writes_back: bool = False,
     ) -> None:
-        """``moved`` is the pair (saved name, new name) when a single repository is restored under a new name."""
+        """``moved`` is the pair (saved name, new name) when a single repository is restored under a new name. Set
+        ``writes_back`` before ``write_back``, which repeats the renames that a rollback has undone."""
         self._trust_names = trust_names
         self._source, self._folder, self._backup, self._identity = source, folder, backup, identity
-        self._unsure = set(map(backup.key_of, backup.unsure))
         self._listed = bool(backup.names)
-        self._ids: dict[str, RepoId] = {backup.key_of(key): key for key in backup.repositories}
         self._saved = saved_records(folder, backup)
-        if moved is not None:
-            old, new = moved
-            others = {name: record for name, record in self._saved.items() if name not in moved}
-            self._saved = others | ({new: self._saved[old]} if old in self._saved else {})
-            self._unsure = {RepoId(new)} if old in self._unsure else set()
         self._caller = get(source.url, "/whoami").body
         closed = self._caller.get("access") == "tokens"
         if self._saved and not closed:
@@ -71,7 +67,16 @@ class Rights:
             )
         self._same = _is_same(source, backup)
         self._present = records(source.url) if closed else {}
-        self._saved = renames.in_present_names(self._saved, self._present)
+        names = map(backup.key_of, backup.repositories)
+        self.owners = Owners(self._saved, self._present, names, lambda: not writes_back and is_from(folder, backup, source))
+        self._saved = renames.in_present_names(self.owners.records(self._saved), self._present)
+        self._unsure = set(map(self.name_of, backup.unsure))
+        self._ids: dict[str, RepoId] = {self.name_of(key): key for key in backup.repositories}
+        if moved is not None:
+            old, new = self.owners.repository(moved[0]), self.owners.chosen(moved[1])
+            others = {name: record for name, record in self._saved.items() if name not in (old, new)}
+            self._saved = others | ({new: self._saved[old]} if old in self._saved else {})
+            self._unsure = {RepoId(new)} if old in self._unsure else set()
         self._removed = {name for name, record in self._saved.items() if record.get("kind") == "removed"}
         possible, _ = possible_of(self._saved, self._saved.keys(), self._removed)
         self._wanted = {name: self._saved[name] for name in self._removed} | as_migrated(as_stored(possible), self._present)
@@ -100,6 +105,10 @@ class Rights:
     def same_cluster(self) -> bool:
         """Whether this is the cluster that was backed up."""
         return self._same
+
+    def name_of(self, key: RepoId) -> RepoId:
+        """Returns the lower-case name of a saved repository, with the name that its owner has on this cluster."""
+        return self.owners.repository(self._backup.key_of(key))
 
     def stranger(self, repository: str) -> str:
         """Returns the repository's owner on this cluster, if that account or group might not be the original owner."""

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.integration.command.backup.rollbacks import operator
-from tests.support.values.access import user
+from tests.support.values.access import group, user
 
 pytestmark = pytest.mark.slow
 
@@ -31,3 +31,55 @@ async def test_restored_rights_go_to_the_renamed_account(tmp_path, capsys):
         await op.shell.run("repo grant acme/web bo none")
         await op.run("restore", "--accounts")
         await check("bo")
+
+
+async def test_a_repository_returns_under_the_present_name_of_its_owner(tmp_path, capsys):
+    async def lose(name):
+        await op.shell.run(f"repo delete {name} --permanent --yes")
+
+    async def names():
+        assert (await op.shell.rest("GET", "/-/renames")).body["renames"] == []
+        return [each["repo_id"] for each in (await op.shell.rest("GET", "/repos?owner=acme")).body["repositories"]]
+
+    async with operator(tmp_path, capsys) as op:
+        hook = {"kind": "hook", "url": "https://ci.example.org/", "repos": ["acme/*"], "by": "root", "since": 1, "owned": True}
+        await op.site.edit({"acme": group(), "hook:ci": hook})
+        await op.site.create("acme/Web", {"a": "1"})
+        await op.site.edit({"acme/web": {"about": "The site"}})
+        await op.run("backup")
+        for old, new, options in (
+            ("acme", "corp", ""),
+            ("corp", "firm", "--only corp/web"),
+            ("firm", "acme", "--only firm/web"),
+        ):
+            await op.shell.run(f"group rename {old} {new}")
+            await lose(f"{new}/web")
+            assert (await op.run("restore", options))["restored"] == [f"{new}/web"]
+            assert await names() == [f"{new}/Web"]
+            assert (await op.shell.rest("GET", "/access")).body["records"][f"{new}/web"] == {"about": "The site"}
+            again = await op.run("restore")
+            assert (again["restored"], again["existing"], again["left_out"]) == ([], [f"{new}/web"], [])
+
+        await op.shell.run("group rename acme corp")
+        await op.run("restore", "--accounts")
+        assert (await op.shell.rest("GET", "/access")).body["records"]["hook:ci"]["repos"] == ["corp/*"]
+        await op.shell.run("repo rename corp/web corp/site")
+        await lose("corp/site")
+        refusal = (await op.shell.run(f"restore '{op.backups}' --only corp/site", code=3)).err
+        await op.shell.run(refusal.partition("run: gitquorum ")[2])
+        assert await names() == ["corp/site"]
+
+
+async def test_a_repository_is_restored_so_that_a_rename_can_be_repeated_after_a_rollback(tmp_path, capsys):
+    async with operator(tmp_path, capsys) as op:
+        await op.site.edit({"acme": group()})
+        await op.site.create("acme/api", {"a": "1"})
+        await op.copy_cold()
+        await op.shell.run("group rename acme corp")
+        await op.site.create("corp/web", {"a": "1"})
+        await op.run("backup")
+        await op.roll_back()
+
+        await op.follow(await op.run("restore", "--trust-names", code=1))
+        assert (await op.shell.rest("GET", "/repos/acme/web")).body["repo_id"] == "corp/web"
+        assert (await op.run("restore"))["failed"] == {}
