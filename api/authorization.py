@@ -188,7 +188,8 @@ class Authorizer:
             elif path.startswith(("/scrub/", "/repair/")) and access.snapshot.lists.enabled:
                 lists, typed = access.snapshot.lists, named(request)
                 is_id = lists.get(typed.key) and not lists.holder(typed.key)  # alarms print ids; a name wins over an id
-                request.state.name = typed if is_id or "id" in request.query_params else lists.resolve(typed)
+                by_name = lists.resolve(typed, access.snapshot.detour(typed.key))
+                request.state.name = typed if is_id or "id" in request.query_params else by_name
             who = request.state.who = await admitted(access, by, needs.right, name, request.scope, self._rate_limiter)
             self._rate_limiter.count(client_of(access, who, request.scope))
             repository = named(request).key if "repo" in request.path_params else ""

@@ -316,6 +316,20 @@ class Snapshot:
         """Like ``names_of``, but also takes a former name."""
         return self.names_of(self.present_owner(name))
 
+    def spellings(self, repository: str) -> list[str]:
+        """Returns a repository's lower-case name under each name of its owner, beginning with the present one."""
+        owner, _, name = repository.partition("/")
+        return [f"{each}/{name}" for each in self.all_names(owner)]
+
+    def detour(self, repository: str) -> str:
+        """An owner's former name also leads to the repositories that never had it. For such a name, returns the one that the
+        list knows. Otherwise returns an empty string."""
+        owner, lists = repository.partition("/")[0], self.lists
+        for name in (repository, *self.spellings(repository)) if self.present_owner(owner) != owner else ():
+            if (listing := lists.get(lists.id_of(name))) and listing.state == "live":
+                return "" if name == repository else name
+        return ""
+
     def role_among(self, roles: Mapping[str, str], owner: str) -> str | None:
         """Returns the highest role that members or grants have under any name of this owner."""
         return max(filter(None, map(roles.get, self.names_of(owner))), key=ROLES.index, default=None) if roles else None

@@ -162,6 +162,8 @@ class Resolved(RepositoryName):
     has_outposts: bool = False
     outpost: Outpost | None = None
     """The outpost that serves this request, if any. If it is set, ``id`` is the outpost's id."""
+    via: str = ""
+    """The same name under another name of its owner, if that has led to the repository."""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "key", self.id)
@@ -268,14 +270,19 @@ class Lists:
         name = RepoId((listing and listing.name.lower()) or repository)
         return name if listing is None or listing.state == "live" else RepoId(f"{name.partition('/')[0]}/")
 
-    def resolve(self, name: RepositoryName) -> RepositoryName:
+    def resolve(self, name: RepositoryName, via: str = "") -> RepositoryName:
         """Resolves a name at this version only. Requests use ``Access.resolve``, which fetches a newer version if needed."""
         if not self.enabled:
             return name
-        asked = requested_name(name)
-        listing = self.get(repository := self.id_of(asked.key))
+        asked, via = requested_name(name), via or (name.via if isinstance(name, Resolved) else "")
+        listing = self.get(repository := self.id_of(via or asked.key))
         present = RepositoryName.parse(listing.name) if listing and listing.state == "live" else asked
-        return Resolved(present.owner, present.name, repository, asked, has_outposts=bool(listing and listing.outposts))
+        has_outposts = bool(listing and listing.outposts)
+        return Resolved(present.owner, present.name, repository, asked, has_outposts=has_outposts, via=via)
+
+    def id_now(self, name: RepositoryName) -> RepoId:
+        """Returns the id that a request's name leads to at this version. It may have been resolved at an earlier one."""
+        return self.id_of((name.via if isinstance(name, Resolved) else "") or requested_name(name).key)
 
 
 NO_ENTRY = Entry()

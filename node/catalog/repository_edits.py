@@ -70,13 +70,14 @@ def check_present_owner(access: Snapshot, name: RepositoryName) -> None:
 
 def is_free_for(access: Snapshot, name: RepositoryName, account: str) -> bool:
     """Whether a group's writer may take a name. Old clones still push to a name that was used before, so it must be new, unless
-    that account has itself deleted the last repository of this name."""
-    lists = access.lists
-    if name.key not in lists.entries:
-        return True
-    before = lists.get(lists.id_of(name.key))
-    deleted = before is not None and before.key == name.key and before.state in ("trash", "erasing", "erased")
-    return bool(deleted and before and before.last and client_of(before.last.by) in access.names_of(account))
+    that account has itself deleted the last repository of this name. The owner's former names count too."""
+    lists, names = access.lists, access.spellings(name.key)
+
+    def has_deleted(before: Listing | None) -> bool:
+        deleted = before is not None and before.key in names and before.state in ("trash", "erasing", "erased")
+        return bool(deleted and before and before.last and client_of(before.last.by) in access.names_of(account))
+
+    return all(has_deleted(lists.get(lists.id_of(each))) for each in names if each in lists.entries)
 
 
 def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Transition, *, keep_access: bool) -> Tags:

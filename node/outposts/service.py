@@ -132,6 +132,6 @@ class OutpostService:
 
 def _live(lists: Lists, name: RepositoryName) -> Listing:
     listing = lists.get(name.key)
-    if listing is None or listing.state != "live" or lists.id_of(requested_name(name).key) != name.key:
+    if listing is None or listing.state != "live" or lists.id_now(name) != name.key:
         raise RepositoryAbsent(f"repository {requested_name(name)} does not exist")
     return listing

@@ -214,7 +214,7 @@ class Catalog:
                 raise ReadUnavailable(
                     f"this node cannot confirm the name {asked} with the other nodes; try again, or ask another node"
                 )
-            if self.lists.id_of(asked.key) != repository:
+            if self.lists.id_now(name) != repository:
                 raise ReadUnavailable(f"the name {asked} now belongs to another repository; try again")
         if not self.lists.is_live(repository):
             raise RepositoryAbsent(f"repository {asked} does not exist")

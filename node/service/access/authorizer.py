@@ -30,7 +30,15 @@ from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import CLUSTER, UNDECIDED_EXPIRY, Credential, Decision, Right, Ruling, Target, Who
 from node.access.signed import Form
 from node.access.snapshot import Snapshot
-from node.catalog.repositories import CLUSTER_PREFIX, ENABLED_TAG, ENTRY_PREFIX, IN_MEMORY_MAX, LIST_PREFIXES, Resolved
+from node.catalog.repositories import (
+    CLUSTER_PREFIX,
+    ENABLED_TAG,
+    ENTRY_PREFIX,
+    IN_MEMORY_MAX,
+    LIST_PREFIXES,
+    Resolved,
+    requested_name,
+)
 from node.catalog.repository_edits import DAY_MS
 from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
@@ -222,11 +230,12 @@ class Access:
                 return Resolved(name.owner, name.name, name.key, name, unconfirmed=True)
         if not catalog.enabled or name.key == ACCESS_REPOSITORY.key:
             return name
-        allowed = (await self.decide(by, Right.FETCH, catalog.lists.id_of(name.key))).answer is Ruling.ALLOWED
+        known = catalog.lists.id_of(self.snapshot.detour(name.key) or name.key)
+        allowed = (await self.decide(by, Right.FETCH, known)).answer is Ruling.ALLOWED
         if allowed and (holder := catalog.lists.holder(name.key)) and self._may_be_recovered(holder):
             await self._confirm()  # no label announces a recovery; if the refresh fails, local reads use the old ID
         confirmed = not allowed or catalog.lists.holder(name.key) or await self._confirm()
-        found = catalog.lists.resolve(name)
+        found = catalog.lists.resolve(name, self.snapshot.detour(requested_name(name).key))
         return found if confirmed else Resolved(found.owner, found.name, found.key, name, unconfirmed=True)
 
     def _may_be_recovered(self, repository: RepoId) -> bool:

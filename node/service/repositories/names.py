@@ -132,8 +132,8 @@ class NameService:
 
         def is_free_for(access: Snapshot, account: str) -> bool:
             """Creating a repository again would let a writer replace the refs that the owner's rules forbid it to rewind."""
-            before = access.lists.get(access.lists.id_of(name.key))
-            evades_rules = before not in (None, unused) and of_owner(access, name.owner_id).rules
+            before = (access.lists.get(access.lists.id_of(each)) for each in access.spellings(name.key))
+            evades_rules = any(each not in (None, unused) for each in before) and of_owner(access, name.owner_id).rules
             return naming.is_free_for(access, name, account) and not evades_rules
 
         def reserve(access: Snapshot) -> Tags:
@@ -346,6 +346,6 @@ class NameService:
 def _listing(lists: Lists, name: RepositoryName, state: State) -> Listing:
     """Returns the list entry. Raises ``RepositoryAbsent`` if the name was reused, or the entry is not in the given state."""
     listing, asked = lists.get(name.key), requested_name(name)
-    if listing is None or listing.state != state or (asked is not name and lists.id_of(asked.key) != name.key):
+    if listing is None or listing.state != state or (asked is not name and lists.id_now(name) != name.key):
         raise RepositoryAbsent(f"{asked} is not in the trash" if state == "trash" else f"repository {asked} does not exist")
     return listing
