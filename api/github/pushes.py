@@ -18,6 +18,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.names import check_writable_ref
 from node.protocol.model.reasons import Reason
+from node.service.admin.notes import notes_of
 from node.service.write.command import Command, PushRequest
 from node.service.write.lfs_pointers import OPTION as MISSING_FILES_OPTION
 from node.workers.objects.calls import CallResult
@@ -26,6 +27,8 @@ TRIES, PAUSE_S = 12, 0.01
 """Each node serializes its writes to a ref. A write that loses a race with another node is rebuilt after a random pause."""
 HOOK_OUTPUT_MAX = 300
 CHUNK_BYTES = 256 * 1024
+NOTES_HEADER = "X-Gitquorum-Notes"
+"""Says what a change has meant for a wiki, because GitHub's answers have no field for that."""
 
 UNKNOWN = ProblemType("outcome-unknown", 504, "Outcome unknown", "The write may have happened: see transaction_url.")
 """Replaces the native API's 202 for an unknown outcome, because GitHub's clients would treat a 202 as success."""
@@ -79,6 +82,8 @@ def require_committed(req: ApiRequest, outcome: Outcome | None) -> None:
     match outcome.kind:
         case OutcomeKind.COMMITTED:
             req.headers |= position_headers(outcome.position)
+            if notes := notes_of(outcome):
+                req.headers[NOTES_HEADER] = ". ".join(filter(None, (req.headers.get(NOTES_HEADER), *notes)))
         case OutcomeKind.UNKNOWN:
             url = req.site_url + transaction_path(outcome)
             raise Problem(UNKNOWN, fields={"transaction_id": outcome.txn, "transaction_url": url})

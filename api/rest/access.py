@@ -46,10 +46,12 @@ from node.facade import Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import check_owner
 from node.service.admin.access_edits import TokenRequest
+from node.service.admin.notes import notes_of
 from node.service.read.reads import Consistency
 
 Account = Annotated[str | None, Query(max_length=64, description="Show only changes made by or to this account.")]
 OneAccount = Annotated[str | None, Query(max_length=64, description="Show only this account, and what everybody may do.")]
+Wikis = Annotated[bool, Query(description="Let the wikis of the changed repositories follow.")]
 OneRecord = Annotated[str | None, Query(max_length=129, description="Show only the record with this name.")]
 RoleLimit = Annotated[int | None, Query(ge=1, le=PAGE_MAX, description="The maximum number of items. Default: all.")]
 DryRun = Annotated[bool, Query(description="Check the change and list it, but write nothing.")]
@@ -140,7 +142,7 @@ class AccessRoutes:
         add("GET", "/whoami", self.whoami, "whoAmI", documented({200: WhoAmI}, READ_PROBLEMS))
         add("GET", "/access", self.show, "listAccess", page, query=["cursor", "limit", "name", "entries"])
         add("GET", "/access/log", self.log, "readAccessLog", log_page, query=["account", "since", "limit"])
-        add("PATCH", "/access", self.change, "changeAccess", changed, query=["dry_run"], body=PATCH_BODY)
+        add("PATCH", "/access", self.change, "changeAccess", changed, query=["dry_run", "wikis"], body=PATCH_BODY)
         add("POST", "/tokens", self.create_token, "createToken", token, body=TOKEN_BODY)
         add(
             "GET",
@@ -231,10 +233,10 @@ class AccessRoutes:
         shown = RepositoryAccess(repo_id=snapshot.lists.shown(register), access=roles, next=following)
         return answer(shown, headers=link_next(request, cursor=following, limit=limit) if following else None)
 
-    async def change(self, request: Request, dry_run: DryRun = False) -> Response:
+    async def change(self, request: Request, dry_run: DryRun = False, wikis: Wikis = True) -> Response:
         """Change accounts, groups, tokens and rights. Responds once a quorum of nodes has the change on disk."""
         patch = await read_json(request, dict[str, Any], self._config)
-        done = await self._service.edits.apply(by(request), patch, dry_run=dry_run)
+        done = await self._service.edits.apply(by(request), patch, dry_run=dry_run, wikis=wikis)
         note(request, done.outcome)
         return changed_answer(done.outcome, changes=shown_changes(done.changes))
 
@@ -280,6 +282,7 @@ def changed_answer(outcome: Outcome | None, **more: Any) -> Response:
         transaction_id=outcome.txn,
         committed_on=[*committed_on(outcome)],
         quorum=outcome.quorum,
+        notes=notes_of(outcome),
         **more,
     )
     return answer(shown)

@@ -20,6 +20,7 @@ from node.config import Config
 from node.facade import Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import RepositoryName
+from node.service.admin.notes import notes_of
 from node.service.repositories.names import TRASH_DAYS_MAX
 
 TRASH = "/-/trash"
@@ -107,4 +108,6 @@ class NameRoutes:
         if outcome and outcome.kind is not OutcomeKind.COMMITTED:
             return unconfirmed(name, outcome)
         shown, txn = self._service.access.snapshot.lists.name_of(name.key), outcome.txn if outcome else ""
-        return answer(Named(repo_id=shown, id=name.key, changed=outcome is not None, transaction_id=txn))
+        return answer(
+            Named(repo_id=shown, id=name.key, changed=outcome is not None, transaction_id=txn, notes=notes_of(outcome))
+        )

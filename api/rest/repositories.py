@@ -75,6 +75,7 @@ from node.protocol.model.names import RESTORE_KEY_PREFIX, RepositoryName, check_
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
+from node.service.admin.notes import notes_of
 from node.service.read.incomplete import unfinished_command
 from node.service.read.reads import Consistency
 from node.service.repositories.fork import Forked
@@ -250,7 +251,8 @@ class RepositoryRoutes:
             case OutcomeKind.COMMITTED:
                 listing = self._service.access.snapshot.lists.get(name.key)
                 until = at(listing.until_ms) if listing and listing.state == "trash" else None
-                return answer(Deleted(**committed(name, outcome, self._config.me), expires_at=until), 200, _version(outcome))
+                shown = Deleted(**committed(name, outcome, self._config.me), expires_at=until, notes=notes_of(outcome))
+                return answer(shown, 200, _version(outcome))
             case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
                 return unconfirmed(name, outcome)
             case OutcomeKind.REJECTED:

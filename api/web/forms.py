@@ -24,6 +24,7 @@ from node.ports.errors import AccessRefused, Busy, QuotaExceeded, ReadUnavailabl
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import NameRefused, check_writable_ref
+from node.service.admin.notes import notes_of
 
 ROWS_MAX = 200
 MESSAGE_LENGTH_MAX = 400
@@ -82,11 +83,15 @@ async def submit(
         raise problem("invalid-request", "The form data is invalid. Reload the page and try again.")
     try:
         with refusals(req, at):
-            return await changes[what](req, fields) or redirect(f"{_address(req)}{position(req, done=what)}#{what}")
+            result = await changes[what](req, fields) or redirect(f"{_address(req)}{position(req, done=what)}#{what}")
     except Unconfirmed as question:
         return question.page
     except NotDone as why:
         return await show(req, SubmittedForm(fields, why))
+    if req.notes and isinstance(result, RedirectResponse):
+        req.found = None  # the repository may be gone
+        return req.page("done.html", "Done", following=result.headers["location"])
+    return result
 
 
 def record_of(req: PageRequest) -> str:
@@ -115,6 +120,7 @@ def refusals(req: PageRequest, at: str = "") -> Iterator[None]:
 def check(req: PageRequest, outcome: Outcome | None, then: str = "") -> None:
     """Raises unless the change is committed or unnecessary. ``then`` tells the user what to do if the outcome is unknown."""
     note(req.request, outcome)
+    req.notes += notes_of(outcome)
     if outcome is None or outcome.kind is OutcomeKind.COMMITTED:
         return
     if outcome.kind is OutcomeKind.UNKNOWN:

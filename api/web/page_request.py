@@ -94,6 +94,8 @@ class PageRequest:
     """The requested repository, once the viewer's access to it is confirmed."""
     old: bool = False
     """Whether ``found`` may be stale, because no majority has confirmed it."""
+    notes: list[str] = field(default_factory=list)
+    """What a form's change has meant for a wiki."""
 
     @property
     def register(self) -> Register:

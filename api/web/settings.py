@@ -22,6 +22,7 @@ from node.access.roles import ACCOUNTS, Holder, roles_of
 from node.access.rules import Right
 from node.access.snapshot import Snapshot
 from node.access.visibility import VISIBILITIES, Visibility, patch_for
+from node.catalog.wiki_edits import wiki_of
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 
@@ -122,6 +123,9 @@ async def _delete(req: PageRequest, fields: Fields) -> Response:
     if not _trash_days(req):
         raise NotDone("Not done: this repository cannot be moved to the trash.")
     message = f"Clones and pushes stop working. An admin of {req.name.owner} can undelete it."
+    access = req.service.access.snapshot
+    if (wiki := wiki_of(access, str(req.name))) and req.may(Right.ADMIN, access.lists.id_of(wiki)):
+        message += f" The wiki {wiki} is moved to the trash too."
     forms.confirm(req, fields, f"Move {req.name} to the trash", message, opens=True)
     forms.check(req, await req.service.names.delete(req.name, by=req.by, key=None))
     return forms.redirect(f"{req.root}/-/trash")

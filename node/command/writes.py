@@ -23,7 +23,7 @@ from node.command.client import (
     request,
 )
 from node.command.cluster.transactions import command_for
-from node.command.output import CommandError, Exit
+from node.command.output import CommandError, Exit, Output
 from node.command.repeats import Repeats
 
 LOOKUP_S = 10.0
@@ -96,6 +96,13 @@ def outcome_at(url: str, address: str, limit_s: float, has_hope: Callable[[], bo
 def _still_unknown(answer: NodeAnswer) -> CommandError:
     command = command_for(answer.location or str(answer.body.get("transaction_id")))
     return CommandError(f"outcome unknown, the write is still being settled; check with: {command}", Exit.UNKNOWN)
+
+
+def show_notes(body: dict[str, Any], output: Output) -> dict[str, Any]:
+    """Prints what a committed write has meant for a wiki, and returns it as a field for ``--json``."""
+    for note in body.get("notes", ()):
+        output.warning(note)
+    return {"notes": body["notes"]} if "notes" in body else {}
 
 
 def settled(answer: NodeAnswer, failed: str) -> dict[str, Any]:

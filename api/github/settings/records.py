@@ -2,7 +2,7 @@
 
 from msgspec import Struct
 
-from api.github.pushes import require_committed
+from api.github.pushes import NOTES_HEADER, require_committed
 from api.github.request import ApiRequest
 from api.github.settings import fixed
 from api.problems import Problem, problem
@@ -36,7 +36,7 @@ async def committed(req: ApiRequest, outcome: Outcome | None) -> None:
     """Raises unless the edit was committed. Leaves the version headers unchanged, because they refer to the repository."""
     headers = dict(req.headers)
     require_committed(req, outcome)
-    req.headers = headers
+    req.headers = headers | {name: value for name, value in req.headers.items() if name == NOTES_HEADER}
     await req.service.access.try_refresh()
 
 

@@ -5,7 +5,7 @@ from typing import Any, Literal
 
 from pydantic import BaseModel, Field
 
-from api.rest.schemas.common import TIME, TXN, example
+from api.rest.schemas.common import TIME, TXN, example, notes_field
 
 CHANGE = {
     "record": "alice/project",
@@ -109,6 +109,7 @@ class AccessChanged(BaseModel):
     committed_on: list[str]
     quorum: int
     changes: list[SettingChange] = Field(default=[], description="What PATCH /access has changed, or would change.")
+    notes: list[str] = notes_field()
 
 
 class TokenMade(BaseModel):

@@ -3,7 +3,7 @@
 from datetime import UTC, datetime
 from typing import Any
 
-from pydantic import ConfigDict
+from pydantic import ConfigDict, Field
 
 SHA1 = "0f" * 20
 DIGEST = "9c" * 32
@@ -14,6 +14,11 @@ TIME = "2026-11-23T01:02:03.456000Z"
 
 def example(value: dict[str, Any]) -> ConfigDict:
     return ConfigDict(extra="forbid", json_schema_extra={"example": value})
+
+
+def notes_field() -> Any:
+    description = "What has happened to the repository's wiki, and what has not. Present only if there is something to say."
+    return Field(default=[], exclude_if=lambda notes: not notes, description=description)
 
 
 def at(ms: int) -> datetime:

@@ -4,7 +4,7 @@ from datetime import datetime
 
 from pydantic import BaseModel, Field
 
-from api.rest.schemas.common import TIME, TXN, example
+from api.rest.schemas.common import TIME, TXN, example, notes_field
 
 _TRASHED = {
     "id": "alice/project",
@@ -23,6 +23,7 @@ class Named(BaseModel):
     id: str = Field(description="Its permanent id.")
     changed: bool
     transaction_id: str
+    notes: list[str] = notes_field()
 
 
 class Trashed(BaseModel):

@@ -5,7 +5,7 @@ from typing import Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from api.rest.schemas.common import TXN, example
+from api.rest.schemas.common import TXN, example, notes_field
 
 _PARENT = "9f3c2a1b7d4e5f60718293a4b5c6d7e8f9012345"
 
@@ -89,6 +89,7 @@ class Deleted(CommittedChange):
     expires_at: datetime | None = Field(
         default=None, exclude_if=lambda time: time is None, description="Present only if it is in the trash."
     )
+    notes: list[str] = notes_field()
 
 
 class Unsettled(BaseModel):

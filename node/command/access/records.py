@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Iterator, Mapping
+from functools import partial
 from typing import Any
 from urllib.parse import quote
 
@@ -180,14 +181,18 @@ def _is_by(held: Record, who: str) -> bool:
     return who in (maker, holder_of(maker))
 
 
-def change(url: str, patch: dict[str, Any], failed: str, *, check_with: str) -> bool:
-    """Applies a patch and returns whether anything changed. ``failed`` and ``check_with`` are texts for error messages."""
-    return bool(applied(url, patch, failed, check_with=check_with).get("changed"))
+def change(url: str, patch: dict[str, Any], failed: str, *, check_with: str, wikis: bool = True) -> bool:
+    """Applies a patch and returns whether anything changed. ``failed`` and ``check_with`` are texts for error messages.
+    Without ``wikis``, the wikis of the patched repositories do not follow."""
+    return bool(applied(url, patch, failed, check_with=check_with, wikis=wikis).get("changed"))
 
 
-def applied(url: str, patch: dict[str, Any], failed: str, *, check_with: str) -> Record:
+def applied(url: str, patch: dict[str, Any], failed: str, *, check_with: str, wikis: bool = True) -> Record:
     """Like ``change``, but returns the answer. It lacks ``changes`` if the node is old, or the outcome had to be looked up."""
-    answer = write(url, "PATCH", "/access", patch, check_with=check_with, if_committed={"changed": True})
+    attempt = partial(write, url, "PATCH", body=patch, check_with=check_with, if_committed={"changed": True})
+    answer = attempt("/access" if wikis else "/access?wikis=false")
+    if not wikis and answer.body.get("type") == "/problems/invalid-request":  # nodes up to 0.5.0 refuse the parameter
+        answer = attempt("/access")
     if answer.status == 404:
         raise CommandError(f"{failed}: there is no such repository, or you may not read it", Exit.NOT_FOUND)
     return settled(answer, failed)

@@ -6,13 +6,13 @@ from typing import Annotated, Any, Literal
 
 import typer
 
-from node.command.access.records import change, has_record, owner_name, repository_key, roles
+from node.command.access.records import applied, has_record, owner_name, repository_key, roles
 from node.command.client import NodeSilent
 from node.command.options import At, NodeUrl, RepoName, url_of
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo import outposts
 from node.command.repo.repositories import path_of, repository_name
-from node.command.writes import settled, write
+from node.command.writes import settled, show_notes, write
 
 Who = Annotated[str, typer.Argument(help="An account or a group.", metavar="NAME")]
 Role = Annotated[Literal["read", "write", "admin", "none"], typer.Argument(help="none revokes access.")]
@@ -23,12 +23,13 @@ def grant(url: NodeUrl, name: RepoName, who: Who, role: Role, output: Output) ->
     repository, holder = repository_key(name), owner_name(who)
     wanted = None if role == "none" else role
     had_no_settings = wanted is None and not has_record(url, repository)  # then the edit creates a record, which is a change
-    changed = change(
+    body = applied(
         url,
         {repository: {"grants": {holder: wanted}}},
         f"{who}'s access to {name} is unchanged",
         check_with=_show_command(name),
     )
+    changed, notes = bool(body.get("changed")), show_notes(body, output)
     if had_no_settings or (wanted is None and not changed):
         output.warning(f"{holder} had no grant on {name}; check the spelling with: {_show_command(name)}")
     if wanted is None:
@@ -36,7 +37,7 @@ def grant(url: NodeUrl, name: RepoName, who: Who, role: Role, output: Output) ->
             for each in roles(url, repository, holder)["access"]:
                 if each["who"] in (holder, "everybody", "all"):
                     output.warning(f"{each['who']} still has {each['may']} on {name}: {each['because']}")
-    output.result({"repo_id": repository, "who": holder, "role": wanted, "changed": changed})
+    output.result({"repo_id": repository, "who": holder, "role": wanted, "changed": changed, **notes})
 
 
 def show(url: NodeUrl, name: RepoName, output: Output) -> None:
@@ -109,7 +110,7 @@ def edit(url: str, name: str, output: Output, settings: Mapping[str, object], de
     wanted = {key: value for key, value in settings.items() if value is not None}
     if not wanted and default_branch is None:
         raise CommandError("nothing to change: specify an option, for example --public", Exit.USAGE)
-    changed, wanted_head = False, {}
+    changed, wanted_head, notes = False, {}, {}
     if default_branch is not None:
         head = default_branch if default_branch.startswith("refs/") else f"refs/heads/{default_branch}"
         answer = write(url, "PATCH", path_of(repository), {"head": head}, check_with=f"gitquorum repo show {name}")
@@ -117,8 +118,9 @@ def edit(url: str, name: str, output: Output, settings: Mapping[str, object], de
         wanted_head = {"head": head}
     if wanted:
         failed = f"{', '.join(wanted)}: {name} is unchanged"
-        changed = change(url, {repository.key: wanted}, failed, check_with=_show_command(name)) or changed
-    output.result({"repo_id": str(repository), **wanted_head, **wanted, "changed": changed})
+        body = applied(url, {repository.key: wanted}, failed, check_with=_show_command(name))
+        changed, notes = bool(body.get("changed")) or changed, show_notes(body, output)
+    output.result({"repo_id": str(repository), **wanted_head, **wanted, "changed": changed, **notes})
 
 
 def _show_command(name: str) -> str:

@@ -20,12 +20,13 @@ from node.access.hooks import PREFIX
 from node.access.parts import ID_BYTES, split, tags_of
 from node.access.records import NAME_LISTS, RecordRefused, decode, encode
 from node.access.snapshot import Snapshot
-from node.command.access.records import Record, change, portions, records
+from node.command.access.records import Record, applied, portions, records
 from node.command.access.renames import in_present_names, renames_in, renames_missing_from
 from node.command.client import get
 from node.command.options import Apply, NodeUrl
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import each_listed
+from node.command.writes import show_notes
 from node.common.text.access_records import shown_change
 from node.common.text.files import InvalidFile, read_json
 from node.protocol.levels import HIGHEST
@@ -85,7 +86,7 @@ def import_(
         return patch
     for number, portion in enumerate(steps, start=1):
         failed = f"stopped before step {number} of {len(steps)}; run it again to resume"
-        change(url, portion, failed, check_with=f"gitquorum access import {file}")
+        show_notes(applied(url, portion, failed, check_with=f"gitquorum access import {file}", wikis=False), output)
     output.result({"patch": patch, "changed": True, "changes": changes}, table(("record", "setting", "is now"), rows))
     return patch
 

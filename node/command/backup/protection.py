@@ -60,6 +60,7 @@ class Protections:
             {name: difference(before, after)},
             "its settings were not written",
             check_with=f"gitquorum repo show {name}",
+            wikis=False,
         )
         self._present[name] = after
 

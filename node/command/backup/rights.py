@@ -134,11 +134,16 @@ class Rights:
             and ("/" not in name or (name in restored and name not in self._unsure))
         }
         for step in steps_of(patch, {}):
-            change(self._source.url, step, "not all accounts and rights are restored", check_with="gitquorum user list")
+            self._write(step)
         said = [f"{len(patch)} records of accounts, groups, settings and hooks restored", *self._keys_left_out]
         for name in self._own.keys() & self._saved.keys():
             said.append(f"{name} exists here, so its old tokens do not work; run: gitquorum token create NAME --user {name}")
         return "; ".join(said)
+
+    def _write(self, step: Record) -> None:
+        change(
+            self._source.url, step, "not all accounts and rights are restored", check_with="gitquorum user list", wikis=False
+        )
 
     def relation(self, number: int) -> Relation:
         """Compares the cluster's accounts and rights with those of the backup, whose number is ``number``."""
@@ -173,7 +178,7 @@ class Rights:
             patch[account] = {field: value for field, value in own.items() if field not in ("kind", "admin", "disabled")}
             patch[account]["tokens"] = {each: token for each, token in tokens.items() if each != label}
         for step in steps_of(patch, present):
-            change(self._source.url, step, "not all accounts and rights are restored", check_with="gitquorum user list")
+            self._write(step)
         said = [f"{len(patch)} records of accounts, groups, settings and hooks overwritten"]
         if patch:
             said[0] += f": {some(sorted(patch))}; access that was revoked there after {self._backup.at} may work again"

@@ -9,7 +9,7 @@ from node.command.client import get_pages
 from node.command.options import ById, NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import clone_url, counted, each_listed, path_of, repository_name
-from node.command.writes import settled, write
+from node.command.writes import settled, show_notes, write
 
 TRASH = "/-/trash"
 LIST_COMMAND = "gitquorum repo trash"
@@ -37,6 +37,7 @@ def rename(
     if old.owner_id != wanted.owner_id and not keep_access:
         lines.insert(1, "any grants, tokens, deploy keys and CI jobs were removed, because the owner has changed")
     output.result(body, "\n".join(lines) if body["changed"] else f"it is named {new} already")
+    show_notes(body, output)
 
 
 def trash(
@@ -87,6 +88,7 @@ def undelete(
         raise CommandError(f"{name} was not undeleted: its name is in use; choose another name with --as OWNER/NAME")
     body = settled(answer, f"{name} was not undeleted")
     output.result(body, f"undeleted {body['repo_id']}")
+    show_notes(body, output)
 
 
 def purge(
@@ -97,7 +99,9 @@ def purge(
     if not confirm(f"Erase {found['repo_id']}, deleted on {_minute(found['deleted_at'])} UTC? This cannot be undone."):
         raise CommandError(f"{name} was not erased")
     answer = write(url, "DELETE", f"{TRASH}/{found['id']}", check_with=LIST_COMMAND, timeout_s=WRITE_S)
-    output.result(settled(answer, f"{name} was not erased"), f"erased {found['repo_id']}")
+    body = settled(answer, f"{name} was not erased")
+    output.result(body, f"erased {found['repo_id']}")
+    show_notes(body, output)
 
 
 def _find(url: str, name: str, *, by_id: bool) -> dict[str, Any]:

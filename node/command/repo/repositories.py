@@ -13,7 +13,7 @@ from rich.console import Group
 from node.command.client import get
 from node.command.options import NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output, facts, table
-from node.command.writes import settled, write
+from node.command.writes import settled, show_notes, write
 from node.protocol.model.names import NameRefused, RepositoryName, check_owner
 from node.protocol.model.object_format import ObjectFormat
 
@@ -100,7 +100,7 @@ def delete(
     *,
     permanent: Annotated[bool, typer.Option("--permanent", help="Bypass the trash. This cannot be undone.")] = False,
 ) -> dict[str, Any]:
-    """Delete a repository, into the trash if the cluster has one. Asks for confirmation."""
+    """Delete a repository, into the trash if the cluster has one, where its wiki follows. Asks for confirmation."""
     repository = repository_name(name)
     found = get(url, path_of(repository)).require(name)
     if (present := found.get("repo_id", name)).lower() != repository.key:
@@ -112,6 +112,7 @@ def delete(
     until = body.get("expires_at")
     kept = f"\nit is in the trash until {until[:10]}; to undo: gitquorum repo undelete {name}" if until else ""
     output.result(body, f"deleted {name}: {_where(body)}{kept}")
+    show_notes(body, output)
     return body
 
 

@@ -35,7 +35,7 @@ from node.access.records import KEYS_TAG, Name, RecordRefused, Removed, check_le
 from node.access.rules import CLUSTER, Credential, Right, Ruling, Target, Who, client_of, right_of
 from node.access.snapshot import Snapshot
 from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
-from node.catalog import hook_edits
+from node.catalog import hook_edits, wiki_edits
 from node.catalog.repository_edits import DAY_MS, Tags, touched
 from node.common.combiner import Combiner
 from node.common.tasks import Tasks
@@ -49,6 +49,7 @@ from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import Ref
 from node.service.access.authorizer import Access, undecided
 from node.service.admin.lists import ListWriter
+from node.service.admin.notes import with_notes
 from node.service.read.reads import Consistency, Reads
 from node.service.write.writes import Writes
 
@@ -138,9 +139,12 @@ class AccessEdits:
         """
         return (await self.apply(by, patch, expect)).outcome
 
-    async def apply(self, by: Credential, patch: Patch, expect: Check | None = None, *, dry_run: bool = False) -> Edited:
-        """Like ``edit``, but also lists the changes. A ``dry_run`` takes every step except the write."""
-        result = Edited()
+    async def apply(
+        self, by: Credential, patch: Patch, expect: Check | None = None, *, dry_run: bool = False, wikis: bool = True
+    ) -> Edited:
+        """Like ``edit``, but also lists the changes. A ``dry_run`` takes every step except the write. Without ``wikis``,
+        the wikis of the patched repositories do not follow (``catalog/wiki_edits.py``)."""
+        result, notes = Edited(), list[str]()
 
         def wished(access: Snapshot, who: Who) -> Changed:
             self._judge_all(by, dict.fromkeys(names, right_for(access, by, patch)))  # the token may have been replaced since
@@ -148,7 +152,8 @@ class AccessEdits:
                 expect(access)
             cluster_admin = right_of(access, who, CLUSTER) >= Right.ADMIN
             try:
-                changed = stamped(access, edited(access, patch), who.name, cluster_admin=cluster_admin)
+                whole, notes[:] = wiki_edits.with_wikis(access, who, patch, follow=wikis)
+                changed = stamped(access, edited(access, whole), who.name, cluster_admin=cluster_admin)
             except LoginTaken:
                 self._judge(by, CLUSTER)
                 raise
@@ -166,7 +171,8 @@ class AccessEdits:
         patch = {await self.present_name(by, name): wish for name, wish in patch.items()}
         names = [check_name(name) for name in patch] or [CLUSTER]
         needed = dict.fromkeys(names, right_for(self._access.snapshot, by, patch))
-        result.outcome = await self.change(by, needed, wished, dry_run=dry_run)
+        outcome = await self.change(by, needed, wished, dry_run=dry_run)
+        result.outcome = outcome and with_notes(outcome, notes)
         return result
 
     async def create_token(self, by: Credential, wish: TokenRequest) -> NewToken:
@@ -245,10 +251,27 @@ class AccessEdits:
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
         """Delete a repository, then its tokens, grants and hooks, in a cluster without lists. ``create`` removes leftovers."""
+        notes = await self._hide_wiki(by, name)
         outcome = await self._writes.delete(name, by=by, key=key)
         if outcome.kind is OutcomeKind.COMMITTED and not self._access.open:
             await asyncio.wait([self._tasks.spawn(self._forget_or_report(by, name))], timeout=FORGET_S)
-        return outcome
+        return with_notes(outcome, notes)
+
+    async def _hide_wiki(self, by: Credential, name: RepositoryName) -> list[str]:
+        """Hides a repository's wiki before the repository is deleted, so that a crash in between leaves it hidden too."""
+        if not (wiki := wiki_edits.wiki_of(self._access.snapshot, name.key)):
+            return []
+        notes: list[str] = []
+
+        def wished(access: Snapshot, _: Who) -> Changed:
+            patch, note = wiki_edits.left_behind(access, name.key, wiki)
+            notes[:] = [note]
+            return edited(access, patch)
+
+        outcome = await self.change(by, {name.key: Right.ADMIN}, wished)
+        if outcome and outcome.kind is not OutcomeKind.COMMITTED:
+            raise ReadUnavailable(f"nothing was deleted, because the wiki {wiki} could not be made private: {outcome.reason}")
+        return notes
 
     async def _forget_or_report(self, by: Credential, name: RepositoryName) -> None:
         try:

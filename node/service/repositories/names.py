@@ -1,7 +1,8 @@
 """Creates, renames, deletes and undeletes repositories by editing the list of repositories.
 
 Creating a repository writes its list entry first, then the repository (N1, N2). Every other operation commits a transition to
-the list, and returns once ``transitions.py`` has finished that transition (N5).
+the list, and returns once ``transitions.py`` has finished that transition (N5). The same write may begin a transition
+of the repository's wiki (``catalog/wiki_edits.py``).
 """
 
 import asyncio
@@ -15,10 +16,12 @@ from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.access.rules import CLUSTER, SELF, Creation, Credential, Decision, Right, Ruling, Who, right_to_record
 from node.access.snapshot import Snapshot
 from node.catalog import repository_edits as naming
+from node.catalog import wiki_edits
 from node.catalog.index import Kind
 from node.catalog.owner_edits import present_name
 from node.catalog.repositories import TRASH_DAYS, Listing, Lists, State, requested_name
 from node.catalog.repository_edits import NameTaken, Tags
+from node.catalog.wiki_edits import Followed
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadRefused, ReadUnavailable, RepositoryAbsent
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind
@@ -31,6 +34,7 @@ from node.replica.parts import ClusterView, Environment
 from node.service.access.authorizer import Access
 from node.service.admin.access_edits import AccessEdits
 from node.service.admin.lists import ListWriter, NotWritten
+from node.service.admin.notes import with_notes
 from node.service.read.reads import Consistency, Reads
 from node.service.repositories.transitions import Transitions
 from node.service.routing import require_local
@@ -144,6 +148,9 @@ class NameService:
             if writer and not is_free_for(access, writer.holder):
                 reason = f"the name {name} was used before: choose another one, or ask an admin of {name.owner_id} to create it"
                 raise AccessRefused(Decision(Ruling.FORBIDDEN, writer, reason))
+            if writer and (wiki := wiki_edits.wiki_of(access, name.key)) and not wiki_edits.is_admin(access, writer, wiki):
+                reason = f"{wiki} would become the wiki of {name}: choose another name, or ask an admin of {name.owner_id}"
+                raise AccessRefused(Decision(Ruling.FORBIDDEN, writer, reason))
             placed_by = catalog.placement_id(parent.repository if parent else catalog.id_of(name.key))
             voters = catalog.founders if not catalog.complete else parent.voters if parent else catalog.place(placed_by, home)
             listing = Listing(
@@ -168,14 +175,14 @@ class NameService:
         who = await admit()
         actor, now = who.name, await self._env.clock.refreshed()
 
-        def edit(access: Snapshot) -> Tags:
+        def edit(access: Snapshot) -> Followed:
             listing = _listing(access.lists, name, "live")
             if listing.key != requested_name(name).key:  # the caller may think that the old name is a separate copy
                 reason = f"the repository was renamed to {listing.name}, and can be deleted only by that name"
                 raise AccessRefused(Decision(Ruling.HIDDEN, who, reason))
             if access.lists.trash_days and not permanent and name.owner_id != SYSTEM:
-                return naming.deleted(access, name.key, self.transitions.trashing(listing, actor, key, now))
-            return naming.deleted(access, name.key, self.transitions.step("erased", listing, actor, key))
+                return wiki_edits.deleted(access, who, name.key, self.transitions.trashing(listing, actor, key, now))
+            return wiki_edits.deleted(access, who, name.key, self.transitions.step("erased", listing, actor, key))
 
         try:
             await self._writer.prepare()
@@ -204,18 +211,19 @@ class NameService:
             await self.admit_name(by, RepositoryName.parse(self._catalog.name_of(name.key)))
             return await self.admit_name(by, new)
 
-        def edit(access: Snapshot) -> Tags:
+        def edit(access: Snapshot) -> Followed:
             listing = _listing(access.lists, name, "live")
             naming.check_present_owner(access, new)
             step = self.transitions.step("renamed", listing, actor)
-            return naming.renamed(access, name.key, new, step, keep_access=keep_access)
+            return wiki_edits.renamed(access, name.key, new, step, keep_access=keep_access)
 
         actor = (await admit()).name
         await self._check_exists(name)
         if not self._catalog.enabled and new.key != name.key and await self._edits.exists(new):
             raise NameTaken(new)
         await self._writer.enable(actor)
-        with await self._quotas.reserve_transfer(name.key, new.owner_id):
+        wiki = wiki_edits.wiki_of(self._access.stored, self._catalog.name_of(name.key))
+        with await self._quotas.reserve_transfer(name.key, new.owner_id, wiki and self._catalog.id_of(wiki)):
             return await self._transition(name.key, actor, edit, admit)
 
     # ------------------------------------------------------------ the trash
@@ -244,22 +252,23 @@ class NameService:
             who = await self._admit_trash(by, repository)
             return await self.admit_name(by, new) if new else who
 
-        def edit(access: Snapshot) -> Tags:
+        def edit(access: Snapshot) -> Followed:
             listing = _listing(access.lists, RepositoryName.parse(repository), "trash")
             name = new or RepositoryName.parse(present_name(access, listing.name))
             naming.check_present_owner(access, name)
-            return naming.undeleted(access, repository, name, self.transitions.step("undeleted", listing, actor))
+            return wiki_edits.undeleted(access, repository, name, self.transitions.step("undeleted", listing, actor))
 
         actor = (await admit()).name
-        with await self._quotas.reserve_transfer(repository, new.owner_id) if new else nullcontext():
+        wiki = wiki_edits.trashed_with(self._catalog.lists, repository)
+        with await self._quotas.reserve_transfer(repository, new.owner_id, wiki) if new else nullcontext():
             return await self._decided(repository, actor, edit, admit)
 
     async def purge(self, repository: RepoId, *, by: Credential) -> Outcome:
         """Erases a repository in the trash."""
 
-        def edit(access: Snapshot) -> Tags:
+        def edit(access: Snapshot) -> Followed:
             listing = _listing(access.lists, RepositoryName.parse(repository), "trash")
-            return naming.deleted(access, repository, self.transitions.step("erased", listing, actor))
+            return wiki_edits.purged(access, repository, self.transitions.step("erased", listing, actor))
 
         admit = partial(self._admit_trash, by, repository)
         actor = (await admit()).name
@@ -299,24 +308,34 @@ class NameService:
             raise ReadUnavailable(f"quorum not reachable ({live}/{quorum}): {', '.join(down)} unreachable; nothing was sent")
 
     async def _decided(
-        self, repository: RepoId, actor: str, edit: Callable[[Snapshot], Tags], admit: Callable[[], Awaitable[Who]]
+        self, repository: RepoId, actor: str, edit: Callable[[Snapshot], Followed], admit: Callable[[], Awaitable[Who]]
     ) -> Outcome:
         outcome = await self._transition(repository, actor, edit, admit)
         assert outcome is not None, "a change of state is always written"
         return outcome
 
     async def _transition(
-        self, repository: RepoId, actor: str, edit: Callable[[Snapshot], Tags], admit: Callable[[], Awaitable[Who]]
+        self, repository: RepoId, actor: str, edit: Callable[[Snapshot], Followed], admit: Callable[[], Awaitable[Who]]
     ) -> Outcome | None:
         """Writes and finishes a transition. If another node finishes it first, returns the outcome of the write instead."""
+        made = Followed({})
+
+        def tags(access: Snapshot) -> Tags:
+            nonlocal made
+            made = edit(access)
+            return made.tags
+
         try:
-            written = await self.transitions.change(actor, edit, admit)
+            written = await self.transitions.change(actor, tags, admit)
         except NotWritten as error:
             return error.outcome
         if written is None:
             return None
         try:
-            return await self.transitions.finish(repository) or written
+            outcome = await self.transitions.finish(repository) or written
+            if made.wiki:
+                await self.transitions.finish(made.wiki)
+            return with_notes(outcome, made.notes)
         except NodeError as error:
             reason = f"the change is recorded, and will be completed when the repository's voters answer ({error})"
             return replace(written, kind=OutcomeKind.UNKNOWN, reason=reason)

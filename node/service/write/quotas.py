@@ -91,11 +91,15 @@ class QuotaService:
         name = self._access.snapshot.present_owner(self._access.snapshot.lists.subject(name))
         return QuotaUsage(await self.count(name, exact=True), quota_of(self._access.snapshot.records.get(name)))
 
-    async def reserve_transfer(self, repository: RepoId, owner: str) -> AbstractContextManager[None]:
-        """Reserves space in the new owner's quota for a repository transfer. See ``reserve``."""
+    async def reserve_transfer(
+        self, repository: RepoId, owner: str, wiki: RepoId | None = None
+    ) -> AbstractContextManager[None]:
+        """Reserves space in the new owner's quota for the transfer of a repository and its wiki. See ``reserve``."""
         before = self._cluster.catalog.name_of(repository).lower().partition("/")[0]
         moves = self.limits(owner) and self._access.snapshot.present_owner(before) != owner
-        return await self.reserve(owner, await self._sum([repository], exact=True) if moves else 0)
+        return await self.reserve(
+            owner, await self._sum([repository, wiki] if wiki else [repository], exact=True) if moves else 0
+        )
 
     async def count(self, name: str, *, exact: bool = False) -> int:
         """Returns the bytes used by the named owner or repository. Unless ``exact`` is true, a repository counts as empty if

@@ -4,7 +4,7 @@ from typing import Any
 
 from msgspec import Struct
 
-WIKI_SUFFIX = ".wiki"
+from node.catalog.wiki_edits import WIKI_SUFFIX
 
 
 class Permissions(Struct, frozen=True):

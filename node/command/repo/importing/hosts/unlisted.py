@@ -8,8 +8,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 from itertools import product
 
+from node.catalog.wiki_edits import WIKI_SUFFIX
 from node.command.repo.importing.hosts.api import SourceApi
-from node.command.repo.importing.hosts.hosted import WIKI_SUFFIX, HostedRepository
+from node.command.repo.importing.hosts.hosted import HostedRepository
 from node.command.repo.importing.hosts.listing import GITLAB, Host
 from node.command.repo.importing.hosts.plan import Move, Naming
 from node.command.repo.importing.resumption import came_from
