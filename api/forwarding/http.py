@@ -23,7 +23,6 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from api.forwarding.upstream import CONTEXT_HEADER, OFFER_HEADER, PATH, SIGNATURE_HEADER, Outgoing, Upstream, VoterLost
 from api.freshness import CONSISTENCY_HEADER
 from api.git.exchange import LINGER_S, NO_CACHE
-from api.git.first_send import FIRST_SEND
 from api.git.pkt import FLUSH_PKT, pkt
 from api.git.receive_pack import LINGER_S as PUSH_LINGER_S
 from api.git.side_band import RESULT
@@ -60,8 +59,6 @@ class _Context(msgspec.Struct, frozen=True):
     address: str
     repository: RepoId | None = None
     consistency: str = ""
-    first_send: bool = False
-    """Whether a push is known not to be a repeat. Older releases neither send nor read this field."""
     unchecked: bool = False
     """Whether the name is still unresolved. If so, ``repository`` is ``gitquorum/access``. Never sent to older releases."""
 
@@ -136,7 +133,7 @@ class HttpForwarding:
             "path": scope["path"].removeprefix(_HTTP),
             "raw_path": scope["raw_path"].partition(_HTTP.encode())[2],
             "headers": headers,
-            "state": {"txn": txn, FIRST_SEND: context.first_send},
+            "state": {"txn": txn},
             "forwarded": request,
         }
         return original, receive_body, send_answer
@@ -268,7 +265,6 @@ class _Relay:
             client_address(scope),
             to.repository,
             self._config.consistency,
-            scope["state"].get(FIRST_SEND, False),
             to.unchecked,
         )
         query = quote_from_bytes(scope["query_string"], _PRINTABLE)

@@ -70,8 +70,8 @@ class GitExchange:
         """A warning about the client's token, shown during a push."""
         self.moved = ""
         """The notice for a client that used the repository's former name (``moved.py``). Set only after authorization."""
-        self.first_send = True
-        """Whether a push is known not to be a repeat (``first_send.py``). Only HTTP clients repeat requests."""
+        self.may_be_repeat = False
+        """Whether the request may have arrived before, as every push over HTTP may (D1)."""
         self.log_entry = log_entry_of(scope)
         self.txn = take_txn(scope)
         self.started = False
@@ -129,6 +129,11 @@ class GitExchange:
     @property
     def stock_git(self) -> bool:
         return self.headers.get(b"user-agent", b"").startswith(b"git/")
+
+    @property
+    def resends(self) -> bool:
+        """Whether the client reads the refs before each push, and silently sends a POST again if its connection dies."""
+        return self.headers.get(b"user-agent", b"").startswith((b"git/", b"JGit/"))
 
     async def refuse(self, problem: Problem, *, in_band: bytes = b"") -> None:
         """Sends an error response. ``in_band`` is the content type in which git expects an ``ERR`` packet."""

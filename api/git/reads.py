@@ -58,7 +58,7 @@ async def to_push(service: Service, exchange: GitExchange, name: RepositoryName,
 
 async def _newest_available(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
     """Returns the newest refs that this node can get. Without a majority, the local refs are enough, because the
-    coordinator rechecks the old values and reports any missing quorum for each ref.
+    coordinator rechecks the old values.
 
     A slow read is awaited, because outdated refs would make the push fail. So are silent peers if this node lacks the
     repository, because one of them may have just created it."""

@@ -13,7 +13,6 @@ from time import monotonic
 from api.git.body import ClientGone
 from api.git.budget import Budget, Share
 from api.git.exchange import GitExchange
-from api.git.first_send import is_proxied
 from api.git.kept_refs import names_kept_refs, translate
 from api.git.pkt import FLUSH_PKT, TooManyBytes, pkt
 from api.git.problems import FAILURES
@@ -58,9 +57,6 @@ USE_IMPORT = (
     "send it in pieces with: gitquorum repo import --update PATH OWNER/REPO, "
     "which copies all refs of PATH and its default branch, so use a clone without private branches or stashes"
 )
-
-_GIT_AGENTS = (b"git/", b"JGit/")
-"""The user agents that read the refs before each push, and whose HTTP libraries send a POST again if its connection dies."""
 
 _NOTHING_TO_WRITE = Outcome(OutcomeKind.COMMITTED, TxnId(""), sent=False)
 """The outcome if the repository already has every pushed value. No transaction is needed then."""
@@ -211,7 +207,7 @@ async def _push(
             say=band.send_message,
             wait=band.wait,
             key=arrival.key,
-            arrival=arrival,
+            arrival=arrival if exchange.may_be_repeat else None,
             txn=exchange.txn,
         )
         outcome = await service.pushes.push(push, by)
@@ -237,8 +233,7 @@ def _arrival(
     """``commands`` are the request's commands after their translation, which depends on the refs. So the key omits them."""
     client = digest_of_client(by)
     key = key_of(client, request.commands, (*sorted(request.capabilities), b"", *request.options))
-    from_git = exchange.headers.get(b"user-agent", b"").startswith(_GIT_AGENTS)
-    return Arrival(name, commands, client, key, exchange.first_send, from_git, is_proxied(exchange.headers))
+    return Arrival(name, commands, client, key, exchange.resends)
 
 
 def _renamed(outcome: Outcome | NodeError, written_as: Mapping[str, str | None]) -> str:

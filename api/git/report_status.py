@@ -78,7 +78,7 @@ def unknown_notice(outcome: Outcome | NodeError, url: str) -> str:
     """Tells the user how to learn an unknown outcome. Returns an empty string for any other outcome."""
     if not isinstance(outcome, Outcome) or outcome.kind is not OutcomeKind.UNKNOWN:
         return ""
-    if not outcome.txn:
+    if not (outcome.txn and outcome.sent):  # there is nothing to look up
         return f"outcome unknown: {outcome.reason}"
     notice = f"outcome unknown, transaction {outcome.txn}; it is being settled, see {url}{transaction_path(outcome)}"
     return f"{notice} ({outcome.reason})" if outcome.reason else notice

@@ -19,7 +19,7 @@ from starlette.types import Receive, Scope, Send
 
 from api.addresses import base_url
 from api.authorization import GIT, admitted, client_of, note, secret_of
-from api.git import advertise, bundles, first_send, moved, reads
+from api.git import advertise, bundles, moved, reads
 from api.git.body import ClientGone
 from api.git.budget import Budget
 from api.git.exchange import ClientStalled, GitExchange
@@ -92,8 +92,6 @@ class SmartHttp:
             _check_method(exchange, "GET", "HEAD")
             service = _service(scope["query_string"])
             shows = service != "git-upload-pack" or _protocol_version(exchange) != 2
-            if service == "git-receive-pack":
-                first_send.expect_push(scope, name.key)
             allow_stand_in()
             name, by = await self._admit(exchange, scope, name, service, shows=shows)
             await self._advertise(exchange, name, service, by)
@@ -101,7 +99,7 @@ class SmartHttp:
             exchange.log_entry.route = "push" if what == "git-receive-pack" else "clone"
             _check_method(exchange, "POST")
             _check_media_type(exchange, what)
-            exchange.first_send = what != "git-receive-pack" or first_send.is_first_send(scope, name.key)
+            exchange.may_be_repeat = what == "git-receive-pack"
             allow_stand_in()
             try:
                 name, by = await self._admit(exchange, scope, name, what)
@@ -121,7 +119,7 @@ class SmartHttp:
     async def _answer_repeat(self, exchange: GitExchange, scope: Scope, name: RepositoryName, refused: AccessRefused) -> bool:
         """Answers the repeat of a committed push whose client may now only read, as in an archived repository. Returns False
         for any other request."""
-        if exchange.first_send or not exchange.stock_git or refused.decision.answer is not Ruling.FORBIDDEN:
+        if not (exchange.may_be_repeat and exchange.stock_git) or refused.decision.answer is not Ruling.FORBIDDEN:
             return False
         access, by = self._service.access, await self._credential(scope)
         name = nearest(access, await access.resolve(name, by), scope)
@@ -167,7 +165,11 @@ class SmartHttp:
         fresh, head = reads.freshness(exchange), pkt(f"# service={service}\n".encode()) + FLUSH_PKT
         if service == "git-receive-pack":
             register = await reads.to_push(self._service, exchange, name, fresh)
-            self._service.writes.repeats.advertised(register, by, confirmed=exchange.consistency is Consistency.LINEARIZABLE)
+            confirmed = exchange.consistency is Consistency.LINEARIZABLE
+            if exchange.resends and (obstacle := await self._service.writes.missing_quorum(name, confirmed=confirmed)):
+                exchange.log_entry.route = "push"  # only now is it certain that no copy of the push can commit (D1)
+                raise problem("quorum-not-reached", obstacle)
+            self._service.writes.repeats.advertised(register, by, confirmed=confirmed)
             pieces = advertise.receive_pack(register, head, exchange.headers.get(b"user-agent", b""))
         elif _protocol_version(exchange) == 2:
             register = await reads.for_capabilities(self._service, exchange, name, fresh)

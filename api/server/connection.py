@@ -48,8 +48,6 @@ it has sent a third of that. A legitimate client that reads 64 KiB/s would then 
 
 RELAYED = "relayed"
 """Set in a request's ``state`` when this node only forwards the request to another node."""
-SHARED = "connection"
-"""A dictionary in a request's ``state`` that all requests on one connection share."""
 
 _PEERS_PATH = "/replicate/"
 _FORWARDED = "/replicate/forward/"
@@ -140,7 +138,7 @@ class Connection(HttpToolsProtocol):
         connections: Connections,
         proxies: TrustedProxies,
     ) -> None:
-        super().__init__(config, server_state, {**app_state, SHARED: {}}, _loop)
+        super().__init__(config, server_state, app_state, _loop)
         # Treat data after "Connection: close" as an error that closes the connection. uvicorn would tolerate such data.
         self.parser.set_dangerous_leniencies(lenient_data_after_close=False)
         self._connections = connections

@@ -217,6 +217,14 @@ class Peers:
             for peer in self.heartbeats.states()
         )
 
+    def missing_quorum(self, voters: Collection[NodeId], quorum: int) -> str:
+        """Returns the refusal of a write for which too many of these voters are suspected, or an empty string."""
+        gone = sorted(self.suspected.intersection(voters))
+        if (alive := len(voters) - len(gone)) >= quorum:
+            return ""
+        named = ", ".join(f"{node} unreachable" for node in gone)
+        return self.explain(f"quorum not reachable ({alive}/{quorum}): {named}; nothing was sent")
+
     def explain(self, refusal: str) -> str:
         """If a refusal message calls a peer unreachable although the peer answers heartbeats, adds the real cause."""
         heartbeats = self.heartbeats

@@ -111,7 +111,9 @@ def test_every_metric_reflects_the_activity_of_the_test(cluster: Cluster, tmp_pa
         wait(lambda: not cluster.get(1, "/readyz?role=write").ok, 60, "node-1 misses its peers")
         works[0].commit()
         for _ in range(2):
-            assert "quorum not" in works[0].git("push", cluster.url(1, names[0]), "main", ok=False).err
+            # Git itself would be refused before it had sent a write.
+            refused = works[0].git("push", cluster.url(1, names[0]), "main", ok=False, GIT_USER_AGENT="another/1")
+            assert "quorum not" in refused.err
         cluster.resume(2)
         cluster.resume(3)
 

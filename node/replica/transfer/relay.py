@@ -63,12 +63,8 @@ class Relays:
 
     def obstacle(self, register: Register) -> str:
         """Return why no quorum can store a file now, or "" if one can."""
-        peers, voters = self._cluster.peers, set(register.voters.nodes)
         quorum = self._cluster.nodes.quorum(register.repository, register.voters)
-        if (alive := len(voters - peers.suspected)) >= quorum:
-            return ""
-        gone = ", ".join(peers.explain(f"{node} unreachable") for node in sorted(voters & peers.suspected))
-        return f"quorum not reachable ({alive}/{quorum}): {gone}; nothing was sent"
+        return self._cluster.peers.missing_quorum(register.voters.nodes, quorum)
 
     async def on_quorum(self, register: Register, file: LargeFile, upload: TxnId, pieces: AsyncIterator[bytes]) -> None:
         """Returns when the file is durable here and on enough peers.

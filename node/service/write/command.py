@@ -35,12 +35,8 @@ class Arrival:
     """See ``repeats.digest_of_client``."""
     key: str
     """See ``repeats.key_of``."""
-    first: bool
-    """Whether the request is known not to be a repeat (D1)."""
     from_git: bool
     """Whether the client reads the refs before each push, and may send a request again without telling its user."""
-    proxied: bool = False
-    """Whether the request came through a proxy. No such request is ``first``, although nearly all of them are new."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +59,7 @@ class PushRequest:
     key: str | None = None
     """The idempotency key."""
     arrival: Arrival | None = None
-    """Set if the push came by git's protocol, so that it may be the repeat of an earlier one (D1)."""
+    """Set if the push came over HTTP, so that it may be the repeat of an earlier one (D1)."""
     stores: Oid | None = None
     """In a push without commands, an object of the pack that is kept as if a ref to it had just been deleted (K3)."""
     txn: TxnId | None = None

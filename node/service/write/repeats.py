@@ -2,7 +2,8 @@
 
 If a reused connection dies before the answer, curl sends git's POST again, and it may reach another node. The repeat has the
 same bytes as the first copy, and git adds nothing that identifies a push. So each push stores a digest of its credential and
-commands as its idempotency key, and every node finds the first copy in history.
+commands as its idempotency key, and every node finds the first copy in history. Neither the connection nor the headers can
+show that a POST is the first copy, because a proxy may share its connections and need not announce itself.
 
 A deliberate later push can have the same digest, but only if the refs were moved back and then advertised to the client again.
 The voters therefore remember their advertisements (``replica/advertisements.py``).
@@ -111,9 +112,9 @@ class Repeats:
         that no copy was committed."""
         try:
             replica = await self._replicas.get(arrival.name.key)
-            if not arrival.first and (earlier := await self._before(arrival, replica)):
+            if earlier := await self._before(arrival, replica):
                 return earlier
-            if not arrival.first and await self._may_be_for_previous_holder(arrival, replica):
+            if await self._may_be_for_previous_holder(arrival, replica):
                 return _unknown("the name has just passed to this repository, and the push may be meant for another one")
             with replica.receiving(arrival.key):
                 outcome = await push()
@@ -121,8 +122,6 @@ class Repeats:
             if earlier := await self._instead_of(arrival, error):
                 return earlier
             raise
-        if arrival.first:
-            return outcome
         if outcome.kind is OutcomeKind.COMMITTED:
             return await self._with_earlier_refs(arrival, outcome) if outcome.rejections else outcome
         if outcome.kind is OutcomeKind.UNKNOWN:
@@ -164,7 +163,7 @@ class Repeats:
         transient = isinstance(failure, Busy | StorageError | ReadUnavailable) or (
             isinstance(failure, Outcome) and failure.kind is OutcomeKind.ABORTED
         )
-        if arrival.first or (transient and not arrival.from_git):
+        if transient and not arrival.from_git:
             return None
         with suppress(NodeError, TimeoutError):
             async with asyncio.timeout(self._config.timing.limit_s):
@@ -183,22 +182,17 @@ class Repeats:
                     elif now - pending_at >= self._config.read_timeout_s:
                         raise TimeoutError  # only a silent voter can have the copy
                     await asyncio.sleep(min(max(PAUSE_S, (now - began_at) / 8), PAUSE_MAX_S))
-            if not (self._may_be_unseen(arrival, reports, transient) or _may_be_elsewhere(arrival, reports, register)):
+            # A copy may wait on a voter that has given no report. To commit, it must pass the rules and have the right old
+            # values, so a refusal for either stands. Otherwise one stopped node would make every refusal unknown.
+            may_be_unseen = transient and not all(reports)
+            if not (may_be_unseen or _may_be_elsewhere(arrival, reports, register)):
                 return None
         if not arrival.from_git:
             return None
         if isinstance(failure, NodeError):
             return _unknown(str(failure))
-        return _unknown(failure.reason or next((reason for _, reason in failure.rejections), "it was refused"))
-
-    def _may_be_unseen(self, arrival: Arrival, reports: Sequence[PushReport | None], transient: bool) -> bool:
-        """Whether an earlier copy may wait on a node that has given no report, and commit later. If this copy was refused by a
-        rule or for its old values, those would have to change first. That is ignored behind a proxy, where one stopped node
-        would otherwise turn every refusal into an unknown outcome."""
-        unreported = not all(reports)
-        if transient:
-            return unreported
-        return not arrival.proxied and (bool(self._peers.silent) or (unreported and self._may_query))
+        reason = failure.reason or next((reason for _, reason in failure.rejections), "it was refused")
+        return replace(_unknown(reason), txn=failure.txn)  # the log and the trace still name this copy's transaction
 
     async def _with_earlier_refs(self, arrival: Arrival, outcome: Outcome) -> Outcome:
         """Removes the rejections of refs that an earlier copy has written. The two copies passed different checks."""

@@ -13,7 +13,17 @@ from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.maintenance.housekeeping.garbage_collection import obstacle_to_sweep
 from node.maintenance.housekeeping.gc_roots import oldest_kept, with_root
 from node.maintenance.repair.read_repair import ReadRepair
-from node.ports.errors import AccessRefused, Busy, HistorySkipped, NodeError, ReadRefused, RepositoryAbsent, StorageError
+from node.peers.majority import VotersChanged
+from node.ports.errors import (
+    AccessRefused,
+    Busy,
+    HistorySkipped,
+    NodeError,
+    ReadRefused,
+    ReadUnavailable,
+    RepositoryAbsent,
+    StorageError,
+)
 from node.protocol.consensus.batch import Pending, form
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.consensus.proposal import refusal
@@ -253,6 +263,23 @@ class Writes:
                 replica = await self._replicas.get(name.key)
             if replica.register.exists and replica.votes and not self._disk.refuses(name.key, ChangeKind.UPDATE):
                 replica.expect_push()
+
+    async def missing_quorum(self, name: RepositoryName, *, confirmed: bool) -> str:
+        """Returns why a push could not reach its quorum now, or an empty string. ``confirmed`` means that a majority has just
+        answered a read. Otherwise the voters are asked, because heartbeats take seconds to reveal a failure."""
+        replica = await self._replicas.get(name.key)
+        voters = replica.voters
+        quorum = self._cluster.nodes.quorum(name.key, voters)
+        if not replica.votes or (confirmed and quorum <= voters.majority):
+            return ""
+        if (refusal := self._cluster.peers.missing_quorum(voters.nodes, quorum)) or confirmed:
+            return refusal
+        try:
+            with suppress(VotersChanged):
+                await self._cluster.majority.answers(voters, replica.status())
+        except ReadUnavailable as error:
+            return f"quorum not reachable: {error}; nothing was sent"
+        return ""
 
     async def submit(self, write: WriteRequest) -> Outcome:
         """Submits a write, and returns its outcome. A ``NodeError`` means that nothing was written.

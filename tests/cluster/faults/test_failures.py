@@ -106,7 +106,7 @@ def test_a_push_needs_two_of_three_nodes_and_restarted_nodes_catch_up(cluster: C
         assert cluster.refs(node, name)["refs/heads/main"] in (second, third)
     held = where(cluster, name, third)
     assert held in (set(), {1, 2, 3})
-    if "outcome unknown" in line:
+    if "outcome unknown, transaction" in line:
         shown = settled(cluster, refused.transaction, 1)
         assert shown["outcome"] == ("committed" if held else "aborted")
         assert shown["settled_by"]
@@ -181,7 +181,7 @@ def test_a_push_does_not_hang_when_the_quorum_is_lost(cluster: Cluster, work: Wo
     assert re.search(r"quorum not reached|outcome unknown|nothing was sent", line), line
     assert "node-2" in line
     cluster.start(2, 3)
-    shown = settled(cluster, refused.transaction, 1) if "outcome unknown" in line else None
+    shown = settled(cluster, refused.transaction, 1) if "outcome unknown, transaction" in line else None
     cluster.wait_ready()
     cluster.agree(name)
     held = where(cluster, name, doubtful)

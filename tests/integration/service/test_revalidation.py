@@ -5,10 +5,10 @@ import random
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
-from api.git.first_send import FIRST_SEND
 from api.git.pkt import pkt
 from api.git.smart_http import SmartHttp
 from node.ports.errors import ReadUnavailable
@@ -75,11 +75,9 @@ class Behind:
     async def push(self, new: str, pack: bytes) -> Answer:
         body = push_body([(ZERO_OID, new, "refs/heads/x")], pack, "report-status")
         headers = ("Content-Type", PUSH_TYPE), ("User-Agent", "git/2.39.5")
-
-        async def after_advertisement(scope, receive, send):
-            await self.app({**scope, "state": {FIRST_SEND: True}}, receive, send)
-
-        return await ask(after_advertisement, "POST", f"/{NAME}.git/git-receive-pack", body, headers)
+        # The search for an earlier copy would query the peers too.
+        with patch.object(self.cluster[C].service.writes.repeats, "once", lambda _, push: push()):
+            return await ask(self.app, "POST", f"/{NAME}.git/git-receive-pack", body, headers)
 
 
 def _only_when_asked(sender: NodeId, to: NodeId, message: Message) -> float | None:

@@ -9,10 +9,10 @@ import re
 import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
-from functools import partial
 from io import BytesIO
 from itertools import count
 from typing import Any, Self
+from uuid import uuid4
 
 import aiohttp
 
@@ -134,42 +134,33 @@ class Client:
     async def push(self, node: int, repository: str, updates: tuple[Update, ...], pack: bytes) -> Operation:
         """Pushes ``updates`` atomically. If no pack is given, all updates must be deletions.
 
-        A node can tell a push from a repeat only if its connection has listed the refs. Every second push does that first, as
-        git does. So does every deletion, because another client may have sent the same one.
+        Two clients may send the same deletion with the same credential. A session ID keeps the later one from counting as a
+        repeat (D2). Every second push lists the refs first, as git does, so that the node prepares for it (C13).
         """
-        body = push_body([(each.old, each.new, each.ref) for each in updates], pack, PUSH_CAPABILITIES)
-        headers = {"Content-Type": PUSH_TYPE}
-        path = f"/{repository}.git/git-receive-pack"
-        send = partial(
-            self._do,
-            Kind.PUSH,
-            repository,
-            node,
-            "POST",
-            path,
-            _of_push,
-            via="raw",
-            updates=updates,
-            data=body,
-            headers=headers,
-        )
         self._pushes += 1
-        if pack and self._pushes % 2:
-            return await send()
-        start, listing = self._recorder.now(), f"{self._urls[node]}/{repository}.git/info/refs?service=git-receive-pack"
-        async with _one_connection(self._recorder.authorization) as session:
-            try:
-                async with session.get(listing) as answer:
-                    listed = await answer.read()
-                problem = "" if answer.ok else refusal_of(answer.status, listed).reason
-                if answer.status == 500:
-                    self._recorder.odd.append(f"node-{node} GET {listing}: {problem}")
-            except (aiohttp.ClientError, TimeoutError, OSError, _ConnectionClosed) as error:
-                problem = f"{type(error).__name__}: {error}"
-            if problem:
-                told = ParsedResponse(Outcome.UNSENT, f"the refs were not listed: {problem}")
-                return self._recorder.add(self.name, Kind.PUSH, repository, node, start, told, "raw", updates)
-            return await send(session=session)
+        capabilities = f"{PUSH_CAPABILITIES} session-id={uuid4().hex}"
+        body = push_body([(each.old, each.new, each.ref) for each in updates], pack, capabilities)
+        start = self._recorder.now()
+        if self._pushes % 2 == 0 and (problem := await self._list_refs(node, repository)):
+            told = ParsedResponse(Outcome.UNSENT, f"the refs were not listed: {problem}")
+            return self._recorder.add(self.name, Kind.PUSH, repository, node, start, told, "raw", updates)
+        path, headers = f"/{repository}.git/git-receive-pack", {"Content-Type": PUSH_TYPE}
+        return await self._do(
+            Kind.PUSH, repository, node, "POST", path, _of_push, via="raw", updates=updates, data=body, headers=headers
+        )
+
+    async def _list_refs(self, node: int, repository: str) -> str:
+        """Asks for the refs to push to. Returns the reason for a failure, or an empty string."""
+        url = f"{self._urls[node]}/{repository}.git/info/refs?service=git-receive-pack"
+        try:
+            async with self._session.get(url) as answer:
+                listed = await answer.read()
+        except (aiohttp.ClientError, TimeoutError, OSError) as error:
+            return f"{type(error).__name__}: {error}"
+        problem = "" if answer.ok else refusal_of(answer.status, listed).reason
+        if answer.status == 500:
+            self._recorder.odd.append(f"node-{node} GET {url}: {problem}")
+        return problem
 
     async def read(self, node: int, repository: str, *, raw: bool = False, local: bool = False) -> Operation:
         """Reads all refs through REST, or with ``raw`` through git's protocol."""
@@ -202,19 +193,18 @@ class Client:
         updates: tuple[Update, ...] = (),
         to: str = "",
         data: bytes = b"",
-        session: aiohttp.ClientSession | None = None,
         **request: Any,
     ) -> Operation:
         start = self._recorder.now()
         if data:
             request["data"] = BytesIO(data)  # aiohttp warns about a large body that is passed as bytes
         try:
-            async with (session or self._session).request(method, self._urls[node] + path, **request) as answer:
+            async with self._session.request(method, self._urls[node] + path, **request) as answer:
                 body = await answer.read()
                 told = understand(answer.status, answer.headers, body)
                 if answer.status == 500:
                     self._recorder.odd.append(f"node-{node} {method} {path}: {body[:300]!r}")
-        except (aiohttp.ClientConnectorError, _ConnectionClosed) as error:
+        except aiohttp.ClientConnectorError as error:
             told = ParsedResponse(Outcome.UNSENT, str(error))
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             told = ParsedResponse(Outcome.UNKNOWN, f"{type(error).__name__}: {error}")
@@ -222,23 +212,6 @@ class Client:
             told = ParsedResponse(Outcome.UNKNOWN, f"not understood: {error!r}")
             self._recorder.odd.append(f"node-{node} {method} {path}: {error!r}")
         return self._recorder.add(self.name, kind, repository, node, start, told, via, updates, to, len(data))
-
-
-class _ConnectionClosed(Exception):
-    """The only connection of a session has closed, so the next request was not sent."""
-
-
-def _one_connection(headers: Mapping[str, str]) -> aiohttp.ClientSession:
-    """Returns a session that sends all requests on one connection."""
-    connections = count()
-
-    async def connecting(*_: object) -> None:
-        if next(connections):
-            raise _ConnectionClosed("the connection has closed")
-
-    trace = aiohttp.TraceConfig()
-    trace.on_connection_create_start.append(connecting)
-    return aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=TIMEOUT_S), headers=headers, trace_configs=[trace])
 
 
 def refusal_of(status: int, data: bytes) -> ParsedResponse:

@@ -25,7 +25,7 @@ LARGE_EVERY, LARGE_BYTES = 12, (256 * 1024, 1280 * 1024)
 """Every twelfth push has a blob in this range of sizes. Curl can repeat a POST of up to 1 MiB, and git streams a larger one."""
 
 _REFUSED = re.compile(r"^!\t.*\[(?:remote )?rejected\] \((.*)\)$", re.MULTILINE)
-_UNSENT = re.compile(r"^fatal: unable to access .*: Failed to connect|^ssh: connect to host", re.MULTILINE)
+_UNSENT = re.compile(r"^fatal: unable to access .*: (?:Failed to connect|.* error: 5\d\d)|^ssh: connect to host", re.MULTILINE)
 
 
 class GitClient:

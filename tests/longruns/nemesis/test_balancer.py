@@ -79,6 +79,7 @@ async def test_curl_repeats_a_post_that_is_in_flight(balancer, client):
     ("out", "err", "outcome"),
     [
         ("", "fatal: unable to access 'http://h/': Failed to connect to h port 1", Outcome.UNSENT),
+        ("", "fatal: unable to access 'http://h/': The requested URL returned error: 503", Outcome.UNSENT),
         ("", "ssh: connect to host h port 1: Connection refused", Outcome.UNSENT),
         ("", "error: RPC failed; curl 7 Failed to connect to h port 1", Outcome.UNKNOWN),
         ("", "error: RPC failed; HTTP 503 curl 22", Outcome.UNKNOWN),

@@ -41,10 +41,10 @@ class Cluster(InProcessCluster):
         await self.push(A, 1)
         return self
 
-    async def send(self, node, *commands, by=ADA, first=False, atomic=False, before=None, **arrived):
+    async def send(self, node, *commands, by=ADA, atomic=False, before=None, **arrived):
         """Sends one POST. ``before`` runs in the place of the push's checks."""
         service, client = self[node].service, digest_of_client(by)
-        arrival = replace(Arrival(NAME, commands, client, key_of(client, commands, ()), first, from_git=True), **arrived)
+        arrival = replace(Arrival(NAME, commands, client, key_of(client, commands, ()), from_git=True), **arrived)
 
         async def push():
             if before:
@@ -58,7 +58,7 @@ class Cluster(InProcessCluster):
 
     async def git_push(self, node, *commands, **options):
         await self.advertise(node, options.get("by", ADA))
-        return await self.send(node, *commands, first=True, **options)
+        return await self.send(node, *commands, **options)
 
     async def version(self):
         return (await self.read(C)).position.version
@@ -104,7 +104,6 @@ async def test_a_push_that_is_only_stale_is_refused(level):
         await cluster.git_push(A, ADVANCE)
         assert (await cluster.send(B, Command(MAIN, oid(1), oid(3)))).kind is REJECTED
         assert (await cluster.send(B, ADVANCE, by=BOB)).kind is REJECTED
-        assert (await cluster.send(B, ADVANCE, first=True)).kind is REJECTED
         assert bool(cluster.network.sent[B, "PushQuery"]) == (level == 4)
 
 
@@ -113,7 +112,7 @@ async def test_a_new_push_asks_no_peer_and_flushes_nothing(monkeypatch):
     async with Cluster() as cluster:
         monkeypatch.setattr(cluster[A].journal, "_read_history", lambda *_: pytest.fail("the history was flushed"))
         before = cluster.network.sent.copy()
-        assert (await cluster.send(A, ADVANCE, proxied=True)).kind is COMMITTED
+        assert (await cluster.send(A, ADVANCE)).kind is COMMITTED
         assert {kind for _, kind in cluster.network.sent - before} == {"Prepare", "Vote", "Commit"}
         monkeypatch.undo()
 
@@ -123,7 +122,7 @@ async def test_a_ref_that_was_moved_back_is_written_again_only_if_it_was_adverti
     async with Cluster() as cluster:
         for version in (3, 5):
             await cluster.advertise(C)
-            first = await cluster.send(A, CREATE, proxied=True)
+            first = await cluster.send(A, CREATE)
             assert first.position.version == version
             await cluster.git_push(B, DELETE)
             await cluster.advertise(B, BOB)
@@ -170,7 +169,7 @@ async def test_an_old_identical_push_does_not_excuse_a_stale_one():
         await cluster.push(A, 1, 2)
         await cluster.advertise(C)
         await cluster.push(A, 3, 1)
-        assert (await cluster.send(B, ADVANCE, proxied=True)).kind is REJECTED
+        assert (await cluster.send(B, ADVANCE)).kind is REJECTED
 
 
 @pytest.mark.parametrize("level", [3, 4])
@@ -180,7 +179,7 @@ async def test_copies_that_run_at_the_same_time_make_one_change(level, node):
     async with Cluster(level) as cluster:
         cluster.network.rule = lambda *_: 0.01
         busy = cluster.push(A, 2, 1)  # both copies wait for this change, and then meet in one batch
-        _, *answers = await asyncio.gather(busy, cluster.send(A, CREATE, first=True), cluster.send(node, CREATE))
+        _, *answers = await asyncio.gather(busy, cluster.send(A, CREATE), cluster.send(node, CREATE))
         assert answers[1].kind is COMMITTED
         history = await cluster[A].journal.history(NAME.key, 0, 10)
         assert sum(request.key is not None for entry in history for request in entry.change.requests) == 1
@@ -230,19 +229,29 @@ async def test_a_node_without_a_majority_refuses_only_what_cannot_be_a_repeat():
         await cluster.git_push(A, ADVANCE)
         await asyncio.sleep(10)
         repeat = await cluster.send(B, ADVANCE)
-        assert (repeat.kind, repeat.txn) == (UNKNOWN, "")
+        assert (repeat.kind, repeat.sent) == (UNKNOWN, False)
         assert "quorum not reachable" in repeat.reason
-        assert (await cluster.send(B, ADVANCE, first=True)).kind is OutcomeKind.ABORTED
         assert (await cluster.send(B, ADVANCE, from_git=False)).kind is OutcomeKind.ABORTED
 
 
 @simulated
-async def test_a_silent_node_makes_a_refusal_unknown_except_behind_a_proxy():
+async def test_a_silent_node_makes_only_a_transient_failure_unknown():
     async with Cluster() as cluster:
         await cluster[A].crash()
         await asyncio.sleep(10)
-        assert (await cluster.send(B, DELETE)).kind is UNKNOWN
-        assert (await cluster.send(B, DELETE, proxied=True)).kind is REJECTED
+        assert (await cluster.send(B, DELETE)).kind is REJECTED
+        assert (await cluster.send(B, ADVANCE, before=partial(fail, Busy("too many pushes")))).kind is UNKNOWN
+        assert not await cluster[B].service.writes.missing_quorum(NAME, confirmed=False)
+
+
+@pytest.mark.parametrize("silent_s", [0, 10])
+@simulated
+async def test_a_missing_quorum_is_found_before_the_push_even_if_no_heartbeat_has_been_missed(silent_s):
+    async with Cluster() as cluster:
+        lose(cluster, lambda sender, to, _: B in (sender, to))
+        await asyncio.sleep(silent_s)
+        refusal = await cluster[B].service.writes.missing_quorum(NAME, confirmed=False)
+        assert all(part in refusal for part in ("quorum not reachable", A, C))
 
 
 @simulated
@@ -279,7 +288,7 @@ async def test_a_repeat_is_not_written_to_the_next_holder_of_the_name(way):
             cluster[node].service.writes.repeats.advertised(register, ADA, confirmed=True)
 
         await advertise(B, "acme/other")
-        committed(await cluster.send(A, CREATE, name=(old := await client.resolve("acme/web")), first=True))
+        committed(await cluster.send(A, CREATE, name=(old := await client.resolve("acme/web"))))
         committed(await client.rename("acme/web", "acme/site"))
         committed(await (client.rename("acme/other", "acme/web") if way == "renamed" else client.create("acme/web")))
         await cluster.settle(1)
@@ -288,7 +297,7 @@ async def test_a_repeat_is_not_written_to_the_next_holder_of_the_name(way):
         assert (await cluster.send(B, CREATE, name=new)).kind is UNKNOWN
         assert not (await cluster[C].service.reads.read(new, Consistency.LINEARIZABLE)).refs
         await advertise(C, "acme/web")
-        assert (await cluster.send(B, CREATE, name=new, proxied=True)).kind is COMMITTED
+        assert (await cluster.send(B, CREATE, name=new)).kind is COMMITTED
 
 
 @pytest.mark.parametrize("level", [3, 4])
@@ -302,7 +311,7 @@ async def test_a_node_that_has_missed_the_move_back_does_not_take_a_new_push_for
         await cluster.advertise(A)
         assert (await cluster[C].replica()).register.position.version == 3
         lose(cluster)
-        assert (await cluster.send(C, CREATE, proxied=True)).position.version == 5
+        assert (await cluster.send(C, CREATE)).position.version == 5
 
 
 @simulated
@@ -319,10 +328,10 @@ async def test_a_repeat_is_not_acknowledged_if_an_outpost_may_have_moved_its_ref
 
 @pytest.mark.parametrize("level", [3, 4])
 @simulated
-async def test_refs_that_conflict_with_each_other_are_refused_behind_a_proxy(level):
+async def test_refs_that_conflict_with_each_other_are_refused(level):
     async with Cluster(level) as cluster:
         below = Command(f"{TOPIC}/more", oid(0), oid(7))
-        assert (await cluster.send(B, CREATE, below, atomic=True, proxied=True)).kind is REJECTED
+        assert (await cluster.send(B, CREATE, below, atomic=True)).kind is REJECTED
 
 
 @simulated

@@ -49,11 +49,10 @@ async def balancer(site, first, then, meanwhile):
 
 
 async def test_git_is_told_the_truth_about_a_push_that_it_sent_twice(tmp_path, monkeypatch):
-    async def git_push(port, *arguments, name=WEB, token="", proxied=False):
+    async def git_push(port, *arguments, name=WEB, token=""):
         url = f"http://x:{token or ada.token}@127.0.0.1:{port}/{name}.git"
         process = await asyncio.create_subprocess_exec(
             *("git", "-c", f"http.extraHeader=Host: {URL(site.url(outsider)).raw_authority}"),
-            *(("-c", "http.extraHeader=Via: 1.1 proxy") if proxied else ()),
             *("push", url, *arguments),
             cwd=site.client(WEB),
             env={**os.environ, **CLIENT_ENVIRONMENT},
@@ -105,7 +104,7 @@ async def test_git_is_told_the_truth_about_a_push_that_it_sent_twice(tmp_path, m
         fill = partial(restrict, {"quota_bytes": 1})
         assert (await twice(voters[1], voters[2], f"{commit('fits')}:refs/heads/fits", meanwhile=fill))[0] == 0
         for refspec, reason in (("main:refs/heads/frozen2", "protected"), (f"{commit('more')}:refs/heads/more", "quota")):
-            said = (await git_push(direct, refspec, proxied=True))[1]
+            said = (await git_push(direct, refspec))[1]
             assert "[remote rejected]" in said, said
             assert reason in said
             assert "unknown" not in said
@@ -121,7 +120,15 @@ async def test_git_is_told_the_truth_about_a_push_that_it_sent_twice(tmp_path, m
         assert "outcome unknown, transaction t9" in said
         assert "[remote failure]" in said
         assert "rejected" not in said
-        assert "earlier copy" not in said  # the forwarding node has told the voter that this was a first send
+
+        async def no_quorum(*_, **__):
+            return "quorum not reachable (1/2): nothing was sent"
+
+        with monkeypatch.context() as patch:
+            for voter in voters:
+                patch.setattr(site.cluster[voter].service.writes, "missing_quorum", no_quorum)
+            code, said = await git_push(direct, "main:refs/heads/alone")
+        assert (code, "remote: quorum not reachable" in said, "unknown" in said) == (128, True, False), said
 
         async def rename_and_archive():
             service = site.cluster[voters[0]].service
