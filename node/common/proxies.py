@@ -1,6 +1,6 @@
-"""Chooses the proxy for a request to an issuer or a bucket, from ``HTTPS_PROXY`` and ``NO_PROXY``.
+"""Chooses the proxy for a request to an issuer, a bucket or a webhook, from ``HTTPS_PROXY``, ``HTTP_PROXY`` and ``NO_PROXY``.
 
-The variables may also be in lower case, which takes precedence. Plain HTTP and loopback addresses never use the proxy.
+The variables may also be in lower case, which takes precedence. Loopback addresses never use the proxy.
 aiohttp's ``trust_env`` is no substitute: it also sends the passwords in ``.netrc``, and knows no networks in ``NO_PROXY``.
 """
 
@@ -25,14 +25,17 @@ class BadProxy(ValueError):
     """The environment names a proxy that cannot be used."""
 
 
-def proxy_options(url: str) -> ProxyOptions:
-    """Returns the arguments that send a request for ``url`` through the proxy, if one applies. Raises ``BadProxy``."""
+def proxy_options(url: str, *, plain: bool = False) -> ProxyOptions:
+    """Returns the arguments that send a request for ``url`` through the proxy, if one applies. Raises ``BadProxy``.
+
+    Plain HTTP uses a proxy only with ``plain``. It has no tunnel, so the caller must add ``proxy_headers`` to the request."""
     target, settings = urlsplit(url), getproxies_environment()
-    if target.scheme != "https" or is_loopback_host(target.hostname) or not (address := settings.get("https")):
+    address = settings.get(target.scheme) if plain or target.scheme == "https" else None
+    if not address or is_loopback_host(target.hostname):
         return {}
     if any(_excludes(entry, target) for entry in settings.get("no", "").lower().replace(",", " ").split()):
         return {}
-    proxy = _parsed(address)
+    proxy = _parsed(address, f"{target.scheme.upper()}_PROXY")
     options = ProxyOptions(proxy=f"{proxy.scheme}://{proxy.netloc.rpartition('@')[2]}")
     if proxy.username is not None:
         pair = f"{unquote(proxy.username)}:{unquote(proxy.password or '')}"
@@ -40,12 +43,12 @@ def proxy_options(url: str) -> ProxyOptions:
     return options
 
 
-def _parsed(address: str) -> SplitResult:
+def _parsed(address: str, variable: str) -> SplitResult:
     with suppress(ValueError):
         proxy = urlsplit(address if "://" in address else f"http://{address}")
         if proxy.scheme in ("http", "https") and proxy.hostname and proxy.port != 0:
             return proxy
-    raise BadProxy("HTTPS_PROXY must have the form http://HOST:PORT or http://USER:PASSWORD@HOST:PORT")
+    raise BadProxy(f"{variable} must have the form http://HOST:PORT or http://USER:PASSWORD@HOST:PORT")
 
 
 def _excludes(entry: str, target: SplitResult) -> bool:
@@ -53,5 +56,6 @@ def _excludes(entry: str, target: SplitResult) -> bool:
     host = target.hostname or ""
     with suppress(ValueError):
         return ip_address(host) in ip_network(entry, strict=False)
-    domain = entry.removeprefix("*").removeprefix(".").removesuffix(f":{target.port or 443}").strip("[]")
+    port = target.port or (443 if target.scheme == "https" else 80)
+    domain = entry.removeprefix("*").removeprefix(".").removesuffix(f":{port}").strip("[]")
     return entry == "*" or host == domain or host.endswith(f".{domain}")

@@ -1,4 +1,8 @@
-"""HTTP to the receivers of webhooks. It follows no redirect, uses no proxy and keeps no cookie.
+"""HTTP to the receivers of webhooks. It follows no redirect and keeps no cookie.
+
+An event goes through the environment's proxy, if one applies. If that fails, it is sent directly: the variables may be meant
+for an issuer or a bucket, and name a proxy that cannot reach internal receivers. Either way the target is one of
+``hook_targets``. That setting lists origins, not resolved addresses, so it means the same if the proxy resolves the name.
 
 Only the status and ``Retry-After`` of a response are used. aiohttp's errors quote the URL and the response, so their texts are
 never passed on.
@@ -10,11 +14,17 @@ from collections.abc import Mapping
 from email.utils import mktime_tz, parsedate_tz
 
 import aiohttp
+import structlog
 from yarl import URL
 
+from node.access.hooks import split_url
+from node.common.proxies import BadProxy, ProxyOptions, proxy_options
 from node.ports.hooks import RETRY_AFTER_S_MAX, Reception
 
 ANSWER_S = 10.0
+"""The time for one attempt. The direct attempt that follows a proxy's failure gets as much again."""
+
+log = structlog.get_logger(__name__)
 
 
 class HttpReceivers:
@@ -23,19 +33,44 @@ class HttpReceivers:
     def __init__(self, answer_s: float = ANSWER_S) -> None:
         self._answer_s = answer_s
         self._session: aiohttp.ClientSession | None = None
+        self._bypassed: set[str] = set()
+        """The targets for which a failure of the proxy has been logged. ``hook_targets`` bounds their number."""
 
     async def post(self, url: str, headers: Mapping[str, str], body: bytes) -> Reception:
         try:
+            proxy = proxy_options(url, plain=True)
+        except BadProxy as error:
+            first = Reception(0, str(error))
+        except ValueError as error:  # the URL's host looks like an IPv6 address, but is none
+            return Reception(0, self._reason(error, proxied=False))
+        else:
+            first = await self._send(url, headers, body, proxy)
+            if not proxy or not _may_be_the_proxys(first, url):
+                return first
+        direct = await self._send(url, headers, body, {})
+        if not direct.status:
+            return Reception(first.status, f"through the proxy, {first.summary}; without it, {direct.summary}")
+        if direct.ok and (target := split_url(url)[0]) not in self._bypassed:
+            self._bypassed.add(target)
+            log.warning("hook proxy bypassed", target=target, reason=first.summary)
+        return direct
+
+    async def _send(self, url: str, headers: Mapping[str, str], body: bytes, proxy: ProxyOptions) -> Reception:
+        if url.startswith("http:"):
+            headers = {**headers, **proxy.get("proxy_headers", {})}
+        try:
             async with (
                 asyncio.timeout(self._answer_s),
-                self._opened().post(URL(url, encoded=True), data=body, headers=headers, allow_redirects=False) as answer,
+                self._opened().post(
+                    URL(url, encoded=True), data=body, headers=headers, allow_redirects=False, **proxy
+                ) as answer,
             ):
                 redirect = ", and redirects are not followed" if 300 <= answer.status < 400 else ""
                 return Reception(
                     answer.status, f"the receiver answered {answer.status}{redirect}", _retry_after_s(answer.headers)
                 )
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            return Reception(0, self._reason(error))
+            return Reception(0, self._reason(error, proxied=bool(proxy)))
 
     async def close(self) -> None:
         if self._session is not None:
@@ -52,19 +87,31 @@ class HttpReceivers:
             )
         return self._session
 
-    def _reason(self, error: Exception) -> str:
+    def _reason(self, error: Exception, *, proxied: bool) -> str:
         match error:
             case TimeoutError():
                 return f"the receiver did not answer within {self._answer_s:g} s"
+            case aiohttp.ClientHttpProxyError():
+                return f"the tunnel was refused with {error.status}"
+            case aiohttp.ClientProxyConnectionError():
+                return "the connection to the proxy failed"
             case aiohttp.ClientConnectorCertificateError():
                 return "the receiver's certificate is not trusted; set SSL_CERT_FILE on the nodes to trust its CA"
             case aiohttp.ClientSSLError():
                 return "TLS with the receiver failed"
+            case aiohttp.ClientConnectorDNSError() if proxied:
+                return "the proxy's host name cannot be resolved"
             case aiohttp.ClientConnectorDNSError():
                 return "the receiver's host name cannot be resolved"
             case aiohttp.ClientConnectorError() | ValueError():
                 return "the connection to the receiver failed"
         return "the receiver did not send an HTTP response"
+
+
+def _may_be_the_proxys(reception: Reception, url: str) -> bool:
+    """Whether the proxy may have caused a failure. Without a tunnel, its refusals look like the receiver's."""
+    refused = reception.status in (403, 407) or reception.status >= 500
+    return not reception.status or (url.startswith("http:") and refused and not reception.retry_after_s)
 
 
 def _retry_after_s(headers: Mapping[str, str]) -> float:

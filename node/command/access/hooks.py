@@ -15,7 +15,7 @@ from node.command.repo.repositories import parsed_name
 from node.command.writes import settled, write
 
 LIST_COMMAND = "gitquorum hook list"
-TEST_S = 20.0
+TEST_S = 30.0
 """The timeout of a webhook test. It must exceed the node's own timeout for the receiver."""
 
 Name = Annotated[str, typer.Argument(help="Name of the hook.", metavar="NAME")]

@@ -1,4 +1,4 @@
-"""Requests to issuers and buckets go through the proxy that the environment names. All hosts are on loopback."""
+"""Requests to issuers, buckets and webhooks go through the proxy that the environment names. All hosts are on loopback."""
 
 import asyncio
 import socket
@@ -10,9 +10,12 @@ from datetime import timedelta
 import aiohttp
 import pytest
 import pytest_asyncio
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 from structlog.testing import capture_logs
 
 from node.common.proxies import BadProxy, proxy_options
+from node.hooks.receivers import HttpReceivers
 from node.ports.errors import BucketFailed
 from node.storage.lfs.bucket import S3Bucket
 from tests.support.fakes.issuer import issuer
@@ -24,7 +27,7 @@ from tests.support.values.certificates import certify
 
 
 class Proxy:
-    """Answers CONNECT for one user, and connects every host to loopback."""
+    """Serves one user, and connects every host to loopback."""
 
     def __init__(self):
         self.hosts, self.port, self.tasks = [], 0, []
@@ -35,13 +38,17 @@ class Proxy:
     async def serve(self, reader, writer):
         self.tasks.append(asyncio.current_task())
         head = await reader.readuntil(b"\r\n\r\n")
-        host, port = head.split()[1].decode().split(":")
+        method, target = head.decode().split()[:2]
+        host, port = (target if method == "CONNECT" else target.split("/")[2]).split(":")
         if b"Proxy-Authorization: Basic " + b64encode(b"node:p@ss") not in head:
             writer.write(b"HTTP/1.1 407 Proxy Authentication Required\r\nContent-Length: 0\r\n\r\n")
             return writer.close()
         self.hosts.append(host)
         answers, requests = await asyncio.open_connection("127.0.0.1", int(port))
-        writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
+        if method == "CONNECT":
+            writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
+        else:
+            requests.write(head)
         return await asyncio.gather(relay(reader, requests), relay(answers, writer))
 
 
@@ -118,6 +125,33 @@ async def test_a_node_reaches_its_bucket_through_the_proxy(monkeypatch, proxy, t
             assert not proxy.hosts
         finally:
             await store.close()
+
+
+@pytest.mark.parametrize("scheme", ["https", "http"])
+async def test_a_webhook_uses_the_proxy_and_still_arrives_if_only_a_direct_connection_works(monkeypatch, proxy, tls, scheme):
+    async def receive(request):
+        with_password.append("Proxy-Authorization" in request.headers)
+        return web.Response(status=204)
+
+    with_password, receivers, server = [], HttpReceivers(), RawTestServer(receive)
+    await server.start_server(ssl=tls if scheme == "https" else None)
+    url, variable = f"{scheme}://login.test:{server.port}/private", f"{scheme.upper()}_PROXY"
+    try:
+        monkeypatch.setenv(variable, proxy.url())
+        assert ((await receivers.post(url, {}, b"{}")).status, proxy.hosts) == (204, ["login.test"])
+        with capture_logs() as logged:
+            for address in ("socks5://node:hunter2@127.0.0.1", proxy.url("hunter2")):
+                monkeypatch.setenv(variable, address)
+                assert (await receivers.post(url, {}, b"{}")).status == 204
+        assert [line["event"] for line in logged] == ["hook proxy bypassed"]
+        assert with_password == [scheme == "http", False, False]  # this proxy passes all headers on
+        await server.close()
+        failure = (await receivers.post(url, {}, b"{}")).summary
+        assert "407; without it, the connection to the receiver failed" in failure
+        assert not any(secret in f"{logged}{failure}" for secret in ("hunter2", "private"))
+    finally:
+        await receivers.close()
+        await server.close()
 
 
 @pytest.mark.parametrize(
