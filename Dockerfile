@@ -54,7 +54,7 @@ COPY tools/healthcheck /usr/local/bin/gitquorum-healthcheck
 ENV PATH=/opt/gitquorum/bin:$PATH \
     PYTHONUNBUFFERED=1 \
     PYTHONDONTWRITEBYTECODE=1 \
-    GITQUORUM_HOST=0.0.0.0 \
+    GITQUORUM_HOST=:: \
     GITQUORUM_PORT=3001 \
     GITQUORUM_DATA_DIR=/data \
     GITQUORUM_HOME=/etc/gitquorum

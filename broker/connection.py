@@ -26,6 +26,7 @@ from pika.adapters.asyncio_connection import AsyncioConnection, _AsyncioIOServic
 from pika.exceptions import AMQPError, ConnectionOpenAborted, ConnectionWrongStateError
 
 from node.common.backoff import Backoff
+from node.common.text.hosts import url_host
 
 CONNECT_TIMEOUT_S = 4.0
 HANDSHAKE_TIMEOUT_S = 3.5
@@ -337,7 +338,7 @@ def split(url: str) -> list[str]:
 def address_of(url: str) -> str:
     """Formats one URL for display, without its credentials."""
     parts = urlsplit(url)
-    return f"{parts.hostname}:{parts.port or (5671 if parts.scheme == 'amqps' else 5672)}{parts.path or '/'}"
+    return url_host(parts.hostname or "", parts.port or (5671 if parts.scheme == "amqps" else 5672)) + (parts.path or "/")
 
 
 def parameters_of(url: str, name: str, tls: ssl.SSLContext | None = None) -> pika.URLParameters:

@@ -13,6 +13,7 @@ from ssl import SSLContext
 import aiohttp
 from aiohttp.connector import Connection
 
+from node.common.text.hosts import url_host
 from node.crypto.tls import expired_on
 from node.ports.errors import NoAnswer, PeerUnreachable
 
@@ -132,7 +133,7 @@ class HttpPeer:
 def _why_not_connected(error: Exception) -> str:
     """aiohttp's own message contains the ``repr`` of the TLS context, which differs for every connection."""
     if isinstance(error, aiohttp.ClientConnectorError) and error.__cause__:
-        return f"cannot connect to {error.host}:{error.port}: {error.__cause__}"
+        return f"cannot connect to {url_host(error.host, error.port)}: {error.__cause__}"
     return str(error)
 
 

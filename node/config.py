@@ -19,7 +19,7 @@ from node.access.hooks import split_url
 from node.access.records import RESERVED
 from node.common.fault_points import FaultPoint
 from node.common.text.files import read_toml
-from node.common.text.hosts import is_loopback_host
+from node.common.text.hosts import canonical_host, is_ipv6, is_loopback_host, url_host
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import check_node_id, check_owner, check_token_name
 from node.protocol.model.quorum import VoterSet, quorum
@@ -33,7 +33,7 @@ PATHS = (
 )
 """Settings whose paths are relative to the folder of the configuration file."""
 
-_SSH_URL = re.compile(r"ssh://(?:[\w.-]+@)?(?:[\w.-]+|\[[0-9A-Fa-f:]+\])(?::([0-9]{1,5}))?/?", re.ASCII)
+_SSH_URL = re.compile(r"ssh://(?:[\w.-]+@)?(?:[\w.-]+|\[[0-9A-Fa-f:.]+\])(?::([0-9]{1,5}))?/?", re.ASCII)
 
 
 def _http_url(value: str) -> str:
@@ -210,7 +210,7 @@ class Config(BaseSettings):
     )
     data_dir: Path = Field(description="Folder for repositories and journal. Only one process may use it.")
     private_key: Path = Field(description="File with this node's Ed25519 private key (PEM). Only its owner may have access.")
-    host: str = Field(default="127.0.0.1", description="Address to listen on.")
+    host: str = Field(default="127.0.0.1", description="Address to listen on. :: serves IPv6 and IPv4.")
     port: int = Field(default=3001, ge=1, le=65_535, description="Port to listen on.")
     public_url: str | None = Field(
         default=None,
@@ -570,13 +570,18 @@ class Config(BaseSettings):
     def _public(cls, value: str | None) -> str | None:
         return value and _http_url(value)
 
+    @field_validator("host", "ssh_host", "metrics_host")
+    @classmethod
+    def _listening(cls, value: str | None) -> str | None:
+        return value and canonical_host(value)
+
     @field_validator("host_names")
     @classmethod
     def _host_names(cls, value: tuple[str, ...]) -> tuple[str, ...]:
         for name in value:
-            if not re.fullmatch(r"([\w-]{1,63}\.)*[\w-]{1,63}", name):
+            if not re.fullmatch(r"([\w-]{1,63}\.)*[\w-]{1,63}", name) and not is_ipv6(name):
                 raise ValueError(f"{name!r} is not a host name like git.example.org")
-        return value
+        return tuple(map(canonical_host, value))
 
     @field_validator("trusted_proxies")
     @classmethod
@@ -727,7 +732,7 @@ class Config(BaseSettings):
     @cached_property
     def hosts(self) -> frozenset[str]:
         """The host names by which clients may address this node, in addition to IP addresses."""
-        urls = (*self.urls.values(), self.client_url, *(f"http://{name}" for name in ("localhost", *self.host_names)))
+        urls = (*self.urls.values(), self.client_url, *(f"http://{url_host(name)}" for name in ("localhost", *self.host_names)))
         names = {urlsplit(url).hostname or "" for url in urls}
         return frozenset(names | {name.encode("idna").decode() for name in names})
 
@@ -741,9 +746,8 @@ class Config(BaseSettings):
         """This node's SSH URL, as advertised to clients. Empty if SSH is off."""
         if self.ssh_port is None or self.access == "open":
             return ""
-        host = urlsplit(self.client_url).hostname or ""
-        host = f"[{host}]" if ":" in host else host
-        return self.public_ssh or f"ssh://git@{host}:{self.ssh_port}".removesuffix(":22")
+        host = url_host(urlsplit(self.client_url).hostname or "", self.ssh_port)
+        return self.public_ssh or f"ssh://git@{host}".removesuffix(":22")
 
     @property
     def timing(self) -> Timing:

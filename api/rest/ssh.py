@@ -9,6 +9,7 @@ from api.rest.openapi import COMMON_PROBLEMS, documented
 from api.rest.router import RestRouter
 from api.rest.schemas.nodes import Ssh
 from node.access.ssh_keys import fingerprint_of_line
+from node.common.text.hosts import canonical_host
 from node.config import Config
 from node.facade import Service
 
@@ -27,7 +28,8 @@ class SshRoutes:
     async def host_keys(self, request: Request) -> Response:
         """List the host keys as `known_hosts` lines. The response is text with fingerprints, unless `Accept` asks for JSON."""
         url = urlsplit(self._config.ssh_url)
-        host = url.hostname if url.port in (None, 22) else f"[{url.hostname}]:{url.port}"
+        name = canonical_host(url.hostname or "")
+        host = name if url.port in (None, 22) else f"[{name}]:{url.port}"
         keys = self._service.status.state().host_keys
         lines = [f"{host} {key}" for key in keys]
         if "application/json" in request.headers.get("accept", ""):

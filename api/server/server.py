@@ -30,6 +30,7 @@ from api.server.limits import Limits
 from api.server.proxy_protocol import HeaderLayer
 from api.server.tls import TlsLayer
 from api.server.trusted_proxies import TrustedProxies
+from node.common.platform.listeners import open_listener
 from node.common.tasks import cancel_all
 from node.config import Config
 from node.crypto.peer_tls import PeerTls
@@ -84,8 +85,7 @@ async def serve(
 
 def listen(host: str, port: int) -> socket.socket:
     """Returns a listening TCP socket. If ``port`` is 0, a free port is chosen."""
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    return socket.create_server((host, port), family=family, backlog=BACKLOG)
+    return open_listener(host, port, BACKLOG)
 
 
 async def until_idle(busy: Callable[[], bool], latest_at: float) -> None:

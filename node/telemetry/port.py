@@ -9,6 +9,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from http import HTTPStatus
 
+from node.common.platform.listeners import ALL
+from node.common.text.hosts import url_host
 from node.telemetry.text import CONTENT_TYPE
 
 CONNECTIONS_MAX = 8
@@ -32,9 +34,11 @@ class MetricsPort:
     async def open(self, host: str, port: int) -> AsyncIterator[None]:
         """Raises ``OSError`` if the node cannot listen on the address."""
         try:
-            server = await asyncio.start_server(self._accept, host, port, limit=REQUEST_BYTES_MAX)
+            # Given no host, asyncio listens in each family that the machine has.
+            server = await asyncio.start_server(self._accept, None if host == ALL else host, port, limit=REQUEST_BYTES_MAX)
         except OSError as error:
-            raise OSError(f"metrics cannot be served on {host}:{port} ({error.strerror}); set another metrics_port") from error
+            address = url_host(host, port)
+            raise OSError(f"metrics cannot be served on {address} ({error.strerror}); set another metrics_port") from error
         try:
             yield
         finally:

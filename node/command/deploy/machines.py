@@ -14,6 +14,7 @@ It writes to the current folder and overwrites nothing, except the folders of a 
 import os
 import shlex
 import shutil
+import socket
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
@@ -26,6 +27,7 @@ from node.command.local.home import write_private_text
 from node.command.local.init import NEW_CLUSTER, NODES_MAX, check_name, toml_string
 from node.command.output import CommandError, Exit, Output
 from node.common.platform.installation import NODE_FOLDER
+from node.common.platform.listeners import ALL, ALL_IPV4
 from node.config import Member
 from node.crypto.keys import write_private
 
@@ -119,12 +121,16 @@ def _node_toml(me: Member, members: Sequence[Member], cluster: str, settings: Ma
 
 
 def listen_host(url: str) -> str:
-    """Returns the address that a node listens on: all interfaces, unless its URL has a loopback address."""
+    """Returns the address that a node listens on: all interfaces, unless its URL has a loopback address. IPv6 is served only
+    if the URL's host has such an address, because a firewall may cover only IPv4 elsewhere."""
     host = urlsplit(url).hostname or ""
     with suppress(ValueError):  # raised if the host is not an IP address
         if ip_address(host).is_loopback:
             return host
-    return "0.0.0.0"
+    with suppress(OSError):
+        socket.getaddrinfo(host, None, socket.AF_INET6)
+        return ALL
+    return ALL_IPV4
 
 
 def make_node_folder(folder: Path, output: Output) -> None:

@@ -26,6 +26,7 @@ from node.command.local.home import BrokerChoice, Cluster, ClusterNode, Home, wr
 from node.command.local.rabbitmq import PrivateRabbitmq, RabbitmqRefused, server_script
 from node.command.output import CommandError, Exit, Output
 from node.common.text.files import read_json
+from node.common.text.hosts import url_host
 from node.protocol.model.ids import NodeId
 
 _WAITING = {
@@ -337,7 +338,7 @@ class _Given(_NotOurs):
 
     def start(self) -> BrokerChoice:
         if not self.running():
-            where = " or ".join(f"{host}:{port}" for host, port, _ in self._addresses)
+            where = " or ".join(url_host(host, port) for host, port, _ in self._addresses)
             raise CommandError(f"no AMQP broker answers at {where}; start it, or use --broker auto", Exit.UNAVAILABLE)
         host, port, _ = self._addresses[0]
         return BrokerChoice("url", self._url, port, host=host)

@@ -39,6 +39,7 @@ from node.command.output import CommandError, Exit
 from node.command.remote.urls import node_url
 from node.common.platform.installation import Installation, installation_of, local
 from node.common.text.files import InvalidFile, read_json, read_toml
+from node.common.text.hosts import url_host
 
 FOLDER = ".gitquorum"
 LOCK_WAIT_S = 120.0
@@ -116,7 +117,7 @@ class BrokerChoice:
         where = {
             "local": f"RabbitMQ (private rabbitmq-server, 127.0.0.1:{self.amqp_port})",
             "docker": f"RabbitMQ (Docker container {self.container}, 127.0.0.1:{self.amqp_port})",
-            "url": f"RabbitMQ at {self.host}:{self.amqp_port} (the URL given)",
+            "url": f"RabbitMQ at {url_host(self.host, self.amqp_port)} (the URL given)",
         }
         return where.get(self.kind, "no broker: direct transport (HTTP between the nodes)")
 

@@ -11,6 +11,7 @@ from node.command.observability.receiver import Receiver
 from node.command.observability.scrape import prometheus_yml
 from node.command.output import CommandError, Output
 from node.common.text.files import read_toml
+from node.common.text.hosts import url_host
 
 ALERTMANAGER = "alertmanager.yml"
 NAMES = ("prometheus.yml", "rules.yml", ALERTMANAGER, "dashboard.json")
@@ -25,7 +26,7 @@ def init_observability(home: Home, receiver: Receiver | None, output: Output) ->
     cluster = home.load()
     if silent := [node for node in cluster.nodes if not _metrics_port(home, node)]:
         config = home.config if silent[0].address else silent[0].config
-        host = ', and metrics_host = "0.0.0.0",' if silent[0].address else ""
+        host = ', and metrics_host = "::",' if silent[0].address else ""
         raise CommandError(f"{config} has no metrics_port; set it{host} on every node, restart the nodes, and try again")
     folder = for_prometheus(home, cluster)
     folder.copy({"dashboard.json": "dashboard.json"})
@@ -50,7 +51,7 @@ def for_prometheus(home: Home, cluster: Cluster) -> Folder:
 
 
 def prometheus_text(home: Home, cluster: Cluster) -> str:
-    targets = {node.id: f"{_host(node)}:{_metrics_port(home, node)}" for node in cluster.nodes}
+    targets = {node.id: url_host(urlsplit(node.url).hostname or "", _metrics_port(home, node)) for node in cluster.nodes}
     return prometheus_yml(cluster.name, targets, "127.0.0.1:9093")
 
 
@@ -62,8 +63,3 @@ def _metrics_port(home: Home, node: ClusterNode) -> int | None:
     except (OSError, ValueError) as error:
         raise CommandError(f"{config} cannot be used: {error}; correct the file") from error
     return port
-
-
-def _host(node: ClusterNode) -> str:
-    host = urlsplit(node.url).hostname or ""
-    return f"[{host}]" if ":" in host else host

@@ -13,7 +13,7 @@ PASSWORD_VARIABLE = "GITQUORUM_SMTP_PASSWORD"
 """The password comes from the environment, because every user of the machine can read a command line."""
 
 _ADDRESS = re.compile(r"[\w.+-]+@[\w.-]+", re.ASCII)
-_SERVER = re.compile(r"(?:(?P<user>\S+)@)?(?P<host>[\w.-]+):(?P<port>\d{1,5})", re.ASCII)
+_SERVER = re.compile(r"(?:(?P<user>\S+)@)?(?P<host>[\w.-]+|\[[0-9A-Fa-f:.]+\]):(?P<port>\d{1,5})", re.ASCII)
 _DELIVERS = re.compile(r"""\w_configs["']?\s*:(?!\s*(\[\s*]|null\b|~))""")
 _WATCHDOG = re.compile(r"""\bname["']?\s*:\s*["']?watchdog(?![\w.-])""")
 
@@ -87,10 +87,10 @@ def _mail(address: str, smtp: str | None, password: str | None) -> Receiver:
         "from": user if user and _ADDRESS.fullmatch(user) else address,
         "smarthost": f"{host}:{server['port']}",
         # In Alertmanager, ``require_tls`` means STARTTLS. STARTTLS fails on port 465, which uses TLS from the first byte.
-        "require_tls": not is_loopback_host(host) and server["port"] != "465",
+        "require_tls": not is_loopback_host(host.strip("[]")) and server["port"] != "465",
     }
     if user:
         if not password:
             raise CommandError(f"--smtp includes a user name, so set the password in {PASSWORD_VARIABLE}", Exit.USAGE)
         settings |= {"auth_username": user, "auth_password": password}
-    return Receiver("email", host, settings)
+    return Receiver("email", host.strip("[]"), settings)

@@ -3,7 +3,7 @@
 from urllib.parse import quote, urlsplit
 
 from node.command.output import CommandError, Exit
-from node.common.text.hosts import is_loopback_host
+from node.common.text.hosts import is_loopback_host, url_host
 
 
 def node_url(text: str) -> str:
@@ -17,9 +17,8 @@ def node_url(text: str) -> str:
         raise invalid from None
     if parts.scheme not in ("http", "https") or not host or " " in host or not text.isprintable():
         raise invalid
-    host = f"[{host}]" if ":" in host else host
     suffix = "" if port in (None, 443 if parts.scheme == "https" else 80) else f":{port}"
-    return f"{parts.scheme}://{host}{suffix}{quote(parts.path.rstrip('/'), safe='/%')}"
+    return f"{parts.scheme}://{url_host(host)}{suffix}{quote(parts.path.rstrip('/'), safe='/%')}"
 
 
 def is_loopback(url: str) -> bool:

@@ -24,6 +24,7 @@ from node.command.machine_node import system_path
 from node.command.remote.urls import is_loopback
 from node.command.setup import service
 from node.command.setup.plan import Founding, Joining, Plan
+from node.common.platform.listeners import open_listener
 from node.crypto.broker_tls import trusting_only
 from node.crypto.invitations import SKEW_S_MAX
 
@@ -68,13 +69,9 @@ def _address(plan: Plan) -> list[Check]:
     return [name, *ports]
 
 
-def _listener(address: str, port: int) -> socket.socket:
-    return socket.create_server((address, port), family=socket.AF_INET6 if ":" in address else socket.AF_INET)
-
-
 def _port(address: str, port: int, advice: str = "") -> Check:
     try:
-        _listener(address, port).close()
+        open_listener(address, port).close()
     except OSError as error:
         if error.errno != errno.EADDRINUSE:
             return Check("port", "problem", f"cannot listen on port {port} of {address}: {error.strerror}", "ip address")
@@ -87,7 +84,7 @@ def _port(address: str, port: int, advice: str = "") -> Check:
 
 def _name(host: str, listen: str, port: int) -> Check:
     """Checks that a connection to the name arrives on this machine. Comparing addresses would fail behind NAT."""
-    fix = f"point {host} at an IPv4 address of this machine, in DNS or in /etc/hosts on every machine"
+    fix = f"point {host} at an address of this machine, in DNS or in /etc/hosts on every machine"
     try:
         addresses = sorted({str(each[4][0]) for each in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)})
     except OSError as error:
@@ -102,7 +99,7 @@ def _name(host: str, listen: str, port: int) -> Check:
 
 
 def _arrives_here(host: str, listen: str, port: int) -> bool:
-    with suppress(OSError), _listener(listen, port) as listener, socket.create_connection((host, port), TIMEOUT_S):
+    with suppress(OSError), open_listener(listen, port) as listener, socket.create_connection((host, port), TIMEOUT_S):
         listener.settimeout(1.0)
         listener.accept()[0].close()
         return True

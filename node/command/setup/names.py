@@ -18,6 +18,7 @@ from node.command.options import Confirm
 from node.command.output import CommandError, Exit, Output
 from node.command.setup.machine import DryRun, Machine, check_others_ready, restart, show_first
 from node.command.setup.plan import checked_url
+from node.common.text.hosts import canonical_host
 from node.config import Config
 from node.crypto import tls
 from node.crypto.authority import names_in, read_certificates
@@ -45,8 +46,8 @@ def set_public_url(
         raise CommandError("the URL must begin with https://", Exit.USAGE)
     with as_owner_of(home.folder):
         before = Config.from_file(home.config)
-        host = parts.hostname or ""
-        values = {"public_url": url, "host_names": list(dict.fromkeys((*before.host_names, *[host] * (":" not in host))))}
+        host = canonical_host(parts.hostname or "")
+        values = {"public_url": url, "host_names": list(dict.fromkeys((*before.host_names, host)))}
         config = Config(**before.model_dump() | values)
         own_ca, covered = authority.in_use(home.folder), _covers(config.tls_certificate, host)
     steps = [f"use {url} instead of {before.client_url} in links, clone URLs and sign-ins; the node's own name keeps working"]
@@ -130,7 +131,7 @@ def _covers(file: Path | None, host: str) -> bool:
         names = {str(each.value).lower() for each in names_in(read_certificates(file)[0])} if file else set()
     except (ValueError, x509.ExtensionNotFound):
         return False
-    return not names.isdisjoint((host, f"*.{host.partition('.')[2]}"))
+    return not names.isdisjoint((canonical_host(host), f"*.{host.partition('.')[2]}"))
 
 
 def _warn_unless_trusted(url: str, output: Output) -> None:

@@ -1,5 +1,6 @@
 """Classifies and formats the host in a URL or an address."""
 
+from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 
 
@@ -23,3 +24,23 @@ def network_of(address: str) -> str:
         return address
     found = parse_address(address)
     return str(ip_network((found, 64), strict=False) if isinstance(found, IPv6Address) else found)
+
+
+def is_ipv6(host: str) -> bool:
+    """Whether the host is an IPv6 address, with or without brackets."""
+    with suppress(ValueError):
+        return IPv6Address(canonical_host(host)).scope_id is None
+    return False
+
+
+def canonical_host(host: str) -> str:
+    """Returns an IPv6 address in its shortest form and without brackets, as certificates and ``known_hosts`` have it."""
+    with suppress(ValueError):
+        return str(IPv6Address(host.removeprefix("[").removesuffix("]")))
+    return host
+
+
+def url_host(host: str, port: int | None = None) -> str:
+    """Formats a host and an optional port as in a URL, where an IPv6 address needs brackets."""
+    host = f"[{host}]" if ":" in host else host
+    return host if port is None else f"{host}:{port}"
