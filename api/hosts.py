@@ -19,7 +19,7 @@ def check_host(scope: Scope, config: Config) -> None:
     """Raises ``Problem`` (421) for an unknown host. HTTP/1.0 clients may omit ``Host``; browsers never do. A forwarded request
     was already checked by the node that first received it."""
     given = dict(scope["headers"]).get(b"host")
-    if given is not None and not _is_known(given, config.hosts) and "forwarded" not in scope:
+    if given is not None and not is_known(given, config.hosts) and "forwarded" not in scope:
         said = given.decode("latin-1")[:100]
         raise problem(
             "wrong-host",
@@ -28,7 +28,7 @@ def check_host(scope: Scope, config: Config) -> None:
 
 
 @lru_cache(maxsize=64)
-def _is_known(given: bytes, hosts: frozenset[str]) -> bool:
+def is_known(given: bytes, hosts: frozenset[str]) -> bool:
     try:
         host = urlsplit(f"//{given.decode('latin-1')}").hostname or ""
         return host in hosts or bool(ip_address(host))

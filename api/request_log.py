@@ -54,7 +54,7 @@ class RequestLogEntry:
     repository: str = ""
     transaction: str = ""
     sign_in_failed: bool = False
-    """Whether the sign-in page refused the request. Everywhere else, status 401 shows a failed sign-in."""
+    """Whether a form of the web UI had a wrong credential. Everywhere else, status 401 shows a failed sign-in."""
     alias: str = ""
     """The event name that an earlier release logged for this result (``node.common.log_aliases``)."""
 

@@ -29,6 +29,7 @@ from api.git.side_band import RESULT
 from api.problems import Problem, problem
 from api.request_log import client_address, log_entry_of
 from api.server.connection import RELAYED
+from api.site import SITE, chosen_site
 from node.common.tasks import cancel_all
 from node.config import Config
 from node.peers.peers import repeating
@@ -61,6 +62,8 @@ class _Context(msgspec.Struct, frozen=True):
     consistency: str = ""
     unchecked: bool = False
     """Whether the name is still unresolved. If so, ``repository`` is ``gitquorum/access``. Never sent to older releases."""
+    site: str = ""
+    """The base URL for links, if the sender has a ``public_url``. Older releases neither send nor read this field."""
 
 
 class HttpForwarding:
@@ -135,6 +138,7 @@ class HttpForwarding:
             "headers": headers,
             "state": {"txn": txn},
             "forwarded": request,
+            SITE: context.site or self._config.public_url,
         }
         return original, receive_body, send_answer
 
@@ -266,6 +270,7 @@ class _Relay:
             to.repository,
             self._config.consistency,
             to.unchecked,
+            chosen_site(self._config, scope),
         )
         query = quote_from_bytes(scope["query_string"], _PRINTABLE)
         return Outgoing(
@@ -340,5 +345,6 @@ class _Relay:
         self._log_entry.record("unknown", str(lost))
         if not self._started:
             await self._start(HTTPStatus.OK, [(b"content-type", RESULT), *NO_CACHE])
-        report = pkt(f"\x03{lost.for_push(self._config.client_url)}\n".encode()) + FLUSH_PKT
+        url = chosen_site(self._config, self._scope) or self._config.client_url
+        report = pkt(f"\x03{lost.for_push(url)}\n".encode()) + FLUSH_PKT
         await self._send({"type": "http.response.body", "body": report, "more_body": True})

@@ -17,7 +17,6 @@ from urllib.parse import parse_qs
 
 from starlette.types import Receive, Scope, Send
 
-from api.addresses import base_url
 from api.authorization import GIT, admitted, client_of, note, secret_of
 from api.git import advertise, bundles, moved, reads
 from api.git.body import ClientGone
@@ -32,6 +31,7 @@ from api.hosts import check_host
 from api.outpost_routing import nearest
 from api.problems import problem
 from api.rate_limiter import RateLimiter
+from api.site import base_url
 from node.access.rules import Credential, Right, Ruling, warning
 from node.config import Config
 from node.facade import Service

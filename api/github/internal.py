@@ -11,6 +11,7 @@ from api.freshness import CONSISTENCY_HEADER
 from api.github.request import JSON, PREFIX, ApiRequest
 from api.problems import problem
 from api.request_log import log_entry_of
+from api.site import SITE, chosen_site
 from api.web.page_request import SPENT
 from node.workers.pool import Spent
 
@@ -30,6 +31,7 @@ async def call(
     headers += [(b"content-type", JSON.encode()), *([(_CONSISTENCY, b"local")] if local else [])]
     scope = {name: outer.get(name) for name in ("type", "asgi", "http_version", "scheme", "server", "client")}
     scope |= {"method": method, "path": PREFIX + path, "raw_path": quote(PREFIX + path).encode(), "headers": headers}
+    scope[SITE] = chosen_site(req.config, outer)
     scope[SPENT] = outer.setdefault(SPENT, Spent())  # the reads of one query share its time limit
     received, sent = asyncio.Queue[Message](), list[Message]()
     received.put_nowait({"type": "http.request", "body": content})

@@ -21,6 +21,7 @@ from api.git.budget import Budget, Share
 from api.incomplete import is_about_content, require_complete
 from api.problems import problem
 from api.rest.bodies import as_utf8, read_body, too_large
+from api.site import base_url
 from api.web.contents import run_job
 from api.web.page_request import PageRequest
 from api.web.revisions import Rev, rev_of
@@ -173,7 +174,7 @@ class ApiRequest(PageRequest):
         """The base URL for links. It must match the client's configured host, because clients do not follow other links."""
         host = self.request.headers.get("host")
         if self.config.public_url or not host:
-            return self.config.client_url.rstrip("/")
+            return base_url(self.config, self.request.scope)
         return f"{self.config.client_url.partition(':')[0]}://{host}"
 
     @property

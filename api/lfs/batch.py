@@ -7,12 +7,12 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
-from api.addresses import base_url
 from api.incomplete import require_complete
 from api.lfs.call import Call, shown
 from api.lfs.links import RIGHTS, action
 from api.lfs.problems import problem_of
 from api.problems import problem
+from api.site import base_url
 from node.access.rules import Right
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile

@@ -124,6 +124,8 @@ async def require_visible(req: PageRequest, name: RepositoryName) -> None:
 def _check_origin(req: PageRequest) -> None:
     """Rejects cross-origin forms. ``SameSite`` is not enough, because it treats all ports of this host as the same site."""
     public, host = urlsplit(req.config.client_url), req.request.headers.get("host", "")
-    own = (f"{public.scheme}://{public.netloc}", f"{public.scheme}://{host}", f"https://{host}")
+    own = [f"{public.scheme}://{public.netloc}", f"{public.scheme}://{host}", f"https://{host}"]
+    if req.config.public_url:
+        own.append("{0.scheme}://{0.netloc}".format(urlsplit(req.site_url)))
     if req.request.headers.get("origin", "").lower() not in (each.lower() for each in own):
         raise problem("forbidden", "This form did not come from a page of this server. Nothing was changed.")

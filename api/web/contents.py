@@ -8,7 +8,7 @@ from typing import Any
 from starlette.requests import ClientDisconnect
 from starlette.responses import RedirectResponse, Response
 
-from api.addresses import base_url
+from api.site import base_url
 from api.web.page_request import NotFound, Page, PageRequest
 from api.web.revisions import Rev, branches, default_branch, guess, qualified, rev_and_path, rev_of, tag_object
 from node.access.rules import Right

@@ -13,6 +13,7 @@ from starlette.responses import RedirectResponse, Response
 
 from api.addresses import transaction_path
 from api.problems import Problem, problem, shortened
+from api.request_log import log_entry_of
 from api.rest.outcomes import note
 from api.server.middleware import noted
 from api.web.page_request import Page, PageRequest
@@ -142,6 +143,7 @@ def check_token(req: PageRequest, fields: Fields) -> None:
     secret = unquote(fields.get("token", "").rpartition("#")[2].strip())  # an operator may paste the whole address
     shown = req.service.access.signing_in(secret)
     if not (shown.operator if req.by.operator else shown == Credential(req.by.sha256)):
+        log_entry_of(req.request.scope).sign_in_failed = True
         wanted = "an address that gitquorum open printed in the last minute" if req.by.operator else f"the token {req.who.name}"
         raise NotDone(f"Not done: the value you entered is not {wanted}.", 403, "token")
 

@@ -26,7 +26,7 @@ def repository_of(scope: Scope) -> RepositoryName | None:
 
 
 def answer(req: PageRequest, name: RepositoryName) -> Response:
-    url = f"{req.config.public_url or str(req.request.base_url).rstrip('/')}/{name}"
+    url = f"{req.site_url}/{name}"
     return HTMLResponse(
         _PAGE.format(module=url.partition("://")[2], url=url), 200, GUARDS | {"content-security-policy": POLICY}
     )

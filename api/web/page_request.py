@@ -10,9 +10,9 @@ from urllib.parse import parse_qsl, quote
 from jinja2 import Environment
 from starlette.requests import Request
 
-from api.addresses import base_url
 from api.problems import problem
 from api.rest.bodies import read_body
+from api.site import base_url
 from api.sub_path import root_of
 from node.access import sessions
 from node.access.records import Name
@@ -135,6 +135,11 @@ class PageRequest:
         return base_url(self.config, self.request.scope)
 
     @property
+    def issuer_site_url(self) -> str:
+        """Where a sign-in through an issuer begins and ends, because the issuer knows only one redirect URL."""
+        return self.config.public_url or self.site_url
+
+    @property
     def login_words(self) -> list[str]:
         """The issuer and subject of a session that began at an issuer. The list is empty for any other session."""
         return [self.by.login.issuer, self.by.login.subject] if self.by.login and not self.by.sha256 else []
@@ -164,7 +169,7 @@ class PageRequest:
     @property
     def clone_urls(self) -> dict[str, str]:
         """The base URLs for cloning, by the name of their protocol. SSH needs an account, so guests get only HTTP."""
-        http, ssh = self.config.client_url, self.config.ssh_url
+        http, ssh = self.site_url if self.config.public_url else self.config.client_url, self.config.ssh_url
         return {http.partition(":")[0].upper(): http, **({"SSH": ssh} if ssh and self.signed_in else {})}
 
     def may(self, right: Right, on: Name) -> bool:

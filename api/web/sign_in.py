@@ -51,7 +51,7 @@ async def end(req: PageRequest) -> Response:
 async def go_to_issuer(req: PageRequest) -> Page | Response:
     """Redirects to the issuer. Pages reach this route by a link, because their CSP blocks forms that lead to another site."""
     issuer, back, confirms = _issuer(req), _own(req.query("next")), req.query("confirm") and "confirm"
-    callback = f"{req.site_url}/-/sign-in/{issuer.name}/callback"
+    callback = f"{req.issuer_site_url}/-/sign-in/{issuer.name}/callback"
     try:
         attempt, url = await req.service.sign_ins.start(issuer, callback, again=bool(confirms))
     except SignInRefused as refused:
@@ -118,7 +118,7 @@ def _with_session(req: PageRequest, to: str, by: Credential | None) -> Response:
 
 
 def _set_cookie(req: PageRequest, answer: Response, name: str, value: str, for_s: int) -> Response:
-    site = req.request.headers["origin"] if req.request.method == "POST" else req.site_url
+    site = req.request.headers["origin"] if req.request.method == "POST" else req.issuer_site_url
     secure = site.lower().startswith("https:")
     answer.set_cookie(name, value, max_age=for_s, path=req.root or "/", httponly=True, samesite="lax", secure=secure)
     return answer

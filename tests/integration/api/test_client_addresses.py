@@ -87,6 +87,23 @@ async def test_failed_sign_ins_reads_and_limits_use_the_clients_address(tmp_path
         assert await status("/repos/ada/web", "2001:db8:1::1") == 401
 
 
+async def test_large_files_and_forms_work_at_a_second_address_also_if_the_request_is_forwarded(tmp_path):
+    async with forwarding_site(tmp_path, public_url="https://git.example.org") as site, aiohttp.ClientSession() as session:
+        ada = await site.account("ada")
+        await site.create("ada/web")
+        url = site.url((await site.places("ada/web"))[0])
+        batch = {"operation": "upload", "objects": [{"oid": "1" * 64, "size": 1}]}
+        for headers, expected in (({}, url), ({"X-Forwarded-For": CLIENT}, "https://git.example.org")):
+            sent = {"Authorization": f"Bearer {ada.token}", "Content-Type": "application/vnd.git-lfs+json", **headers}
+            async with session.post(f"{url}/ada/web.git/info/lfs/objects/batch", json=batch, headers=sent) as answer:
+                assert (await answer.json())["objects"][0]["actions"]["upload"]["href"].startswith(f"{expected}/ada/web.git/")
+        assert len(site.forwarded) == 2
+        for origin, status in ((url, 303), ("http://git.example.org", 403), ("http://127.0.0.1:1", 403)):
+            options = {"data": {"token": ada.token}, "headers": {"Origin": origin, "Accept": "text/html"}}
+            async with session.post(f"{url}/-/sign-in", allow_redirects=False, **options) as answer:
+                assert answer.status == status
+
+
 async def test_ssh_takes_the_address_from_a_trusted_proxy_and_logs_failed_sign_ins(tmp_path, monkeypatch):
     monkeypatch.setattr(listener, "SILENT_S", 0.05)
 

@@ -125,11 +125,11 @@ async def test_a_ticket_is_limited_to_one_repository_and_one_operation(site: Lfs
     assert (await site.ask(down, "GET", f"objects/{OID}")).status == 401
 
 
-async def test_links_use_the_requests_host_unless_public_url_is_set(site: LfsNode, tmp_path: Path) -> None:
+async def test_links_use_the_requests_host_also_if_public_url_is_set(site: LfsNode, tmp_path: Path) -> None:
     """Links must point to an address that the client can reach (L7)."""
     config = site.app.state.config.model_copy(update={"public_url": "https://localhost/git"})
     behind = LfsNode(create_app(site.service, config, smart_http=SmartHttp(site.service, config)), site.service, site.tokens)
-    for each, url in ((site, "http://localhost:7"), (behind, "https://localhost/git")):
+    for each, url in ((site, "http://localhost:7"), (behind, "http://localhost:7/git")):
         action = (await each.batch("bob", "download")).json["objects"][0]["actions"]["download"]
         assert action["href"] == f"{url}/acme/web.git/info/lfs/objects/{OID}"
 

@@ -52,7 +52,7 @@ async def test_the_cookie_cannot_be_used_by_scripts_git_or_the_rest_api(here: We
 async def test_the_cookie_has_the_secure_flag_if_the_public_url_uses_https(tmp_path: Path) -> None:
     async with site(tmp_path, public_url="https://git.example.org") as here:
         fields = {"token": word(here)}
-        assert (await here.stranger().post("/-/sign-in", fields, f"http://{HOST}")).status == 403
+        assert (await here.stranger().post("/-/sign-in", fields, "http://git.example.org")).status == 403
         assert "Secure" in (await here.stranger().post("/-/sign-in", fields, "https://git.example.org")).headers["set-cookie"]
 
 
