@@ -18,8 +18,8 @@ from node.replica.parts import Environment
 from node.telemetry.spans import Json, Link, export, link_of, spans_of
 
 WAITING_MAX = 256
-BATCH_MAX = 25
-PAUSE_S = 2.5
+BATCH_MAX = 20
+PAUSE_S = 2.0
 """The pause before each request. It limits the rate to 10 traces a second, and gives late votes and links time to arrive.
 A link arrives with the end of its request, which may wait a second for a silent voter after an abort (D4)."""
 TIMEOUT_S = 10.0
