@@ -76,7 +76,8 @@ async def return_from_issuer(req: PageRequest) -> Page | Response:
     except (SignInRefused, RecordRefused) as refused:
         return _refused(req, back, refused)
     if confirms:
-        page = req.page("confirmed.html", "Confirmed", secret=True, minutes=sessions.CONFIRMATION_S // 60)
+        is_dated = by.login is not None and "auth_time" in dict(by.login.claims)
+        page = req.page("confirmed.html", "Confirmed", secret=True, minutes=sessions.CONFIRMATION_S // 60, is_dated=is_dated)
         cookie = access.seal(sessions.CONFIRMATION, req.login_words, sessions.CONFIRMATION_S)
         answer = _set_cookie(req, await framed(req, page), CONFIRMATION_COOKIE, cookie, sessions.CONFIRMATION_S)
     else:

@@ -2,6 +2,17 @@
 
 oauthlib builds the requests, and ``issuers.py`` verifies the ID token. Errors include only the issuer's error code, never its
 free text, which could repeat the client secret.
+
+A sign-in that confirms a form asks the issuer to authenticate the person again. What it proves depends on the issuer:
+
+- With ``auth_time``, it proves an authentication during this attempt. An unattended browser is then not enough.
+- Google and Dex (up to 2.45) send none. Google only asks which account to use, and Dex passes the person to its connector.
+  The nonce and PKCE still prove that this browser can sign in at the issuer now. That defeats a stolen session cookie of ours,
+  but neither a person at the unattended browser, nor a thief who also has the issuer's cookies.
+
+Whoever controls the browser can remove ``max_age`` from the request, and some issuers then omit ``auth_time``. So the weaker
+proof is refused for an issuer that advertises the claim, or has sent it to this node. An issuer that sends it only on request,
+and does not advertise it, is recognized only after the first confirmation since the node's start.
 """
 
 import asyncio
@@ -66,7 +77,7 @@ class Attempt(NamedTuple):
 
 
 async def start(issuers: Issuers, issuer: Issuer, redirect_uri: str, now: Now, *, again: bool) -> tuple[Attempt, str]:
-    """Returns a new attempt and the URL of the issuer's sign-in page. With ``again``, the issuer ignores its own session."""
+    """Returns a new attempt and the URL of the issuer's sign-in page. ``again`` asks the issuer to ignore its session."""
     endpoint = urlsplit((await _metadata(issuers, issuer)).authorization_endpoint or "")
     client = WebApplicationClient(issuer.client_id)
     state = f"{now.latest_ms // 1000}.{secrets.token_urlsafe()}"
@@ -96,7 +107,7 @@ async def finish(
     needed: Callable[[Login], Iterable[str]],
 ) -> tuple[Login, Fields]:
     """Redeems the code in the callback's ``query``. Returns the verified login, and the ID token's claims with those that
-    ``needed`` names. With ``again``, the person must have authenticated during this attempt."""
+    ``needed`` names. With ``again``, the sign-in must be good enough to confirm a form."""
     if attempt.issuer != issuer.name or not secrets.compare_digest(query.get("state", "").encode(), attempt.state.encode()):
         raise SignInRefused("this response does not belong to the last sign-in started in this browser: sign in again")
     # Keycloak may omit iss (RFC 9207) although it advertises it. Each issuer has its own redirect URI, which prevents mix-ups.
@@ -109,7 +120,7 @@ async def finish(
         async with asyncio.timeout(REDEEM_S), client_session() as session:
             tokens = await _redeem(session, issuer, metadata, attempt, query["code"], now)
             login, claims = await _verify(issuers, issuer, attempt, str(tokens["id_token"]), now)
-            if again:
+            if issuers.sends_auth_time(issuer, metadata, claims) and again:
                 _check_auth_time(issuer, attempt, claims, now)
             access_token = str(tokens.get("access_token"))
             sources = ClaimSources(session, issuers, issuer, claims, access_token, metadata.userinfo_endpoint, now)
@@ -184,7 +195,7 @@ async def _verify(issuers: Issuers, issuer: Issuer, attempt: Attempt, id_token: 
 
 
 def _check_auth_time(issuer: Issuer, attempt: Attempt, claims: Fields, now: Now) -> None:
-    """Requires an authentication during the attempt. Whoever controls the browser can remove ``max_age`` from the request."""
+    """Requires an authentication during the attempt."""
     at_s = claims.get("auth_time")
     if not isinstance(at_s, int | float):
         problem = f"{issuer.name} did not say when you signed in"

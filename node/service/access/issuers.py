@@ -50,6 +50,7 @@ class Metadata(msgspec.Struct):
     userinfo_endpoint: str | None = None
     token_endpoint_auth_methods_supported: tuple[str, ...] | None = None
     id_token_signing_alg_values_supported: object = None
+    claims_supported: object = None
 
     @property
     def signs_with_secret(self) -> bool:
@@ -70,6 +71,14 @@ class Issuers:
     def __init__(self, issuers: Iterable[Issuer], clock: Clock, tasks: Tasks) -> None:
         """``tasks`` owns the key downloads, and cancels them at shutdown."""
         self._by_url = {issuer.url: (issuer, IssuerKeys(issuer, clock, tasks)) for issuer in issuers}
+        self._sent_auth_time: set[str] = set()
+
+    def sends_auth_time(self, issuer: Issuer, metadata: Metadata, claims: Mapping[str, Any]) -> bool:
+        """Whether the issuer advertises ``auth_time``, or has sent it to this node. ``claims`` must be verified."""
+        if claims.get("auth_time") is not None:
+            self._sent_auth_time.add(issuer.name)
+        offered = metadata.claims_supported
+        return issuer.name in self._sent_auth_time or (isinstance(offered, list) and "auth_time" in offered)
 
     async def metadata(self, issuer: Issuer) -> Metadata:
         """Returns the issuer's discovery document. Raises ``KeysUnknown``."""

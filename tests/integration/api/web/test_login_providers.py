@@ -258,6 +258,31 @@ async def test_only_an_authentication_during_the_attempt_confirms_a_session(tmp_
         assert "Confirmed" in words(await browser.send(slow))
 
 
+async def test_a_new_sign_in_confirms_a_session_if_the_issuer_never_says_when_a_person_authenticated(tmp_path):
+    async with world(tmp_path) as it:
+        await it.here.edit({"eve": {"kind": "user", "links": {"corp": "00u2"}}})
+        browser, form = it.browser(), {"do": "make", "name": "laptop", "may": "write", "days": "7"}
+        await browser.sign_in(auth_time=None)
+        assert "does not match your current session" in words(await browser.sign_in(CONFIRM, auth_time=None, sub="00u2"))
+        assert "for another sign-in" in words(await browser.sign_in(CONFIRM, auth_time=None, nonce="earlier"))
+        assert "confirm with corp first" in words(await browser.send("/git/-/account", form))
+        assert "Anyone who uses this browser" in words(await browser.sign_in(CONFIRM, auth_time=None))
+        assert "gqt_" in (await browser.send("/git/-/account", form)).body.decode()
+
+        assert "reused an earlier sign-in" in words(await browser.sign_in(CONFIRM, auth_time=1))
+        assert "add auth_time" in words(await browser.sign_in(CONFIRM, auth_time=None))  # as if max_age had been removed
+        assert "Anyone" not in (said := words(await browser.sign_in(CONFIRM)))
+        assert "Confirmed" in said
+
+
+async def test_an_issuer_that_advertises_auth_time_must_send_it_to_confirm_a_session(tmp_path):
+    async with world(tmp_path) as it:
+        it.corp.discovery, browser = {"claims_supported": ["sub", "auth_time"]}, it.browser()
+        await browser.sign_in(auth_time=None)
+        assert "add auth_time" in words(await browser.sign_in(CONFIRM, auth_time=None))
+        assert "gitquorum-confirmed" not in browser.cookies
+
+
 async def test_a_sign_in_accepts_what_the_standard_leaves_to_the_issuer(tmp_path):
     async with world(tmp_path, client_secret=LONG_SECRET) as it:
         it.corp.methods.append("client_secret_jwt")
