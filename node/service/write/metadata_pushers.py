@@ -15,7 +15,7 @@ from node.service.write.revalidation import Revalidation
 class ReleasePusher(ClientPusher):
     """Pushes a release with its new tag, so that neither exists alone. Protection and ``pre_receive`` see only the tag."""
 
-    obeys_quotas = False
+    obeys_quotas = shows_options = False
     select = Pusher.select  # the node has built the commands, so they may name hidden refs
 
     async def protect(

@@ -4,6 +4,7 @@
 statuses are read only for refs whose rules require them (``metadata/required.py``).
 """
 
+import os
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple, Protocol
@@ -91,9 +92,10 @@ class Protector:
         updates: Sequence[RefUpdate],
         quarantine: Quarantine,
         revalidation: Revalidation,
+        options: Sequence[bytes] = (),
     ) -> ProtectionVerdict:
-        """Applies the protection rules, then runs the hook and passes its output to ``say``. If the rules refuse a ref, they
-        are reloaded and applied again, because they may just have changed."""
+        """Applies the protection rules, then runs the hook with the push's ``options``, and passes its output to ``say``. If
+        the rules refuse a ref, they are reloaded and applied again, because they may just have changed."""
         judged = (
             ProtectionVerdict({}, None, None)
             if self._open
@@ -113,7 +115,7 @@ class Protector:
         left = [update for update in updates if update.ref not in judged.refusals]
         if all(update.deletes and update.ref.startswith(TEMPORARY_PREFIXES) for update in left):
             return judged  # skip the hook: if it forbade deleting these refs, an import or restore could never finish
-        if self._program and (reason := await self._by_program(name, who, say, left, quarantine, revalidation)):
+        if self._program and (reason := await self._by_program(name, who, say, left, quarantine, revalidation, options)):
             judged.refusals.update(dict.fromkeys((update.ref for update in left), reason))
         return judged
 
@@ -171,6 +173,7 @@ class Protector:
         updates: Sequence[RefUpdate],
         quarantine: Quarantine,
         revalidation: Revalidation,
+        options: Sequence[bytes],
     ) -> str:
         if not await self._here(name) and not (await revalidation.moved() and await self._here(name)):
             return Reason.REPOSITORY_ABSENT.sentence(note=revalidation.lag_note)
@@ -181,12 +184,20 @@ class Protector:
         environment = {
             "GITQUORUM_ACCOUNT": account,
             "GITQUORUM_REPOSITORY": self._access.snapshot.lists.shown(replica.applied_register),
+            **_option_variables(options),
         }
         async with self._judged.turn(name.key, client_of(who.name)):
             return await quarantine.run_pre_receive(self._program, updates, environment, say)
 
     async def _here(self, name: RepositoryName) -> bool:
         return (await self._replicas.get(name.key)).applied_register.exists
+
+
+def _option_variables(options: Sequence[bytes]) -> dict[str, str]:
+    """Returns the variables in which git's hook finds the push options. The parser has limited their number and size. As in
+    git, an option loses one final newline, and ends at a NUL, which a variable cannot hold. All other bytes are kept."""
+    texts = (os.fsdecode(each.removesuffix(b"\n").partition(b"\0")[0]) for each in options)
+    return {"GIT_PUSH_OPTION_COUNT": str(len(options))} | {f"GIT_PUSH_OPTION_{at}": text for at, text in enumerate(texts)}
 
 
 async def require_lift(access: Access, by: Credential, owners: Inherited, action: str) -> None:

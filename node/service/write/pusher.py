@@ -49,10 +49,13 @@ class ClientPusher(Pusher):
 
     by: Credential
     obeys_quotas = True
+    shows_options = True
+    """Whether the request's options are the client's, so that ``pre_receive`` gets them."""
 
     def __init__(self, access: Access, protector: Protector, request: PushRequest, by: Credential, who: Who) -> None:
         self._access, self._protector = access, protector
         self._name, self._say = request.name, request.say
+        self._options = request.options if self.shows_options else ()
         self.actor, self.by, self._who = who.name, by, who
         self.may_choose_format = not has_other_end(
             request.name
@@ -77,5 +80,7 @@ class ClientPusher(Pusher):
             return ProtectionVerdict({}, None, None)
         if any(update.ref.startswith(INCOMPLETE_PREFIXES) for update in updates):  # admins only: these refs block every fetch
             await self._access.require(self.by, Right.ADMIN, self._name.key)
-        self._judged = await self._protector.judge(self._name, self._who, self._say, updates, quarantine, revalidation)
+        self._judged = await self._protector.judge(
+            self._name, self._who, self._say, updates, quarantine, revalidation, self._options
+        )
         return self._judged

@@ -4,6 +4,7 @@ import asyncio
 import os
 import re
 from contextlib import asynccontextmanager, closing
+from functools import partial
 from hashlib import sha256
 
 import pytest
@@ -450,6 +451,35 @@ async def ssh_port(site, node=None):
     async with SshListener(context, keys, lambda: True, states.append).open():
         await until(lambda: states and states[-1].word == "open", every_s=0.02)
         yield context.config.ssh_url
+
+
+@pytest.mark.slow
+async def test_pre_receive_gets_the_options_of_a_forwarded_push_exactly_as_the_hook_of_git_does(tmp_path):
+    need("ssh")
+    seen, plain = tmp_path / "seen", tmp_path / "plain.git"
+    git("init", "--bare", str(plain), cwd=tmp_path)
+    git("config", "receive.advertisePushOptions", "true", cwd=plain)
+    (hook := plain / "hooks" / "pre-receive").write_text(f"#!/bin/sh\nenv | grep -a ^GIT_PUSH_OPTION | sort >{seen}\n")
+    hook.chmod(0o755)
+    odd = ["thaw=yes", "", "$(exit 1) `x` 'é' \udcff"]
+    async with forwarding_site(tmp_path, pre_receive=hook, ssh_port=free_port_range(1), ssh_host_keys=tmp_path / "key") as site:
+        ada = await site.account("ada", admin=True)
+        await site.create("ada/web", {"README": "hello"})
+        outsider, _ = await site.places("ada/web")
+        async with ssh_port(site, outsider) as base:
+            http = f"{site.url(outsider)}/ada/web.git".replace("//", f"//ada:{ada.token}@")
+            for case, options in enumerate(([], odd, ["x" * 4096] * 256)):
+                variables = []
+                for number, url in enumerate((str(plain), http, f"{base}/ada/web.git")):
+                    seen.unlink(missing_ok=True)
+                    site.forwarded.clear()
+                    words = [f"--push-option={each}" for each in options]
+                    command = partial(git, "push", *words, url, f"main:b{case}{number}", cwd=site.client("ada/web"))
+                    await asyncio.to_thread(command, GIT_SSH_COMMAND=ssh_command(site.folder))
+                    assert bool(site.forwarded) == bool(number)
+                    variables.append(seen.read_bytes())
+                assert variables[0] == variables[1] == variables[2]
+                assert b"GIT_PUSH_OPTION_COUNT=%d\n" % len(options) in variables[0]
 
 
 @pytest.mark.slow
