@@ -91,6 +91,10 @@ class Response:
             raise CommandError(f"{self.url} is not {what}: {error}") from error
 
 
+IsFinal = Callable[[Response], bool]
+"""Tells that an error is the source's real answer, although its status suggests a repetition."""
+
+
 class SourceApi:
     """A thread-safe API client. Setting the ``stopping`` event makes any wait raise ``KeyboardInterrupt``."""
 
@@ -126,10 +130,10 @@ class SourceApi:
         kind = ListTooLong if page.status == 422 and page is not first else CommandError
         raise kind(f"{page.url} returned {page.reason}")
 
-    def begin_clone(self, clone_url: str, user: str) -> Response:
+    def begin_clone(self, clone_url: str, user: str, is_final: IsFinal | None = None) -> Response:
         """Sends the first request of a clone with the token, and returns the beginning of the answer."""
         basic = b64encode(f"{user}:{self.token}".encode()).decode()
-        return self._advertisement(clone_url, {"Authorization": f"Basic {basic}"} if self.token else {})
+        return self._advertisement(clone_url, {"Authorization": f"Basic {basic}"} if self.token else {}, is_final)
 
     def allows_anonymous_clone(self, clone_url: str) -> bool:
         return self._advertisement(clone_url, {"Git-Protocol": "version=2"}).is_advertisement
@@ -137,10 +141,11 @@ class SourceApi:
     def refuses_guests(self, url: str) -> bool:
         return self.patiently(lambda: _get(url, {}, REFS_BYTES_MAX)).status in (401, 403)
 
-    def _advertisement(self, clone_url: str, headers: Mapping[str, str]) -> Response:
-        return self.patiently(lambda: _get(f"{clone_url}/info/refs?service=git-upload-pack", headers, REFS_BYTES_MAX))
+    def _advertisement(self, clone_url: str, headers: Mapping[str, str], is_final: IsFinal | None = None) -> Response:
+        url = f"{clone_url}/info/refs?service=git-upload-pack"
+        return self.patiently(lambda: _get(url, headers, REFS_BYTES_MAX), is_final)
 
-    def patiently(self, attempt: Callable[[], Response]) -> Response:
+    def patiently(self, attempt: Callable[[], Response], is_final: IsFinal | None = None) -> Response:
         """Repeats ``attempt`` until its response is final, at most ``TRIES`` times."""
         for tried in range(TRIES):
             try:
@@ -148,7 +153,7 @@ class SourceApi:
             except Interrupted as error:
                 problem, wait_s = str(error), AFTER_ERROR.after_failures(tried + 1)
             else:
-                if (asked_s := wait_for(response, tried)) is None:
+                if (asked_s := wait_for(response, tried)) is None or (is_final and is_final(response)):
                     return response
                 problem, wait_s = str(response.refusal()), asked_s
             if tried == TRIES - 1 or wait_s > WAIT_S_MAX:

@@ -10,9 +10,9 @@ that GitLab shares with the owner belong to another owner, and are not listed.
 """
 
 from node.command.output import CommandError
-from node.command.repo.importing.hosts.api import SourceApi
+from node.command.repo.importing.hosts.api import Response, SourceApi
 from node.command.repo.importing.hosts.hosted import HostedRepository
-from node.command.repo.importing.hosts.listing import GITHUB
+from node.command.repo.importing.hosts.listing import GITEA, GITHUB
 from node.command.repo.importing.hosts.plan import Move, Naming
 
 
@@ -60,13 +60,20 @@ def wiki_of(move: Move, naming: Naming, api: SourceApi) -> list[Move]:
         return []
     if (wiki := naming.move(hosted, move)).result == "excluded":
         return [wiki]
+
+    def was_never_created(answer: Response) -> bool:
+        """Gitea 1.26 answers 500 if a wiki never had a page. That status may also be a real failure, so its API must agree."""
+        pages = f"{naming.host.api_url(move.hosted.path)}/wiki/pages?limit=2"
+        return naming.host.product == GITEA and answer.status == 500 and api.get(pages).status == 404
+
     try:
-        found = api.begin_clone(wiki.source, naming.host.git_user)
+        found = api.begin_clone(wiki.source, naming.host.git_user, was_never_created)
     except CommandError as error:
         wiki.fail(str(error))
         return [wiki]
     # GitHub asks a guest to sign in for anything that does not exist. Its wikis are as visible as their repositories.
-    is_absent = found.status == 404 or (found.status == 401 and naming.host.product == GITHUB and not api.token)
+    # Any 500 that was returned is Gitea's, as above.
+    is_absent = found.status in (404, 500) or (found.status == 401 and naming.host.product == GITHUB and not api.token)
     if is_absent or (found.is_advertisement and not found.has_refs):
         return []
     if found.status in (401, 403) and move.hosted.is_wiki_unknown:

@@ -4,6 +4,9 @@ A link counts as a file if it names an upload, a generic package or a job's arti
 requested through the API, because most web routes ignore tokens. No other link is fetched, even on the same server: anybody who
 may edit a release could otherwise publish whatever the token can read. Uploads that the notes refer to are files too.
 
+Tools spell these links differently. GoReleaser puts two slashes after the host. It and glab escape the dots in a package's
+URL, also in the project's path. If GitLab runs below a path, an upload's link may lack that path or have it twice.
+
 References: "Project release API", "Packages API", "Job Artifacts API", "Markdown uploads API" (GitLab 17.4 and later).
 """
 
@@ -14,7 +17,7 @@ from urllib.parse import quote, unquote, urlencode, urlsplit
 
 from msgspec import Struct, field
 
-from node.command.repo.importing.hosts.api import Response, SourceApi
+from node.command.repo.importing.hosts.api import Response, SourceApi, origin_of
 from node.command.repo.importing.hosts.hosted import HostedRepository
 from node.command.repo.importing.hosts.listing import Host
 from node.command.repo.importing.hosts.releases.model import File, Release, Text, fingerprint, ms_of
@@ -91,9 +94,9 @@ def releases(api: SourceApi, host: Host, hosted: HostedRepository, first: Respon
 class _Project:
     def __init__(self, api: SourceApi, host: Host, hosted: HostedRepository) -> None:
         self._api, self._hosted, self._url, self._web = api, hosted, host.api_url(hosted.path), urlsplit(host.web)
-        path, encoded = re.escape(hosted.path), re.escape(quote(hosted.path, safe=""))
-        roots = f"{path}|-/project/{hosted.id}|api/v4/projects/(?:{hosted.id}|{encoded})"
-        self._own = re.compile(f"{re.escape(self._web.path)}/(?:{roots})/(.+)", re.IGNORECASE)
+        path, prefix = re.escape(hosted.path), re.escape(unquote(self._web.path))
+        roots = f"{path}|-/project/{hosted.id}|api/v4/projects/(?:{hosted.id}|{path})"
+        self._own = re.compile(f"(?:{prefix}){{0,2}}/(?:{roots})/(.+)", re.IGNORECASE)
         self._packages: dict[tuple[str, str], dict[str, _PackageFile]] = {}
         self._closed_jobs: dict[str, bool] = {}
 
@@ -107,9 +110,10 @@ class _Project:
             link = urlsplit(url)
         except ValueError:
             return None
-        if link.netloc.lower() != self._web.netloc.lower() or not (found := self._own.fullmatch(link.path)):
+        is_same_host = origin_of(url)[1] == origin_of(self._web.geturl())[1] or link.netloc.lower() == self._web.netloc.lower()
+        if not is_same_host or not (found := self._own.fullmatch(re.sub("/+", "/", unquote(link.path)))):
             return None
-        if {"", ".", ".."}.intersection(parts := re.split(r"[/\\]", unquote(found[1]))):
+        if {"", ".", ".."}.intersection(parts := re.split(r"[/\\]", found[1])):
             return None
         match parts:
             case ["uploads", _, _]:
