@@ -80,6 +80,7 @@ KINDS = _catalogue(
     ProblemType("recovery-refused", 409, "Repository not recovered", "Correct the reported problem, then try again."),
     ProblemType("ref-not-restored", 409, "Ref not restored", "Check the ref's current value and its protection."),
     ProblemType("conflict", 409, "Conflict", "Nothing was changed. Read the current state, and base the request on it."),
+    ProblemType("precondition-failed", 412, "Settings have changed", "Nothing was changed. Read them again, and retry."),
     ProblemType("body-too-large", 413, "Request body too large", "Send a smaller body."),
     ProblemType("quota-exceeded", 413, "Quota exceeded", "Free some space, or ask a cluster admin for a larger quota."),
     ProblemType("target-too-long", 414, "Request target too long", "Send a shorter path and query."),

@@ -2,11 +2,12 @@
 
 import asyncio
 from collections.abc import Iterable
+from dataclasses import replace
 from itertools import islice
 from typing import Annotated, Any, Literal
 
 import msgspec
-from fastapi import Query, Request, Response
+from fastapi import Header, Query, Request, Response
 
 from api.access_log import visible_changes
 from api.authorization import by, is_admin, visitor
@@ -54,6 +55,9 @@ OneAccount = Annotated[str | None, Query(max_length=64, description="Show only t
 Wikis = Annotated[bool, Query(description="Let the wikis of the changed repositories follow.")]
 OneRecord = Annotated[str | None, Query(max_length=129, description="Show only the record with this name.")]
 RoleLimit = Annotated[int | None, Query(ge=1, le=PAGE_MAX, description="The maximum number of items. Default: all.")]
+IfMatch = Annotated[
+    str, Header(max_length=100, description="The basis from a dry run. If it no longer holds, the status is 412.")
+]
 DryRun = Annotated[bool, Query(description="Check the change and list it, but write nothing.")]
 EntryLimit = Annotated[
     int | None,
@@ -136,8 +140,8 @@ class AccessRoutes:
         refusals, writing = ("bad-name", "bad-record", "repository-absent"), (*BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS)
         page = documented({200: AccessPage}, ("bad-name", *READ_PROBLEMS), headers=link)
         log_page = documented({200: AccessLog}, ("bad-name", *FRESHNESS_PROBLEMS), headers=link)
-        changed = documented({200: AccessChanged, 202: Unsettled}, (*refusals, *writing))
-        token = documented({201: TokenMade, 202: Unsettled}, (*refusals, "token-exists", *writing))
+        changed = documented({200: AccessChanged, 202: Unsettled}, (*refusals, "precondition-failed", *writing))
+        token = documented({201: TokenMade, 202: Unsettled}, (*refusals, "token-exists", "precondition-failed", *writing))
         rights = documented({200: RepositoryAccess}, ("bad-name", "repository-absent", *READ_PROBLEMS), headers=link)
         add("GET", "/whoami", self.whoami, "whoAmI", documented({200: WhoAmI}, READ_PROBLEMS))
         add("GET", "/access", self.show, "listAccess", page, query=["cursor", "limit", "name", "entries"])
@@ -233,14 +237,14 @@ class AccessRoutes:
         shown = RepositoryAccess(repo_id=snapshot.lists.shown(register), access=roles, next=following)
         return answer(shown, headers=link_next(request, cursor=following, limit=limit) if following else None)
 
-    async def change(self, request: Request, dry_run: DryRun = False, wikis: Wikis = True) -> Response:
+    async def change(self, request: Request, dry_run: DryRun = False, wikis: Wikis = True, if_match: IfMatch = "") -> Response:
         """Change accounts, groups, tokens and rights. Responds once a quorum of nodes has the change on disk."""
         patch = await read_json(request, dict[str, Any], self._config)
-        done = await self._service.edits.apply(by(request), patch, dry_run=dry_run, wikis=wikis)
+        done = await self._service.edits.apply(by(request), patch, basis=_basis(if_match), dry_run=dry_run, wikis=wikis)
         note(request, done.outcome)
-        return changed_answer(done.outcome, changes=shown_changes(done.changes))
+        return changed_answer(done.outcome, changes=shown_changes(done.changes), basis=done.basis)
 
-    async def create_token(self, request: Request) -> Response:
+    async def create_token(self, request: Request, if_match: IfMatch = "") -> Response:
         """Create a token. Its secret is shown only in this response."""
         wish = await read_json(request, _TokenBody, self._config)
         days = (None if "/" in wish.holder else DAYS) if isinstance(wish.days, msgspec.UnsetType) else wish.days
@@ -250,7 +254,7 @@ class AccessRoutes:
         if minutes and wish.days is not msgspec.UNSET:
             raise problem("bad-record", "Specify either days or minutes, not both.")
         asked = TokenRequest(wish.holder, wish.name, may, days, wish.rotate, minutes, refs, wish.days is msgspec.UNSET)
-        made = await self._service.edits.create_token(by(request), asked)
+        made = await self._service.edits.create_token(by(request), replace(asked, basis=_basis(if_match)))
         note(request, made.outcome)
         if refused := not_committed(made.outcome):
             return refused
@@ -264,6 +268,10 @@ class AccessRoutes:
             refs=list(token.refs),
         )
         return answer(shown, 201)
+
+
+def _basis(if_match: str) -> str:
+    return "" if if_match == "*" else if_match.strip('"')
 
 
 def shown_changes(found: Iterable[changes.SettingChange]) -> list[SettingChange]:

@@ -22,6 +22,7 @@ from api.freshness import position_headers
 from api.hosts import check_host
 from api.problems import Problem, code_field, problem, request_id_of
 from api.request_log import RequestLog, RequestLogEntry, log_entry_of
+from node.access.basis import BasisChanged
 from node.access.edit import HookAbsent, HookExists, TokenExists
 from node.access.records import RecordRefused
 from node.catalog.repository_edits import NameTaken
@@ -145,6 +146,8 @@ def as_problem(error: Exception) -> Problem:
             return problem(
                 "repository-exists" if isinstance(error, NameTaken) else "upgrade-blocked", f"{_sentence(str(error))}."
             )
+        case BasisChanged():
+            return problem("precondition-failed", f"{_sentence(str(error))}.")
         case TokenExists():
             return problem("token-exists", f"{_sentence(str(error))}.")
         case HookExists() | HookAbsent():

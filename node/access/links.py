@@ -72,10 +72,14 @@ def in_force(links: Links) -> Links:
     return {label: subject for label, subject in links.items() if issuer_of(label) in links}
 
 
+def further_label(issuer: str, subject: str) -> str:
+    """Unlike the issuer's name, this label never passes to another subject."""
+    return f"{issuer}+{sha256(subject.encode(errors='replace')).hexdigest()[:8]}"
+
+
 def adding(links: Links, issuer: str, subject: str) -> LinksPatch:
     """Returns the merge patch that links ``subject`` beside the present links."""
-    further = f"{issuer}+{sha256(subject.encode(errors='replace')).hexdigest()[:8]}"
-    return {admitting(links, issuer, subject, "") or (further if issuer in links else issuer): subject}
+    return {admitting(links, issuer, subject, "") or (further_label(issuer, subject) if issuer in links else issuer): subject}
 
 
 def replacing(links: Links, issuer: str, subject: str) -> LinksPatch:

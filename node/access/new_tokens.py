@@ -37,6 +37,8 @@ class TokenRequest:
     """The only refs that the token may write. If ``None``, a rotated token keeps its refs, and a new token is unrestricted."""
     default_lifetime: bool = False
     """Whether ``days`` was left at its default. Such a request may not replace a token whose lifetime is in minutes."""
+    basis: str = ""
+    """If set, the token of this name must be as the client has read it (``basis.py``)."""
 
 
 def new_token(wish: TokenRequest, sha256: str, old: Token | None, maker: str, now: datetime) -> Token:

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
 from node.command.client import (
     GATEWAY_ERRORS,
@@ -29,6 +29,13 @@ from node.command.repeats import Repeats
 LOOKUP_S = 10.0
 """How long a write looks up an unknown outcome. It is short, because the node has already waited for slow voters."""
 POLL_S = 1.0
+REDONE_MAX = 20
+
+Result = TypeVar("Result")
+
+
+class Outdated(CommandError):
+    """A write was refused, because what it was based on has changed."""
 
 
 def write(
@@ -41,14 +48,17 @@ def write(
     timeout_s: float = TIMEOUT_S,
     key: str = "",
     if_committed: dict[str, Any] | None = None,
+    basis: str = "",
 ) -> NodeAnswer:
     """Sends a write. If the node does not answer, the error tells the user to run ``check_with`` to learn the outcome.
 
     An unknown outcome is looked up, and the write is repeated if it was aborted. If it was committed, ``if_committed`` stands
     in for the body of the answer. Without that, the answer stays 202, unless the write is the creation of an empty repository.
     There the idempotency key yields the original answer, so that request is also repeated if its answer was lost.
+
+    Raises ``Outdated`` if the write has a ``basis`` (``node/access/basis.py``) that no longer holds.
     """
-    headers = {"Idempotency-Key": key or secrets.token_hex(16)}
+    headers = {"Idempotency-Key": key or secrets.token_hex(16)} | ({"If-Match": f'"{basis}"'} if basis else {})
     is_keyed = (method, path) == ("POST", "/repos") and "from" not in (body or {})
     has_hope = partial(has_quorum, url)
     repeats, doubt = Repeats(has_hope), None
@@ -65,6 +75,8 @@ def write(
         if is_keyed and answer.status in GATEWAY_ERRORS and repeats.again(answer.reason):
             doubt = CommandError(f"outcome unknown: {answer.reason}", Exit.UNKNOWN)
             continue
+        if basis and answer.status == 412:
+            raise Outdated(answer.reason)
         if doubt and answer.status in (429, 503):  # this refusal says nothing about the earlier attempt
             raise doubt
         outcome = outcome_at(url, answer.location, LOOKUP_S, has_hope) if answer.status == 202 and answer.location else ""
@@ -76,6 +88,14 @@ def write(
             return answer
         if not repeats.again(f"the outcome was unknown at first, and the write turns out to be {outcome}"):
             return answer
+
+
+def redone(read_and_write: Callable[[], Result]) -> Result:
+    """Starts over while the write is ``Outdated``. Each repeat means that another client's write has succeeded."""
+    for _ in range(REDONE_MAX):
+        with suppress(Outdated):
+            return read_and_write()
+    return read_and_write()
 
 
 def outcome_at(url: str, address: str, limit_s: float, has_hope: Callable[[], bool] = lambda: True) -> str:

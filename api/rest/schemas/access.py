@@ -110,6 +110,7 @@ class AccessChanged(BaseModel):
     quorum: int
     changes: list[SettingChange] = Field(default=[], description="What PATCH /access has changed, or would change.")
     notes: list[str] = notes_field()
+    basis: str = Field(default="", description="For If-Match: a digest of the entries that the patch is merged into.")
 
 
 class TokenMade(BaseModel):

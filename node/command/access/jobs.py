@@ -5,7 +5,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.command.access.records import change, record, repository_key
+from node.command.access.records import Record, change_record, record, repository_key
 from node.command.options import NodeUrl, RepoName
 from node.command.output import CommandError, Exit, Output, table
 
@@ -51,15 +51,20 @@ def admit(
     wanted = dict(claim.partition("=")[::2] for claim in claims)
     if not all(wanted.values()):
         raise CommandError("--claim needs a name and a value: --claim repository_id=456", Exit.USAGE)
-    old = dict.fromkeys(_jobs(url, name).get(job, {}).get("claims", {}))  # set the old claims to null to delete them
-    _set(url, name, job, {"issuer": issuer, "sub": subject, "claims": {**old, **wanted}, "may": may}, output)
+    _set(url, name, job, {"issuer": issuer, "sub": subject, "claims": wanted, "may": may}, output)
 
 
-def _set(url: str, name: str, job: str, wanted: dict[str, Any] | None, output: Output) -> None:
-    repository = repository_key(name)
-    failed = f"the access of the job {job} to {name} is unchanged"
-    changed = change(url, {repository: {"jobs": {job: wanted}}}, failed, check_with=f"gitquorum repo job {name}")
-    output.result({"repo_id": repository, "job": job, "changed": changed})
+def _set(url: str, name: str, job: str, wanted: Record | None, output: Output) -> None:
+    def patch_of(found: Record) -> Record:
+        old = dict.fromkeys(found.get("jobs", {}).get(job, {}).get("claims", {}))  # null deletes the old claims
+        return {"jobs": {job: wanted and wanted | {"claims": old | wanted["claims"]}}}
+
+    def read() -> Record:
+        return record(url, repository, entries=False) if wanted else {}
+
+    repository, failed = repository_key(name), f"the access of the job {job} to {name} is unchanged"
+    _, answer = change_record(url, repository, read, patch_of, failed, check_with=f"gitquorum repo job {name}")
+    output.result({"repo_id": repository, "job": job, "changed": bool(answer.get("changed"))})
 
 
 def _jobs(url: str, name: str) -> dict[str, Any]:

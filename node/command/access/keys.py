@@ -12,7 +12,7 @@ import typer
 from node.access.protect import full_pattern
 from node.access.ssh_keys import fingerprint_of_line, public_key
 from node.command.access.last_use import last_use_of, with_last_use
-from node.command.access.records import Record, change, record
+from node.command.access.records import Record, change, change_record, record
 from node.command.access.tokens import Holder, Refs, whose
 from node.command.client import get, refuse
 from node.command.options import Confirm, From, NodeUrl
@@ -64,18 +64,20 @@ def add(
         check_token_name(name)
     except NameRefused as error:
         raise CommandError(f"--name {name!r}: {str(error).replace('token', 'key')}", Exit.USAGE) from error
-    held = record(url, holder.name)
-    if name in held.get("tokens", {}):
-        raise CommandError(f"{holder.name} has a token {name}, so a key cannot use that name: choose another --name")
-    # The same key may be added again under its name, to change its rights or expiry.
-    if held.get("keys", {}).get(name, {"key": key})["key"].split()[:2] != key.split():
-        raise CommandError(
-            f"{holder.name} has a key {name} already: choose another --name, or run: gitquorum key remove {name}{holder.option}"
-        )
     ends = days and _last_day(url, days)
     refs = list(map(full_pattern, refs or ()))
-    patch = {holder.name: {"keys": {name: {"key": key, "may": may, "ends": ends, "refs": refs or None}}}}
-    change(url, patch, f"{holder.name} has no new key", check_with=f"gitquorum key list{holder.option}")
+
+    def patch_of(held: Record) -> Record:
+        if name in held.get("tokens", {}):
+            raise CommandError(f"{holder.name} has a token {name}, so a key cannot use that name: choose another --name")
+        # The same key may be added again under its name, to change its rights or expiry.
+        if held.get("keys", {}).get(name, {"key": key})["key"].split()[:2] != key.split():
+            advice = f"choose another --name, or run: gitquorum key remove {name}{holder.option}"
+            raise CommandError(f"{holder.name} has a key {name} already: {advice}")
+        return {"keys": {name: {"key": key, "may": may, "ends": ends, "refs": refs or None}}}
+
+    failed, check_with = f"{holder.name} has no new key", f"gitquorum key list{holder.option}"
+    change_record(url, holder.name, lambda: record(url, holder.name), patch_of, failed, check_with=check_with)
     result: Record = {"key": name, "holder": holder.name, "fingerprint": fingerprint_of_line(key), "may": may, "ends": ends}
     does = f"may {may} {holder.name}" if "/" in holder.name else f"signs in as {holder.name}" + " to read" * (may == "read")
     if refs:

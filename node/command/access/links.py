@@ -1,11 +1,12 @@
 """``gitquorum user link | unlink``: manages the company logins of an account (``node/access/links.py``)."""
 
+from collections.abc import Callable
 from typing import Annotated
 
 import typer
 
 from node.access import links
-from node.command.access.records import change, owner_name, record
+from node.command.access.records import Record, change_record, owner_name, record
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output
 from node.common.text.printable import printable
@@ -25,8 +26,8 @@ def link(
 ) -> None:
     """Link an account to a single sign-on (OIDC) identity. Without --add, this replaces its links at the issuer."""
     account = owner_name(name)
-    before = _links(url, account)
-    changed = _change(url, account, issuer, (links.adding if add else links.replacing)(before, issuer, subject))
+    patch_of = links.adding if add else links.replacing
+    before, changed = _change(url, account, issuer, lambda linked: patch_of(linked, issuer, subject))
     replaced = [] if add else [each for each in links.at(before, issuer).values() if each != subject]
     lines = [f"{account} can sign in with {issuer}"]
     for each in replaced:
@@ -45,29 +46,41 @@ def unlink(
 ) -> None:
     """Unlink a single sign-on identity. Keeps the account and its tokens."""
     account = owner_name(name)
-    text = f"{account} can no longer sign in with {issuer}"
-    patch: links.LinksPatch = {issuer: None}
-    if subject is not None and (linked := links.at(_links(url, account), issuer)):
-        patch = links.removing(linked, issuer, subject)
-        if left := printable(", ".join(each for each in linked.values() if each != subject)):
-            text = f"{account} can still sign in with {issuer} as {left}"
-        if not patch:
-            raise CommandError(f"there is no link to {printable(subject)}: {text}", Exit.NOT_FOUND)
-    changed = _change(url, account, issuer, patch)
-    output.result({"account": account, "issuer": issuer, "subject": subject, "changed": changed}, text)
+
+    def patch_of(linked: links.Links) -> links.LinksPatch:
+        if subject is None or not links.at(linked, issuer):
+            return {issuer: None}
+        if not (patch := links.removing(linked, issuer, subject)):
+            raise CommandError(f"there is no link to {printable(subject)}: {state(linked)}", Exit.NOT_FOUND)
+        return patch
+
+    def state(linked: links.Links) -> str:
+        left = printable(", ".join(each for each in links.at(linked, issuer).values() if subject not in (None, each)))
+        return (
+            f"{account} can still sign in with {issuer} as {left}" if left else f"{account} can no longer sign in with {issuer}"
+        )
+
+    before, changed = _change(url, account, issuer, patch_of)
+    output.result({"account": account, "issuer": issuer, "subject": subject, "changed": changed}, state(before))
 
 
-def _links(url: str, account: str) -> links.Links:
-    """Returns no links if the record cannot be seen, because the change that follows reports the reason."""
-    try:
-        found: links.Links = record(url, account).get("links", {})
-    except CommandError as error:
-        if error.code != Exit.NOT_FOUND:
-            raise
-        return {}
-    return found
+def _change(
+    url: str, account: str, issuer: str, patch_of: Callable[[links.Links], links.LinksPatch]
+) -> tuple[links.Links, bool]:
+    """Returns the links that the account had, and whether they have changed."""
 
+    def read() -> Record:
+        """Returns no links if the record cannot be seen, because the change that follows reports the reason."""
+        try:
+            return record(url, account, entries=False)
+        except CommandError as error:
+            if error.code != Exit.NOT_FOUND:
+                raise
+            return {}
 
-def _change(url: str, account: str, issuer: str, patch: links.LinksPatch) -> bool:
+    def patch(found: Record) -> Record:
+        return {"links": patch_of(found.get("links", {}))}
+
     failed = f"the login of {account} at {issuer} is unchanged"
-    return change(url, {account: {"links": patch}}, failed, check_with="gitquorum access export")
+    found, answer = change_record(url, account, read, patch, failed, check_with="gitquorum access export")
+    return found.get("links", {}), bool(answer.get("changed"))

@@ -1,6 +1,7 @@
 """``gitquorum repo protect``: the protection rules of a repository, or of all repositories of an owner."""
 
 from collections.abc import Mapping
+from functools import partial
 from shlex import quote
 from typing import Annotated, Any
 
@@ -8,7 +9,7 @@ import typer
 
 from node.access.protect import ALWAYS, full_pattern
 from node.access.ref_patterns import overlap
-from node.command.access.records import Record, change, owner_name, record, repository_key
+from node.command.access.records import Record, change_record, owner_name, record, repository_key
 from node.command.client import NodeSilent, get
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output, table
@@ -17,6 +18,7 @@ from node.command.repo.repositories import path_of, repository_name
 Target = Annotated[str, typer.Argument(help="owner/name, or an owner for all of its repositories.", metavar="OWNER[/REPO]")]
 
 _DEFAULT = {"push": ["write"], "force": ["admin"]}
+_RESET = ("strict", "bypass")
 _NO_STATUSES = dict.fromkeys(("statuses", "strict", "bypass", "terraform"))
 
 
@@ -72,10 +74,20 @@ def protect(
 
 
 def _change(url: str, name: str, key: str, refs: str, rule: Record | None, output: Output) -> None:
-    own, see = _own(url, key), f"gitquorum repo protect {name}"
-    if rule == _NO_STATUSES and refs not in own:
-        raise CommandError(f"{name} has no rule for {refs}; see: {see}", Exit.NOT_FOUND)
-    changed = change(url, {key: {"protect": {refs: rule}}}, f"{refs} keeps its protection", check_with=see)
+    def patch_of(found: Record) -> Record:
+        if rule == _NO_STATUSES and refs not in _own(key, found):
+            raise CommandError(f"{name} has no rule for {refs}; see: {see}", Exit.NOT_FOUND)
+        return {"protect": {refs: rule}}
+
+    see, read = f"gitquorum repo protect {name}", partial(record, url, key, entries=False)
+    found, answer = change_record(url, key, read, patch_of, f"{refs} keeps its protection", check_with=see)
+    own, done = _own(key, found), {"changed": bool(answer.get("changed")), "changes": answer.get("changes", [])}
+    if (
+        rule
+        and rule.get("statuses")
+        and (reset := [f"--{each}" for each in _RESET if own.get(refs, {}).get(each) and not rule[each]])
+    ):
+        output.warning(f"the rule no longer has {' and '.join(reset)}, because --status replaces what is not repeated")
     if rule is None and refs in ALWAYS and "/" in key:
         output.warning(f"{refs} keeps the default rule; to open it: {see} '{refs}' --force write")
     elif rule is None and refs not in own:
@@ -86,12 +98,12 @@ def _change(url: str, name: str, key: str, refs: str, rule: Record | None, outpu
         if overlap(*(head if each == "HEAD" else each for each in (refs, other))):
             whose = f"the rule of {owner}" if owner else "the rule"
             output.warning(f"{whose} for {other} applies too, and may still refuse; see: {see}")
-    output.result({"repo_id" if "/" in key else "owner": key, "protect": {refs: rule}, "changed": changed})
+    output.result({"repo_id" if "/" in key else "owner": key, "protect": {refs: rule}, **done})
 
 
 def _show(url: str, name: str, key: str, output: Output) -> None:
     """Shows the rules by pattern. The key of an inherited rule begins with its owner and a colon, which no ref contains."""
-    rules = {refs: {**_DEFAULT, **rule} for refs, rule in _own(url, key).items()}
+    rules = {refs: {**_DEFAULT, **rule} for refs, rule in _own(key, record(url, key, entries=False)).items()}
     for each in _inherited(url, name) if "/" in key else ():
         rules[f"{each['owner']}:{each['pattern']}"] = each
     columns = {
@@ -112,10 +124,10 @@ def _required(rule: Mapping[str, Any]) -> str:
     return "; ".join(filter(None, (", ".join(map(quote, rule.get("statuses", ()))), *notes)))
 
 
-def _own(url: str, key: str) -> dict[str, Record]:
+def _own(key: str, found: Record) -> dict[str, Record]:
     """Returns the rules of an owner, or those of a repository including the default ones."""
     always: dict[str, Record] = {pattern: {} for pattern in ALWAYS if "/" in key}
-    return {**always, **record(url, key, entries=False).get("protect", {})}
+    return {**always, **found.get("protect", {})}
 
 
 def _inherited(url: str, name: str) -> list[Record]:

@@ -1,18 +1,19 @@
 """Reads the access records that the caller may edit, and changes them with merge patches (``node/access/edit.py``)."""
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any
 from urllib.parse import quote
 
+from node.access.basis import basis_of
 from node.access.edit import CHANGED_MAX, ENTRIES_MAX
 from node.access.log import holder_of
 from node.access.records import RECORD_BYTES_MAX
 from node.command.client import NodeSilent, get
 from node.command.output import CommandError, Exit
 from node.command.repo.repositories import each_listed, parsed_name, repository_name
-from node.command.writes import settled, write
+from node.command.writes import Outdated, redone, settled, write
 from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import check_owner
 
@@ -181,16 +182,33 @@ def _is_by(held: Record, who: str) -> bool:
     return who in (maker, holder_of(maker))
 
 
-def change(url: str, patch: dict[str, Any], failed: str, *, check_with: str, wikis: bool = True) -> bool:
+def change(url: str, patch: Mapping[str, Any], failed: str, *, check_with: str, wikis: bool = True, basis: str = "") -> bool:
     """Applies a patch and returns whether anything changed. ``failed`` and ``check_with`` are texts for error messages.
-    Without ``wikis``, the wikis of the patched repositories do not follow."""
-    return bool(applied(url, patch, failed, check_with=check_with, wikis=wikis).get("changed"))
+    Without ``wikis``, the wikis of the patched repositories do not follow. A patch that was computed from a record needs a
+    ``basis``: see ``change_record``."""
+    return bool(applied(url, patch, failed, check_with=check_with, wikis=wikis, basis=basis).get("changed"))
 
 
-def applied(url: str, patch: dict[str, Any], failed: str, *, check_with: str, wikis: bool = True) -> Record:
+def change_record(
+    url: str, name: str, read: Callable[[], Record], patch_of: Callable[[Record], Record], failed: str, *, check_with: str
+) -> tuple[Record, Record]:
+    """Reads a record, and applies the patch that is computed from it. Starts over if the entries that the patch depends on
+    have changed in between. Returns the record that was changed, and the node's answer."""
+
+    def attempt() -> tuple[Record, Record]:
+        patch = {name: patch_of(found := read())}
+        return found, applied(url, patch, failed, check_with=check_with, basis=basis_of(patch, lambda _: found))
+
+    return redone(attempt)
+
+
+def applied(url: str, patch: Mapping[str, Any], failed: str, *, check_with: str, wikis: bool = True, basis: str = "") -> Record:
     """Like ``change``, but returns the answer. It lacks ``changes`` if the node is old, or the outcome had to be looked up."""
-    attempt = partial(write, url, "PATCH", body=patch, check_with=check_with, if_committed={"changed": True})
-    answer = attempt("/access" if wikis else "/access?wikis=false")
+    attempt = partial(write, url, "PATCH", body=dict(patch), check_with=check_with, if_committed={"changed": True}, basis=basis)
+    try:
+        answer = attempt("/access" if wikis else "/access?wikis=false")
+    except Outdated as error:
+        raise Outdated(f"{failed}: {error}") from error
     if not wikis and answer.body.get("type") == "/problems/invalid-request":  # nodes up to 0.5.0 refuse the parameter
         answer = attempt("/access")
     if answer.status == 404:

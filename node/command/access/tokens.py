@@ -12,6 +12,7 @@ from typing import Annotated, Any, Literal
 
 import typer
 
+from node.access.basis import basis_of
 from node.access.protect import full_pattern
 from node.command.access.last_use import last_use_of, with_last_use
 from node.command.access.records import Record, change, made_by, owner_name, portions, record, records, repository_key
@@ -20,7 +21,7 @@ from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
 from node.command.options import At, Confirm, From, NodeUrl, Question, always_ask, url_of
 from node.command.output import CommandError, Exit, Output, table
-from node.command.writes import settled, write
+from node.command.writes import redone, settled, write
 from node.common.text.access_records import expiry_of, scope_of
 
 FIRST = "first"
@@ -110,12 +111,19 @@ def rotate(
 ) -> None:
     """Replace a token. The old one works for another day."""
     _check_lifetime(days, minutes)
-    token = _held(url, holder, name)
-    if token.get("expires_at") and days is None and minutes is None:
-        raise CommandError(f"the token {name} is short-lived: specify its new lifetime with --minutes or --days", Exit.USAGE)
-    if days is None:
-        days = ACCOUNT_DAYS if token.get("ends") else 0
-    made = issue(url, holder.name, name, token.get("may", "write"), days, replace=True, minutes=minutes)
+
+    def attempt() -> tuple[Record, Record]:
+        token = _held(url, holder, name)
+        if token.get("expires_at") and days is None and minutes is None:
+            raise CommandError(
+                f"the token {name} is short-lived: specify its new lifetime with --minutes or --days", Exit.USAGE
+            )
+        lifetime = (ACCOUNT_DAYS if token.get("ends") else 0) if days is None else days
+        basis = basis_of({holder.name: {"tokens": {name: {}}}}, lambda _: {"tokens": {name: token}})
+        may = token.get("may", "write")
+        return token, issue(url, holder.name, name, may, lifetime, replace=True, minutes=minutes, basis=basis)
+
+    token, made = redone(attempt)
     _show(made, holder, name, output)
     output.progress("the old one works until the end of tomorrow" + ", unless it expires first" * ("expires_at" in token))
 
@@ -130,6 +138,7 @@ def issue(
     replace: bool = False,
     minutes: int | None = None,
     refs: Sequence[str] = (),
+    basis: str = "",
 ) -> dict[str, Any]:
     """Sends ``POST /tokens``. With ``replace``, an existing token of that name is rotated."""
     option = Holder(holder).option
@@ -138,7 +147,8 @@ def issue(
     if refs:
         body["refs"] = list(map(full_pattern, refs))
     again = f"gitquorum token rotate {name}{option}"
-    answer = write(url, "POST", "/tokens", body, check_with=f"gitquorum token list{option}, and replace it with: {again}")
+    check_with = f"gitquorum token list{option}, and replace it with: {again}"
+    answer = write(url, "POST", "/tokens", body, check_with=check_with, basis=basis)
     if answer.status == 409:
         raise CommandError(f"{holder} has a token {name} already; to replace it: {again}")
     if answer.status == 202:

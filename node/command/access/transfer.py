@@ -14,6 +14,7 @@ from typing import Annotated, Any
 
 import typer
 
+from node.access.basis import with_bases
 from node.access.changes import changes_of
 from node.access.edit import edited, storable
 from node.access.hooks import PREFIX
@@ -84,9 +85,11 @@ def import_(
         output.result({"patch": patch, "changed": False, "changes": changes}, said)
         output.progress("nothing was changed; to do it, add --yes")
         return patch
-    for number, portion in enumerate(steps, start=1):
+    for number, (portion, basis) in enumerate(with_bases(steps, before), start=1):
         failed = f"stopped before step {number} of {len(steps)}; run it again to resume"
-        show_notes(applied(url, portion, failed, check_with=f"gitquorum access import {file}", wikis=False), output)
+        show_notes(
+            applied(url, portion, failed, check_with=f"gitquorum access import {file}", wikis=False, basis=basis), output
+        )
     output.result({"patch": patch, "changed": True, "changes": changes}, table(("record", "setting", "is now"), rows))
     return patch
 

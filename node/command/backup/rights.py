@@ -15,6 +15,7 @@ from collections import Counter, deque
 from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
 
+from node.access.basis import with_bases
 from node.access.hooks import PREFIX
 from node.access.log import by_part
 from node.access.records import ACCESS_REPOSITORY, name_of
@@ -140,9 +141,14 @@ class Rights:
             said.append(f"{name} exists here, so its old tokens do not work; run: gitquorum token create NAME --user {name}")
         return "; ".join(said)
 
-    def _write(self, step: Record) -> None:
+    def _write(self, step: Record, basis: str = "") -> None:
         change(
-            self._source.url, step, "not all accounts and rights are restored", check_with="gitquorum user list", wikis=False
+            self._source.url,
+            step,
+            "not all accounts and rights are restored",
+            check_with="gitquorum user list",
+            wikis=False,
+            basis=basis,
         )
 
     def relation(self, number: int) -> Relation:
@@ -177,8 +183,8 @@ class Rights:
             tokens = (own["tokens"] or dict.fromkeys(present[account]["tokens"])) if "tokens" in own else {}
             patch[account] = {field: value for field, value in own.items() if field not in ("kind", "admin", "disabled")}
             patch[account]["tokens"] = {each: token for each, token in tokens.items() if each != label}
-        for step in steps_of(patch, present):
-            self._write(step)
+        for step, basis in with_bases(steps_of(patch, present), present):
+            self._write(step, basis)
         said = [f"{len(patch)} records of accounts, groups, settings and hooks overwritten"]
         if patch:
             said[0] += f": {some(sorted(patch))}; access that was revoked there after {self._backup.at} may work again"

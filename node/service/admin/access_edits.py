@@ -13,6 +13,7 @@ from weakref import WeakValueDictionary
 
 import structlog
 
+from node.access.basis import present_basis, require_basis
 from node.access.changes import SettingChange, changes_of
 from node.access.edit import (
     Changed,
@@ -94,6 +95,8 @@ class Edited:
     outcome: Outcome | None = None
     """``None`` if nothing was sent."""
     changes: Sequence[SettingChange] = ()
+    basis: str = ""
+    """The basis of the patch, before it was applied (``access/basis.py``)."""
 
 
 class AccessEdits:
@@ -133,6 +136,7 @@ class AccessEdits:
         """Changes accounts, groups and rights (``access/edit.py``). Returns ``None`` if the patch changes nothing.
 
         ``expect`` is called with the records to which the patch is about to be applied, and may raise to cancel the edit.
+        In place of a record's patch, ``patch`` may have a function that computes it from that record in each attempt.
 
         Raises:
             AccessRefused, RecordRefused, NameRefused, RepositoryAbsent, ReadUnavailable, Busy: nothing was changed.
@@ -140,19 +144,29 @@ class AccessEdits:
         return (await self.apply(by, patch, expect)).outcome
 
     async def apply(
-        self, by: Credential, patch: Patch, expect: Check | None = None, *, dry_run: bool = False, wikis: bool = True
+        self,
+        by: Credential,
+        patch: Patch,
+        expect: Check | None = None,
+        *,
+        basis: str = "",
+        dry_run: bool = False,
+        wikis: bool = True,
     ) -> Edited:
         """Like ``edit``, but also lists the changes. A ``dry_run`` takes every step except the write. Without ``wikis``,
-        the wikis of the patched repositories do not follow (``catalog/wiki_edits.py``)."""
+        the wikis of the patched repositories do not follow (``catalog/wiki_edits.py``). If the client gives the ``basis`` of
+        its patch, this may raise ``BasisChanged``."""
         result, notes = Edited(), list[str]()
 
         def wished(access: Snapshot, who: Who) -> Changed:
             self._judge_all(by, dict.fromkeys(names, right_for(access, by, patch)))  # the token may have been replaced since
             if expect:
                 expect(access)
+            now = {name: wish(access.record(name)) if callable(wish) else wish for name, wish in patch.items()}
+            require_basis(access, now, basis)
             cluster_admin = right_of(access, who, CLUSTER) >= Right.ADMIN
             try:
-                whole, notes[:] = wiki_edits.with_wikis(access, who, patch, follow=wikis)
+                whole, notes[:] = wiki_edits.with_wikis(access, who, now, follow=wikis)
                 changed = stamped(access, edited(access, whole), who.name, cluster_admin=cluster_admin)
             except LoginTaken:
                 self._judge(by, CLUSTER)
@@ -165,7 +179,7 @@ class AccessEdits:
                 self._judge(by, CLUSTER)
                 needed[CLUSTER] = Right.ADMIN
             check_issuers(access, changed, self._issuers)
-            result.changes = changes_of(access, changed)
+            result.changes, result.basis = changes_of(access, changed), present_basis(access, now)
             return changed
 
         patch = {await self.present_name(by, name): wish for name, wish in patch.items()}
@@ -206,6 +220,7 @@ class AccessEdits:
             for number, wish in enumerate(wishes):
                 old = new.get(wish.name) or tokens.get(wish.name)
                 try:
+                    require_basis(access, {holder: {"tokens": {wish.name: {}}}}, wish.basis)
                     results[number] = token = new_token(wish, sha256_of(made[number]), old, who.name, now)
                 except RecordRefused as error:
                     results[number] = error

@@ -1,0 +1,95 @@
+"""An edit that depends on what it has read is redone or refused if another edit comes between the read and the write."""
+
+import json
+
+import pytest
+
+from node.access.links import further_label
+from node.access.records import RecordRefused
+from node.config import Issuer
+from node.service.admin.access_edits import AccessEdits
+from tests.support.github import WEB
+from tests.support.in_process.runtime import OPERATOR
+from tests.support.in_process.site import site
+from tests.support.in_process.terminal import terminal
+from tests.support.values.access import group, tokens
+from tests.support.values.ssh import public_line
+
+CORP = Issuer(name="corp", url="https://login.example.org", audience="gitquorum")
+LABEL_B = further_label("corp", "B")
+UNLINK_A = {"bob": {"links": {"corp": "B", LABEL_B: None}}}
+
+
+@pytest.fixture
+async def here(tmp_path):
+    async with site(tmp_path, issuers=(CORP,)) as web:
+        await web.edit({"bob": {"kind": "user", "links": {"corp": "A", LABEL_B: "B"}}})
+        await web.edit({"acme": group(bob="write"), "qa": group(bob="write")})
+        await web.create(WEB)
+        yield web
+
+
+@pytest.fixture
+def overtake(here, monkeypatch):
+    """Applies a patch just before the next edit that reaches the node. A test fails unless that has happened."""
+    waiting, change = [], AccessEdits.change
+
+    async def overtaken(*arguments, **options):
+        if waiting:
+            await here.edit(waiting.pop())
+        return await change(*arguments, **options)
+
+    monkeypatch.setattr(AccessEdits, "change", overtaken)
+    yield waiting.append
+    assert not waiting
+
+
+async def now(here, name):
+    await here.service.access.refresh()
+    return here.service.access.snapshot.record(name)
+
+
+async def test_the_commands_start_over(here, overtake, capsys, tmp_path):
+    async with terminal(here, capsys) as shell:
+        overtake(UNLINK_A)
+        await shell.run("user unlink bob corp B")
+        assert (await now(here, "bob")).links == {}
+
+        overtake({"bob": {"links": {"corp": "A"}}})
+        await shell.run("user link bob corp B --add")
+        assert set((await now(here, "bob")).links.values()) == {"A", "B"}
+
+        overtake({WEB: {"jobs": {"ci": {"issuer": "corp", "sub": "other", "claims": {"env": "test"}}}}})
+        await shell.run(f"repo job {WEB} ci corp mine")
+        assert (await now(here, WEB)).jobs["ci"].claims == {}
+
+        (tmp_path / "laptop.pub").write_text(public_line(1))
+        overtake({"bob": {"keys": {"laptop": {"key": public_line(2)}}}})
+        assert "has a key laptop already" in (await shell.run(f"key add {tmp_path}/laptop.pub --user bob", code=1)).err
+
+        await shell.run(f"token create bot --repo {WEB} --refs 'bot/*'")
+        overtake({WEB: {"tokens": {"bot": None}}})
+        await shell.run(f"token rotate bot --repo {WEB}", code=3)
+        assert (await now(here, WEB)).tokens == {}
+
+        await shell.run(f"repo protect {WEB} main --status ci")
+        overtake({WEB: {"protect": None}})
+        await shell.run(f"repo protect {WEB} main --no-status", code=3)
+
+
+async def test_an_import_and_a_conditional_patch_are_refused(here, overtake, capsys, tmp_path):
+    async with terminal(here, capsys) as shell:
+        wanted = json.loads((await shell.run("access export")).out)
+        del wanted["bob"]["links"][LABEL_B]
+        (tmp_path / "access.json").write_text(json.dumps(wanted))
+        overtake(UNLINK_A)
+        assert "run it again" in (await shell.run(f"access import {tmp_path}/access.json --yes", code=1)).err
+        await shell.run(f"access import {tmp_path}/access.json --yes")
+        assert (await now(here, "bob")).links == {"corp": "A"}
+
+    patch, edits = {WEB: {"protect": {"HEAD": {"push": ["bob"]}}}}, here.service.edits
+    basis = (await edits.apply(OPERATOR, patch, dry_run=True)).basis
+    await here.edit({WEB: {"tokens": tokens("ci", "read"), "protect": {"refs/heads/other": {}}}})
+    assert (await edits.apply(OPERATOR, patch, basis=basis)).outcome
+    with pytest.raises(RecordRefused, match="since they were read"):
+        await edits.apply(OPERATOR, patch, basis=basis)
