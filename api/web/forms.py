@@ -101,7 +101,8 @@ def record_of(req: PageRequest) -> str:
 
 
 async def edit(req: PageRequest, patch: object) -> None:
-    """Applies a merge patch to the access record that the page manages."""
+    """Applies a merge patch to the access record that the page manages. A patch that depends on the record is given as a
+    function of it."""
     check(req, await req.service.edits.edit(req.by, {record_of(req): patch}))
 
 

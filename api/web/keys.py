@@ -3,7 +3,7 @@
 from api.web import forms
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
-from node.access.records import keys_of
+from node.access.records import Record, keys_of
 from node.access.ssh_keys import public_key
 from node.protocol.model.names import check_token_name
 
@@ -14,13 +14,17 @@ async def add(req: PageRequest, fields: Fields) -> None:
         key = public_key(fields.get("key", ""))
     except ValueError as error:
         raise NotDone(f"Not done: {error}.", at="key") from error
+
+    def patch_of(record: Record | None) -> object:
+        if (old := keys_of(record).get(name)) and old.key.split()[:2] != key.split():
+            raise NotDone(f"Not done: there is already a key named {name}. Choose another name, or remove the old key.", 409)
+        return {"keys": {name: {"key": key, "may": may}}}
+
     await req.service.access.try_refresh()
-    holder = forms.record_of(req)
-    if (old := keys_of(req.service.access.snapshot.records.get(holder)).get(name)) and old.key.split()[:2] != key.split():
-        raise NotDone(f"Not done: there is already a key named {name}. Choose another name, or remove the old key.", 409)
+    patch_of(req.service.access.snapshot.record(holder := forms.record_of(req)))  # refuses before it asks for the token
     message = f"Anyone with the private key can {'read and push' if may == 'write' else 'read'} as {holder}."
     forms.confirm(req, fields, f"Add the key {name}", message, opens=True)
-    await forms.edit(req, {"keys": {name: {"key": key, "may": may}}})
+    await forms.edit(req, patch_of)
 
 
 async def remove(req: PageRequest, fields: Fields) -> None:

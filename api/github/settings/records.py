@@ -1,11 +1,14 @@
 """Edits access records on behalf of a request. ``AccessEdits`` authorizes, validates and audits every edit."""
 
+from collections.abc import Callable
+
 from msgspec import Struct
 
 from api.github.pushes import NOTES_HEADER, require_committed
 from api.github.request import ApiRequest
 from api.github.settings import fixed
 from api.problems import Problem, problem
+from node.access.records import Record
 from node.protocol.consensus.outcome import Outcome
 from node.service.admin.access_edits import Check
 from node.workers.objects.shapes import Json
@@ -18,7 +21,9 @@ class _Grant(Struct):
     permission: str | None = None
 
 
-async def edit(req: ApiRequest, patch: Json | None, expect: Check | None = None, *, of: str = "") -> None:
+async def edit(
+    req: ApiRequest, patch: Json | Callable[[Record | None], Json] | None, expect: Check | None = None, *, of: str = ""
+) -> None:
     """Applies a merge patch to the record named by ``of``, which defaults to the repository's record."""
     fixed.require_access_control(req)
     await committed(req, await req.service.edits.edit(req.by, {of or record_name(req): patch}, expect))

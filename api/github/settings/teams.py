@@ -19,7 +19,7 @@ from api.problems import problem
 from node.access import parts
 from node.access.entries import Entries
 from node.access.numbers import number_of
-from node.access.records import Group, Role
+from node.access.records import Group, Record, Role
 from node.access.records import Team as StoredTeam
 from node.access.roles import granted_groups
 from node.access.rules import CLUSTER, RIGHTS, SELF, Right, right_to_record
@@ -116,10 +116,13 @@ async def member(req: ApiRequest) -> Json:
 async def set_member(req: ApiRequest) -> Json:
     """Adds a team member. ``maintainer`` maps to ``admin`` and ``member`` to ``read``, but an existing ``write`` is kept."""
     asked, team, account = fixed.decode(req, _Membership, {}), await _named(req), records.account_in_path(req)
-    writes = req.snapshot.role_among(team.record.members, account) == "write"
-    role: Role = "admin" if asked.role == "maintainer" else "write" if writes else "read"
-    await records.edit(req, {"members": {account: role}}, of=team.group)
-    return _membership(req, team, account, role)
+
+    def patch_of(group: Record | None) -> Json:
+        writes = isinstance(group, Group) and req.snapshot.role_among(group.members, account) == "write"
+        return {"members": {account: "admin" if asked.role == "maintainer" else "write" if writes else "read"}}
+
+    await records.edit(req, patch_of, of=team.group)
+    return _membership(req, team, account, "admin" if asked.role == "maintainer" else "read")
 
 
 async def remove_member(req: ApiRequest) -> None:
@@ -206,6 +209,8 @@ async def _save(req: ApiRequest, team: Team, name: str, about: str | UnsetType |
     def check_names(access: Snapshot) -> None:
         if (_by_slug(access, team.organization, _slug(name)) or team).group != team.group:
             raise fixed.invalid(f"Name must be unique for this org: a team or group named {_slug(name)} already exists.")
+        if team.record.team and getattr(access.record(team.group), "team", None) != team.record.team:
+            raise problem("conflict", "The team has just been changed. Nothing was written: try again.")
         if team.record.team is None and team.group in access.records:
             raise problem("conflict", f"Another request has just taken the name {team.group}. Try again.")
 

@@ -15,7 +15,7 @@ from api.web.admin import departure
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import NotFound, Page, PageRequest
 from node.access import links
-from node.access.records import Group, User
+from node.access.records import Group, Record, User
 from node.access.rules import Right
 from node.access.terms import Term
 from node.protocol.model.ids import OwnerId
@@ -61,6 +61,10 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     if isinstance(record, User):
         groups = req.paged([(group, snapshot.role_among(snapshot.members(group), name)) for group in snapshot.groups_of(name)])
         values: dict[str, Any] = {"user": record, "groups": groups, "MAY": account.MAY, "DAYS": account.DAYS}
+        values["logins"] = [
+            (issuer := links.issuer_of(label), subject, links.further_label(issuer, subject))
+            for label, subject in sorted(record.links.items())
+        ]
         values["tokens"] = tokens = paging.entries(req, "tokens", record.tokens)
         values["uses"] = await req.service.last_uses.of({**dict(tokens.rows), **record.keys})
     else:
@@ -124,7 +128,7 @@ async def _link(req: PageRequest, fields: Fields) -> None:
         raise NotDone("Not done: enter the subject.", at="subject")
     message = f"The person whose subject at {issuer} is {subject} can then sign in as {name}."
     forms.confirm(req, fields, f"Link {name} to {issuer}", message, opens=True)
-    await forms.edit(req, {"links": links.adding(await _links(req), issuer, subject)})
+    await forms.edit(req, lambda user: {"links": links.adding(_links(user), issuer, subject)})
 
 
 async def _unlink(req: PageRequest, fields: Fields) -> None:
@@ -134,14 +138,17 @@ async def _unlink(req: PageRequest, fields: Fields) -> None:
     message = "The sessions of this login end. The account keeps its tokens and keys."
     message += " The person can then get a new account by signing in under another name." if opens else ""
     forms.confirm(req, fields, f"Unlink {req.parts['name']} from {issuer}", message, opens=opens)
-    linked = await _links(req)
-    await forms.edit(req, {"links": links.removing(linked, issuer, linked[label]) if label in linked else {}})
+
+    def patch_of(user: Record | None) -> object:
+        linked = links.at(_links(user), issuer)
+        subjects = [each for own, each in linked.items() if label in (own, links.further_label(issuer, each))]
+        return {"links": links.removing(linked, issuer, subjects[0]) if subjects else {}}
+
+    await forms.edit(req, patch_of)
 
 
-async def _links(req: PageRequest) -> links.Links:
-    await req.service.access.refresh()
-    user = req.service.access.snapshot.user(req.parts["name"])
-    return user.links if user else {}
+def _links(user: Record | None) -> links.Links:
+    return user.links if isinstance(user, User) else {}
 
 
 async def _set_creators(req: PageRequest, fields: Fields) -> None:

@@ -93,3 +93,25 @@ async def test_an_import_and_a_conditional_patch_are_refused(here, overtake, cap
     assert (await edits.apply(OPERATOR, patch, basis=basis)).outcome
     with pytest.raises(RecordRefused, match="since they were read"):
         await edits.apply(OPERATOR, patch, basis=basis)
+
+
+async def test_the_pages_and_githubs_api_use_the_record_that_they_change(here, overtake):
+    root, page = await here.account("boss", admin=True), "/-/admin/accounts/bob"
+    sure = {"sure": "yes", "token": root.token}
+    assert further_label("corp", "A").encode() in (await root.get(page)).body
+    overtake(UNLINK_A)
+    await root.post(page, {"do": "unlink", "issuer": further_label("corp", "A"), **sure})
+    assert (await now(here, "bob")).links == {"corp": "B"}
+    await root.post(page, {"do": "unlink", "issuer": LABEL_B, **sure})
+    assert (await now(here, "bob")).links == {}
+
+    overtake({"bob": {"links": {"corp": "A"}}})
+    await root.post(page, {"do": "link", "issuer": "corp", "subject": "B", **sure})
+    assert set((await now(here, "bob")).links.values()) == {"A", "B"}
+
+    overtake({"bob": {"keys": {"laptop": {"key": public_line(2)}}}})
+    assert (await root.post(page, {"do": "key", "name": "laptop", "key": public_line(1), **sure})).status == 409
+
+    overtake({"qa": {"members": {"bob": None}}})
+    await Api(here, token=root.token)("PUT", "/api/v3/orgs/acme/teams/qa/memberships/bob", {"role": "member"})
+    assert (await now(here, "qa")).members == {"bob": "read"}
