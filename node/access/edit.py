@@ -172,11 +172,15 @@ def stamped(access: Snapshot, changed: Changed, by: str, *, cluster_admin: bool 
     return changed
 
 
-def new_keys(access: Snapshot, changed: Changed) -> set[str]:
-    """Returns the fingerprints of the SSH keys that the change adds to a record."""
-    return {
-        key for name, after in changed.items() for key in fingerprints_of(after) - fingerprints_of(access.records.get(name))
-    }
+def adds_unique(access: Snapshot, changed: Changed) -> bool:
+    """Whether the change gives a record something that no other may have: an SSH key, a login or the name of a team."""
+    return any(_unique(after) - _unique(access.records.get(name)) for name, after in changed.items())
+
+
+def _unique(record: Record | None) -> set[object]:
+    logins = subjects_of(record) if isinstance(record, User) else ()
+    teams = [(record.team.organization, record.team.name)] if isinstance(record, Group) and record.team else ()
+    return {*fingerprints_of(record), *logins, *teams}
 
 
 def check_issuers(access: Snapshot, changed: Changed, known: Sequence[str]) -> None:

@@ -52,7 +52,8 @@ RESERVED = frozenset(
 """Names that no account or group may use, because they have a special meaning in records, history or URLs."""
 
 KEYS_TAG = RefName("refs/tags/keys")
-"""Adding an SSH key always updates this tag, so concurrent additions cannot give a key two holders (S3). It is not a record."""
+"""Adding an SSH key, a login or a team always updates this tag, so concurrent additions cannot give one of them two holders
+(S3). It is not a record."""
 
 
 RULES_MAX = 100

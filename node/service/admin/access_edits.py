@@ -19,10 +19,10 @@ from node.access.edit import (
     Changed,
     KeyTaken,
     LoginTaken,
+    adds_unique,
     check_issuers,
     edited,
     needs_cluster_admin,
-    new_keys,
     new_patterns,
     right_for,
     stamped,
@@ -358,7 +358,7 @@ class AccessEdits:
             lists = self._access.snapshot.lists
             named = (*changed, *(each for each in new_patterns(self._access.snapshot, changed) if not each.endswith("*")))
             guards = {tag: blob for name in named for tag, blob in touched(lists, name).items()}
-            if new_keys(self._access.snapshot, changed):  # serialize key additions, so that a key has only one owner (S3)
+            if adds_unique(self._access.snapshot, changed):  # the check has read other records, so serialize such edits (S3)
                 guards[KEYS_TAG] = secrets.token_hex().encode()
             for name, record in changed.items():
                 if "/" in name and name.endswith("."):

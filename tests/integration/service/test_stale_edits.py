@@ -115,3 +115,16 @@ async def test_the_pages_and_githubs_api_use_the_record_that_they_change(here, o
     overtake({"qa": {"members": {"bob": None}}})
     await Api(here, token=root.token)("PUT", "/api/v3/orgs/acme/teams/qa/memberships/bob", {"role": "member"})
     assert (await now(here, "qa")).members == {"bob": "read"}
+
+
+@simulated
+async def test_two_nodes_cannot_link_one_login_to_two_accounts():
+    async with InProcessCluster(access="tokens", issuers=(CORP,)) as cluster:
+        await cluster[A].service.edits.edit(OPERATOR, {name: {"kind": "user"} for name in ("ada", "bob")})
+        await cluster.settle()
+        links = (
+            cluster[node].service.edits.edit(OPERATOR, {name: {"links": {"corp": "A"}}})
+            for node, name in ((A, "ada"), (B, "bob"))
+        )
+        results = await asyncio.gather(*links, return_exceptions=True)
+        assert sum(isinstance(each, RecordRefused) for each in results) == 1
