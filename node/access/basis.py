@@ -1,7 +1,7 @@
 """Lets a client make an edit depend on what it has read.
 
 A merge patch that sets a role or a flag, or that removes something, means the same whatever the record holds. Other patches do
-not. A patch of a credential or a rule is merged into the present entry, and a login's label passes to another login. The *basis*
+not. A patch of a credential or a rule is merged into the present entry, and a login's label can pass to another. The *basis*
 of a patch is a digest of those entries. The client computes it from what it has read, and the node from the record that it is
 about to change. Other settings do not count, so a busy record does not keep an edit from being made.
 """

@@ -35,9 +35,13 @@ def add(
         raise CommandError(
             f"{account} exists already; for another token: gitquorum token create NAME --user {account} --may all{advice}"
         )
-    if admin:
-        set_admin(url, account, True)
-    token = tokens.issue(url, account, tokens.FIRST, "all", tokens.ACCOUNT_DAYS)
+    # Of several runs at once, only one gets the first token, and only that one may make the account an admin.
+    token, failure = tokens.issue(url, account, tokens.FIRST, "all", tokens.ACCOUNT_DAYS), None
+    try:
+        if admin:
+            set_admin(url, account, True)
+    except CommandError as error:  # the token must still be shown
+        admin, failure = False, error
     older = _owned_by(url, account)  # this call must not raise, or the new token would never be shown
     lines = [
         f"{account} can use git now. Git will ask for",
@@ -48,6 +52,8 @@ def add(
     ]
     result = {"account": account, "admin": admin, **token, "repositories": older}
     output.result(result, "\n".join(lines))
+    if failure:
+        raise failure
     return result
 
 

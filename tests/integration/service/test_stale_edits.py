@@ -1,5 +1,6 @@
 """An edit that depends on what it has read is redone or refused if another edit comes between the read and the write."""
 
+import asyncio
 import json
 
 import pytest
@@ -8,8 +9,8 @@ from node.access.links import further_label
 from node.access.records import RecordRefused
 from node.config import Issuer
 from node.service.admin.access_edits import AccessEdits
-from tests.support.github import WEB
-from tests.support.in_process.runtime import OPERATOR
+from tests.support.github import WEB, Api
+from tests.support.in_process.runtime import OPERATOR, A, B, InProcessCluster, simulated
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
 from tests.support.values.access import group, tokens
@@ -63,8 +64,8 @@ async def test_the_commands_start_over(here, overtake, capsys, tmp_path):
         await shell.run(f"repo job {WEB} ci corp mine")
         assert (await now(here, WEB)).jobs["ci"].claims == {}
 
-        (tmp_path / "laptop.pub").write_text(public_line(1))
-        overtake({"bob": {"keys": {"laptop": {"key": public_line(2)}}}})
+        (tmp_path / "laptop.pub").write_text(public_line())
+        overtake({"bob": {"keys": {"laptop": {"key": public_line()}}}})
         assert "has a key laptop already" in (await shell.run(f"key add {tmp_path}/laptop.pub --user bob", code=1)).err
 
         await shell.run(f"token create bot --repo {WEB} --refs 'bot/*'")
@@ -109,8 +110,8 @@ async def test_the_pages_and_githubs_api_use_the_record_that_they_change(here, o
     await root.post(page, {"do": "link", "issuer": "corp", "subject": "B", **sure})
     assert set((await now(here, "bob")).links.values()) == {"A", "B"}
 
-    overtake({"bob": {"keys": {"laptop": {"key": public_line(2)}}}})
-    assert (await root.post(page, {"do": "key", "name": "laptop", "key": public_line(1), **sure})).status == 409
+    overtake({"bob": {"keys": {"laptop": {"key": public_line()}}}})
+    assert (await root.post(page, {"do": "key", "name": "laptop", "key": public_line(), **sure})).status == 409
 
     overtake({"qa": {"members": {"bob": None}}})
     await Api(here, token=root.token)("PUT", "/api/v3/orgs/acme/teams/qa/memberships/bob", {"role": "member"})
@@ -128,3 +129,16 @@ async def test_two_nodes_cannot_link_one_login_to_two_accounts():
         )
         results = await asyncio.gather(*links, return_exceptions=True)
         assert sum(isinstance(each, RecordRefused) for each in results) == 1
+
+
+async def test_an_add_that_loses_the_race_for_the_first_token_makes_no_admin(here, capsys, monkeypatch):
+    create = AccessEdits.create_token
+
+    async def after_another_run(*arguments):
+        await create(*arguments)
+        return await create(*arguments)
+
+    async with terminal(here, capsys) as shell:
+        monkeypatch.setattr(AccessEdits, "create_token", after_another_run)
+        await shell.run("user add eve --admin", code=1)
+        assert not (await now(here, "eve")).admin
