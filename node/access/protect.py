@@ -18,7 +18,7 @@ from node.access.rules import CLUSTER, RIGHTS, Right, Who, right_of
 from node.access.snapshot import Snapshot
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, OwnerId, RefName, RepoId
-from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
+from node.protocol.model.incomplete import INCOMPLETE_PREFIXES, TEMPORARY_PREFIXES
 from node.protocol.model.names import STANDARD_NAMESPACES
 from node.protocol.model.refs import Ref, RefTable
 
@@ -29,6 +29,7 @@ _UNREADABLE = {"HEAD": Protection((), ()), "refs/*": Protection((), ())}
 """The rules of an owner whose record is unreadable. They are unknown, so they allow nothing."""
 
 _STRICT = "the new commit must contain the current one, so merge or rebase first"
+_UNDELETABLE = "a strict rule forbids deleting it, because it could then be created at any commit"
 _KEEPS_HEAD = "protected: another branch would become the default, so change the default branch first"
 _RESTORING = f"{INCOMPLETE_PREFIXES[0]}restore/"
 
@@ -131,6 +132,7 @@ class _Rules:
         checking = [rule for rule in rules if rule.protection.statuses or rule.protection.strict]
         checking = [rule for rule in checking if not is_among(rule.protection.bypass)]
         self._strict = self._lookup((rule, f"{rule.protected}: {_STRICT}") for rule in checking if rule.protection.strict)
+        self._kept = self._lookup((rule, f"{rule.protected}: {_UNDELETABLE}") for rule in checking if rule.protection.strict)
         self._required = [(self._lookup([(rule, "yes")]), rule.protection.statuses or ()) for rule in checking]
         self._keeps_head = any(rule.pattern == "HEAD" and rule.protection.statuses for rule in checking) or (
             not self._may_lift and any(rule.owner and rule.pattern == "HEAD" for rule in rules)
@@ -152,7 +154,7 @@ class _Rules:
                 if not why and (barred := push(each) or (self._force(each) if each.startswith("refs/tags/") else "")):
                     why = f"its name would hide {each}, which is {barred}"
             if not why and update.old != ZERO_OID:
-                rewound = self._force(ref) or ("" if update.deletes else self._strict(ref))
+                rewound = self._force(ref) or (self._undeletable(ref) if update.deletes else self._strict(ref))
                 if update.deletes or ref.startswith("refs/tags/"):
                     why = rewound or (_KEEPS_HEAD if self._keeps_head and ref == self._head else "")
                 elif rewound:
@@ -163,6 +165,9 @@ class _Rules:
                 for matches, contexts in self._required:
                     if contexts and any(map(matches, (ref, *hidden))):
                         found.statuses[ref] = (*found.statuses.get(ref, ()), *contexts)
+
+    def _undeletable(self, ref: RefName) -> str:
+        return "" if ref.startswith(TEMPORARY_PREFIXES) else self._kept(ref)
 
     def _hidden(self, update: RefUpdate) -> list[RefName]:
         """Returns the refs whose short name the update would shadow, which counts as moving them. An admin who could change

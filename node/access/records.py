@@ -111,7 +111,7 @@ class Protection(_Strict, frozen=True):
     statuses: tuple[str, ...] | None = None
     """The contexts that must be ``success`` on a commit before a ref may point to it. An empty list requires nothing."""
     strict: bool = False
-    """Whether the new commit must contain the old one, even if ``force`` would allow a rewind."""
+    """Whether the new commit must contain the old one, even if ``force`` would allow a rewind. It also forbids deletions."""
     bypass: tuple[str, ...] = ()
     """Who is exempt from ``statuses`` and ``strict``."""
     terraform: Literal["contexts", "checks"] | None = None

@@ -45,7 +45,7 @@ def protect(
         typer.Option(help="Accept only commits on which this status is success. Repeatable.", metavar="CONTEXT"),
     ] = None,
     strict: Annotated[
-        bool, typer.Option("--strict", help="With --status: the commit must also contain the current one.")
+        bool, typer.Option("--strict", help="With --status: the commit must also contain the current one. Forbids deletion.")
     ] = False,
     bypass: Annotated[
         list[str] | None, typer.Option(help="With --status: who is exempt. Default: nobody. Repeatable.", metavar="NAME")

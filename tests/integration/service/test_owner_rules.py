@@ -139,3 +139,12 @@ def test_the_new_fields_need_level_4(name, record):
     check_level(decoded := decode(name, json.dumps(record).encode()), 4)
     with pytest.raises(RecordRefused, match="needs cluster level 4"):
         check_level(decoded, 3)
+
+
+@simulated
+async def test_a_strict_rule_cannot_be_passed_by_deleting_the_branch():
+    async with InProcessCluster(access="tokens") as cluster:
+        await (c := Company(cluster)).begin({TOPIC: {"strict": True, "force": ["write"], "bypass": ["eve"]}})
+        for who in ("bob", "ada", ""):
+            assert "forbids deleting" in (await c.push(who, (TOPIC, 6, 0)))[TOPIC]
+        assert await c.push("eve", (TOPIC, 6, 0)) == {}
