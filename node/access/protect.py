@@ -7,7 +7,7 @@ A repository also inherits the rules of its owner, which only the owner's admins
 be lifted by choosing another default branch, so that choice is reserved for them too.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from types import MappingProxyType
 from typing import NamedTuple
@@ -19,6 +19,7 @@ from node.access.snapshot import Snapshot
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, OwnerId, RefName, RepoId
 from node.protocol.model.incomplete import INCOMPLETE_PREFIXES, TEMPORARY_PREFIXES
+from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.names import STANDARD_NAMESPACES
 from node.protocol.model.refs import Ref, RefTable
 
@@ -32,6 +33,7 @@ _STRICT = "the new commit must contain the current one, so merge or rebase first
 _UNDELETABLE = "a strict rule forbids deleting it, because it could then be created at any commit"
 _KEEPS_HEAD = "protected: another branch would become the default, so change the default branch first"
 _RESTORING = f"{INCOMPLETE_PREFIXES[0]}restore/"
+_NOT_RESTORING = "reserved for gitquorum restore, in a repository that it has created and that has no other refs yet"
 
 
 class Inherited(NamedTuple):
@@ -92,13 +94,17 @@ def refused(
     head: RefName,
     updates: Iterable[RefUpdate],
     refs: Mapping[RefName, Ref] = MappingProxyType({}),
+    *,
+    from_backup: bool = False,
 ) -> RefusedUpdates:
-    """Checks a push against the protection rules. ``head`` is the default branch, and ``refs`` are the existing refs."""
+    """Checks a push against the protection rules. ``head`` is the default branch, and ``refs`` are the existing refs.
+    ``from_backup`` says whether a restore has created the repository. It matters only if ``mentions_restore``."""
     rules, found, updates = rules_of(access, repository), RefusedUpdates({}, {}, {}), list(updates)
     own = _Rules(access, who, repository, head, refs, [rule for rule in rules if not rule.owner])
     own.check(updates, found, who.refs)
     if owners := [rule for rule in rules if rule.owner]:
-        _Rules(access, who, repository, head, refs, owners).check(_not_restored(access, who, updates, refs), found)
+        restores = from_backup and is_being_restored(refs) and right_of(access, who, CLUSTER) >= Right.ADMIN
+        _Rules(access, who, repository, head, refs, owners).check(_not_restored(updates, refs, found, restores=restores), found)
     return found
 
 
@@ -194,13 +200,32 @@ class _Rules:
         return "refs/heads/*" if self._head not in self._refs and (rule.owner or rule.protection.statuses) else self._head
 
 
-def _not_restored(access: Snapshot, who: Who, updates: Sequence[RefUpdate], refs: Mapping[RefName, Ref]) -> Sequence[RefUpdate]:
-    """Omits what a cluster admin writes for ``gitquorum restore``: its temporary refs, and new refs while those exist. Saved
-    refs may be older than the owner's rules, and lifting the rules would expose the owner's other repositories."""
-    if right_of(access, who, CLUSTER) < Right.ADMIN:
-        return updates
-    is_restoring = isinstance(refs, RefTable) and RefName(_RESTORING.removesuffix("/")) in refs.folders
-    return [each for each in updates if not (each.ref.startswith(_RESTORING) or (is_restoring and each.old == ZERO_OID))]
+def mentions_restore(updates: Iterable[RefUpdate], refs: Mapping[RefName, Ref]) -> bool:
+    """Whether the repository has a restore's marker, or the push has one."""
+    return _has_marker(refs) or any(each.ref.startswith(_RESTORING) for each in updates)
+
+
+def _has_marker(refs: Mapping[RefName, Ref]) -> bool:
+    return isinstance(refs, RefTable) and RefName(_RESTORING.removesuffix("/")) in refs.folders
+
+
+def is_being_restored(refs: Mapping[RefName, Ref]) -> bool:
+    """Whether a repository that a restore has created is still unfinished. A restore writes its marker before any other ref
+    that clients see, and removes it last, so a marker that is pushed later is not its own."""
+    return _has_marker(refs) or all(map(is_metadata, refs))
+
+
+def _not_restored(
+    updates: Sequence[RefUpdate], refs: Mapping[RefName, Ref], found: RefusedUpdates, *, restores: bool
+) -> Iterator[RefUpdate]:
+    """Omits what ``gitquorum restore`` writes: its markers, and new refs while those exist. Saved refs may be older than the
+    owner's rules, and lifting the rules would expose the owner's other repositories. Other pushes may only delete a marker."""
+    for each in updates:
+        if not each.ref.startswith(_RESTORING):
+            if not (restores and _has_marker(refs) and each.old == ZERO_OID):
+                yield each
+        elif not (restores or each.deletes):
+            found.anyway[each.ref] = _NOT_RESTORING
 
 
 def full_pattern(pattern: str) -> str:

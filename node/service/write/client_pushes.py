@@ -57,7 +57,7 @@ class ClientPushes:
         if RESTORE_OPTION not in request.options:
             return await self._pushes.run(request, client)
         admit = partial(self._access.require, by, Right.ADMIN)
-        restorer = RestorePusher((await admit()).name, admit)
+        restorer = RestorePusher(self._protector, name, await admit(), admit)
         restorer.access_version, restorer.may_lack_files = client.access_version, client.may_lack_files
         return await self._pushes.run(request, restorer)
 

@@ -9,20 +9,22 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple, Protocol
 
-from node.access.protect import Inherited, inherited, refused, required_of_head
+from node.access.protect import Inherited, inherited, is_being_restored, mentions_restore, refused, required_of_head
 from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Who, client_of, right_of
 from node.catalog.repositories import Outpost, Resolved
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.offload import offloaded
 from node.config import Config
 from node.ports.errors import AccessRefused
+from node.ports.journal import Journal
 from node.ports.objects import Quarantine
-from node.protocol.model.change import RefUpdate
+from node.protocol.model.change import ChangeKind, RefUpdate
 from node.protocol.model.ids import Oid, RefName, RepoId
 from node.protocol.model.incomplete import TEMPORARY_PREFIXES
-from node.protocol.model.names import RepositoryName
+from node.protocol.model.names import RESTORE_KEY_PREFIX, RepositoryName
 from node.protocol.model.outpost_refs import conflict_ref, is_kept
 from node.protocol.model.reasons import Reason
+from node.protocol.model.register import Register
 from node.replica.replicas import Replicas
 from node.service.access.authorizer import Access
 from node.service.write.command import Refusals
@@ -31,6 +33,9 @@ from node.service.write.revalidation import Revalidation
 REWINDS_MAX = 64
 """The maximum number of refs in one push whose ancestry git checks, and of commits whose statuses are read."""
 _TOO_MANY = f"more than {REWINDS_MAX} protected refs in one push, push it again"
+
+CREATION_WITHIN = 16
+"""How many changes are searched for a repository's creation. Only handovers and labels can precede it."""
 
 JUDGED_S = 30.0
 """How long a push may wait for a slot to run the ``pre_receive`` program."""
@@ -60,7 +65,7 @@ class ProtectionVerdict(NamedTuple):
 class Protector:
     """Applies branch protection and ``pre_receive`` to this node's pushes."""
 
-    def __init__(self, config: Config, replicas: Replicas, access: Access, statuses: StatusCheck) -> None:
+    def __init__(self, config: Config, journal: Journal, replicas: Replicas, access: Access, statuses: StatusCheck) -> None:
         self._open = config.access == "open"
         self._program = config.pre_receive
         self._judged = ConcurrencyLimiter(
@@ -71,7 +76,7 @@ class Protector:
             wait_s=JUDGED_S,
         )
         """The hook has its own limiter. Otherwise a slow hook would block access changes, which also need the pack limiter."""
-        self._replicas = replicas
+        self._journal, self._replicas = journal, replicas
         self._access = access
         self._statuses = statuses
 
@@ -126,6 +131,26 @@ class Protector:
             await require_lift(self._access, by, owners, "change the default branch")
         return who
 
+    async def admit_restored_metadata(self, name: RepositoryName, who: Who, revalidation: Revalidation) -> None:
+        """Saved statuses name their own reporters, so they could satisfy any rule. If the owner has rules, this raises
+        ``AccessRefused`` unless the repository is being restored."""
+
+        async def is_restoring() -> bool:
+            register = (await self._replicas.get(name.key)).applied_register
+            return is_being_restored(register.refs) and await self._is_from_backup(register)
+
+        if inherited(self._access.snapshot, name.key).rules and not await is_restoring():
+            await revalidation.moved()
+            if not await is_restoring():
+                reason = "the owner has rules, so only an unfinished gitquorum restore may write saved statuses and releases"
+                raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
+
+    async def _is_from_backup(self, register: Register) -> bool:
+        """Whether a restore has created the repository. Raises ``HistorySkipped`` if this node lacks that change."""
+        history = await self._journal.history(register.repository, register.deleted_at_version, CREATION_WITHIN)
+        keys = (each.change.requests[0].key or "" for each in history if each.change.kind is ChangeKind.CREATE)
+        return next(keys, "").startswith(RESTORE_KEY_PREFIX)
+
     def required_of_head(self, name: RepositoryName, who: Who) -> Sequence[str]:
         return required_of_head(self._access.snapshot, who, name.key)
 
@@ -146,8 +171,10 @@ class Protector:
         self, name: RepositoryName, who: Who, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
     ) -> ProtectionVerdict:
         register = (await self._replicas.get(name.key)).applied_register
+        may_be_exempt = inherited(self._access.snapshot, name.key).rules and mentions_restore(updates, register.refs)
+        from_backup = bool(may_be_exempt) and await self._is_from_backup(register)
         head, grounds = register.head, self.grounds(name, who)
-        judge = partial(refused, self._access.snapshot, who, name.key, head, updates, register.refs)
+        judge = partial(refused, self._access.snapshot, who, name.key, head, updates, register.refs, from_backup=from_backup)
         characters = "".join(update.ref for update in updates)  # the time to match patterns grows with the length of the names
         found, if_rewound, contexts = await offloaded(characters, judge)
         doubtful = [update for update in updates if update.ref in if_rewound]

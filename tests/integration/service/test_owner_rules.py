@@ -11,7 +11,8 @@ from node.ports.errors import AccessRefused
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import RefName
-from node.protocol.model.names import RepositoryName
+from node.protocol.model.metadata_refs import RESTORE_OPTION, STATUSES_PREFIX
+from node.protocol.model.names import RESTORE_KEY_PREFIX, RepositoryName
 from node.service.write.command import Command
 from tests.support.in_process.runtime import MAIN, OPERATOR, A, InProcessCluster, oid, push_to, simulated
 from tests.support.values.access import NOW, access, group, user
@@ -148,3 +149,21 @@ async def test_a_strict_rule_cannot_be_passed_by_deleting_the_branch():
         for who in ("bob", "ada", ""):
             assert "forbids deleting" in (await c.push(who, (TOPIC, 6, 0)))[TOPIC]
         assert await c.push("eve", (TOPIC, 6, 0)) == {}
+
+
+@simulated
+async def test_a_marker_lifts_the_rules_only_while_a_restore_fills_the_repository_that_it_has_created():
+    async with InProcessCluster(access="tokens") as cluster:
+        await (c := Company(cluster)).begin({"refs/heads/release/*": {"push": ["qa"]}})
+        marker, empty, saved = "refs/gitquorum/incomplete/restore/x", *(RepositoryName("acme", each) for each in "ab")
+        await c.service.names.create(empty, by=OPERATOR, head=None, key=None)
+        await c.service.names.create(saved, by=OPERATOR, head=None, key=f"{RESTORE_KEY_PREFIX}0-0")
+        assert "reserved" in (await c.push("ada", (marker, 0, 1), to=saved))[marker]
+        for move in ((marker, 0, 1), (RELEASE, 0, 1), (marker, 1, 0)):
+            assert await c.push("", move, to=saved) == {}
+        for name in (WEB, empty, saved):
+            assert "reserved" in (await c.push("", (marker, 0, 1), to=name))[marker]
+            assert await c.push("", (f"{RELEASE}0", 0, 1), to=name) == {f"{RELEASE}0": NEEDS_QA}
+            with pytest.raises(AccessRefused, match="only an unfinished"):
+                statuses = [Command(f"{STATUSES_PREFIX}00", oid(0), oid(1))]
+                await push_to(c.service, await c.resolved(name), statuses, by=OPERATOR, options=[RESTORE_OPTION])
