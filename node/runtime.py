@@ -436,7 +436,9 @@ class GitServices:
         self.bucket = BucketUpkeep(env, storage, cluster, bucket)
         self.pushes = Pushes(env, storage, replicas, distributor, disk, read_repair, reads, writes, quotas, self.lfs)
         self.metadata = MetadataStore(env, storage, distributor, self.contents, reads, writes, access, quotas)
-        self.protector = Protector(env.config, storage.journal, replicas, access, RequiredStatuses(reads, self.metadata))
+        self.protector = Protector(
+            env.config, storage.journal, replicas, access, RequiredStatuses(reads, self.metadata, access)
+        )
 
 
 class Administration:

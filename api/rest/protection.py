@@ -21,6 +21,7 @@ _EXAMPLE = {
     "statuses": ["ci/build"],
     "strict": False,
     "bypass": [],
+    "reporters": ["write"],
 }
 
 
@@ -35,6 +36,7 @@ class ProtectionRule(BaseModel):
     statuses: list[str] = Field(description="The contexts that must be success on the commit that a ref moves to.")
     strict: bool = Field(description="Whether that commit must contain the ref's current commit.")
     bypass: list[str] = Field(description="Who is exempt from statuses and strict.")
+    reporters: list[str] = Field(description="Whose statuses count. token:NAME is a token or CI job of the repository.")
 
 
 class ProtectionRules(BaseModel):
@@ -71,4 +73,5 @@ def _shown(rule: Rule) -> ProtectionRule:
         statuses=list(protection.statuses or ()),
         strict=protection.strict,
         bypass=list(protection.bypass),
+        reporters=list(protection.reporters),
     )

@@ -7,20 +7,26 @@ from api.web import forms
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
 from node.access.protect import ALWAYS, full_pattern
-from node.access.records import NAME_LISTS, Protection, RepositoryRecord
+from node.access.records import CREDENTIAL_PREFIX, EVERY_WRITER, NAME_LISTS, Protection, RepositoryRecord, protect_of
+from node.common.text.access_records import ANY_REPORTER
+
+_LABELS = {"reporters": "Whose statuses count"}
 
 
 async def _protect(req: PageRequest, fields: Fields) -> None:
     """Sets a protection rule. If any field is filled in, the user must re-enter the token, because the rule may replace a
     stricter one that was just added. Otherwise no token is needed, because the rule cannot widen access."""
     typed = fields.get("pattern", "").strip()
-    lists = {how: tuple(names) for how in NAME_LISTS if (names := fields.get(how, "").lower().replace(",", " ").split())}
+    lists = {how: names for how in NAME_LISTS if (names := _names(fields.get(how, "")))}
     rule: dict[str, Any] = dict(lists)
-    said = [f"Who may {how}: {', '.join(names)}." for how, names in lists.items()]
+    said = [f"{_LABELS.get(how, f'Who may {how}')}: {', '.join(names)}." for how, names in lists.items()]
     if contexts := tuple(filter(None, map(str.strip, fields.get("statuses", "").split(",")))):
         rule |= {"statuses": contexts, "strict": fields.get("strict") == "yes", "bypass": lists.get("bypass", ())}
         said.append(f"Required statuses{' (strict)' * rule['strict']}: {', '.join(contexts)}.")
-    elif "bypass" in lists or fields.get("strict") == "yes":
+        present = protect_of(req.service.access.snapshot.record(forms.record_of(req))).get(full_pattern(typed), Protection())
+        if lists.get("reporters", present.reporters) == EVERY_WRITER:
+            said.append(f"{ANY_REPORTER.capitalize()}, even those of a token that is limited to other refs.")
+    elif lists.keys() & {"bypass", "reporters"} or fields.get("strict") == "yes":
         raise NotDone("Not done: enter the required statuses too.", at="statuses")
     try:
         RepositoryRecord(protect={full_pattern(typed): Protection(**rule)})
@@ -30,6 +36,11 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
         scope = "" if req.found else f" in all repositories of {forms.record_of(req)}"
         forms.confirm(req, fields, f"Set the rule for {typed}{scope}", " ".join(said), opens=True)
     await forms.edit(req, {"protect": {full_pattern(typed): rule}})
+
+
+def _names(typed: str) -> tuple[str, ...]:
+    """Only the name of a token keeps its case."""
+    return tuple(each if each.startswith(CREDENTIAL_PREFIX) else each.lower() for each in typed.replace(",", " ").split())
 
 
 async def _unprotect(req: PageRequest, fields: Fields) -> None:

@@ -61,13 +61,18 @@ class Rule(NamedTuple):
         return f"protected by the rules of {self.owner}" if self.owner else "protected"
 
 
+class RequiredStatus(NamedTuple):
+    context: str
+    reporters: tuple[str, ...]
+
+
 class RefusedUpdates(NamedTuple):
     """The reason why each ref's update is refused."""
 
     anyway: dict[RefName, str]
     if_rewound: dict[RefName, str]
     """Updates that are refused only if the new value does not descend from the old one, which git must determine."""
-    statuses: dict[RefName, tuple[str, ...]]
+    statuses: dict[RefName, tuple[RequiredStatus, ...]]
     """Updates that are refused unless these contexts are ``success`` on the new commit, which a majority must confirm."""
 
 
@@ -108,13 +113,15 @@ def refused(
     return found
 
 
-def required_of_head(access: Snapshot, who: Who, repository: RepoId) -> tuple[str, ...]:
+def required_of_head(access: Snapshot, who: Who, repository: RepoId) -> tuple[RequiredStatus, ...]:
     """Returns the contexts that the tip of a branch needs before this client may make it the default branch."""
     has = right_of(access, who, repository)
     rules = (rule.protection for rule in rules_of(access, repository) if rule.pattern == "HEAD")
-    return tuple(
-        context for rule in rules if not lists_client(access, who, has, rule.bypass) for context in rule.statuses or ()
-    )
+    return tuple(each for rule in rules if not lists_client(access, who, has, rule.bypass) for each in _required_by(rule))
+
+
+def _required_by(rule: Protection) -> list[RequiredStatus]:
+    return [RequiredStatus(context, rule.reporters) for context in rule.statuses or ()]
 
 
 class _Rules:
@@ -139,7 +146,7 @@ class _Rules:
         checking = [rule for rule in checking if not is_among(rule.protection.bypass)]
         self._strict = self._lookup((rule, f"{rule.protected}: {_STRICT}") for rule in checking if rule.protection.strict)
         self._kept = self._lookup((rule, f"{rule.protected}: {_UNDELETABLE}") for rule in checking if rule.protection.strict)
-        self._required = [(self._lookup([(rule, "yes")]), rule.protection.statuses or ()) for rule in checking]
+        self._required = [(self._lookup([(rule, "yes")]), _required_by(rule.protection)) for rule in checking]
         self._keeps_head = any(rule.pattern == "HEAD" and rule.protection.statuses for rule in checking) or (
             not self._may_lift and any(rule.owner and rule.pattern == "HEAD" for rule in rules)
         )

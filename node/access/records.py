@@ -62,8 +62,12 @@ RULES_MAX = 100
 CONTEXTS_MAX, CONTEXT_LENGTH_MAX = 100, 255
 """The limits on the statuses that one rule requires."""
 
-NAME_LISTS = ("push", "force", "bypass")
+NAME_LISTS = ("push", "force", "bypass", "reporters")
 """The fields of a protection rule that list roles, accounts and groups."""
+
+EVERY_WRITER = ("write",)
+CREDENTIAL_PREFIX = "token:"
+"""Among a rule's ``reporters``, this and a label stand for one of the repository's tokens or CI jobs."""
 
 LOST_FILES_MAX = 500
 
@@ -116,8 +120,14 @@ class Protection(_Strict, frozen=True):
     """Who is exempt from ``statuses`` and ``strict``."""
     terraform: Literal["contexts", "checks"] | None = None
     """The argument in which Terraform has listed ``statuses``. It has no effect on pushes (``status_checks.py``)."""
+    reporters: tuple[str, ...] = EVERY_WRITER
+    """Whose reports count for ``statuses`` (``reporters.py``). If it is empty, nobody's do."""
 
     def __post_init__(self) -> None:
+        if self.reporters == EVERY_WRITER:  # only this very object is omitted as the default, and 0.5.0 refuses the field
+            msgspec.structs.force_setattr(self, "reporters", EVERY_WRITER)
+        for label in self.credentials:
+            check_token_name(label)
         _check_owners(self.names.difference(ROLES))
         if len(self.statuses or ()) > CONTEXTS_MAX:
             raise ValueError(f"a rule can require at most {CONTEXTS_MAX} statuses: let one CI job report for several")
@@ -126,8 +136,14 @@ class Protection(_Strict, frozen=True):
 
     @property
     def names(self) -> set[str]:
-        """The roles, accounts and groups that the rule lists."""
-        return {*self.push, *self.force, *self.bypass}
+        """The roles that the rule lets push, force or bypass, and all accounts and groups that it lists."""
+        reporters = (each for each in self.reporters if each not in ROLES and not each.startswith(CREDENTIAL_PREFIX))
+        return {*self.push, *self.force, *self.bypass, *reporters}
+
+    @property
+    def credentials(self) -> list[str]:
+        """The labels of the repository's credentials whose reports count."""
+        return [each.removeprefix(CREDENTIAL_PREFIX) for each in self.reporters if each.startswith(CREDENTIAL_PREFIX)]
 
 
 class User(_Strict, frozen=True, tag_field="kind", tag="user"):
@@ -146,7 +162,7 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
     parts: Mapping[Literal["tokens"], Part] = {}
 
     def __post_init__(self) -> None:
-        _check_rules(self.protect, "an account")
+        _check_owners_rules(self.protect, "an account")
         _check_labels(inline(self.tokens), self.keys, set(map(issuer_of, self.links)))
         if any(map(is_further, self.links)):
             msgspec.structs.force_setattr(self, "links", in_force(self.links))
@@ -179,7 +195,7 @@ class Group(_Strict, frozen=True, tag_field="kind", tag="group"):
 
     def __post_init__(self) -> None:
         _check_owners(inline(self.members))
-        _check_rules(self.protect, "a group")
+        _check_owners_rules(self.protect, "a group")
 
 
 class Removed(_Strict, frozen=True, tag_field="kind", tag="removed"):
@@ -310,6 +326,7 @@ def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]
     for rule in protect_of(record).values():
         checks = rule.statuses is not None or rule.strict or rule.bypass or rule.terraform
         yield Feature.REQUIRED_STATUSES, "requiring statuses", checks
+        yield Feature.STATUS_REPORTERS, "naming whose statuses count", rule.reporters != EVERY_WRITER
     yield Feature.FURTHER_LINKS, "a second link at one issuer", isinstance(record, User) and any(map(is_further, record.links))
     yield Feature.GITHUB_SETTINGS, "a team", isinstance(record, Group) and record.team
     yield Feature.OWNER_RENAMES, "renaming an account or a group", isinstance(record, Removed) and record.renamed_to
@@ -459,6 +476,12 @@ def named_by_rules(record: Record | None) -> set[str]:
 def _check_owners(names: Iterable[str]) -> None:
     for name in names:
         check_owner(name)
+
+
+def _check_owners_rules(rules: Mapping[str, Protection], holder: str) -> None:
+    _check_rules(rules, holder)
+    if any(rule.credentials for rule in rules.values()):
+        raise ValueError("an owner's rule cannot name a token, which any repository's admin could create: name an account")
 
 
 def _check_rules(rules: Mapping[str, Protection], holder: str) -> None:

@@ -54,6 +54,7 @@ class Feature(Enum):
     KEEPALIVES = 5, "waiting for voters that are slow but working"
     PARALLEL_WRITES = 5, "one sync in a row for a push"
     LARGE_DELEGATIONS = 5, "delegating large pushes"
+    STATUS_REPORTERS = 5, "naming whose statuses count"
 
     def __init__(self, level: int, description: str) -> None:
         self.level, self.description = level, description

@@ -21,14 +21,14 @@ from api.github.settings import fixed, records, status_checks, teams
 from api.github.settings.status_checks import StatusChecks
 from api.problems import problem
 from node.access.protect import Rule
-from node.access.records import ROLES, Protection
+from node.access.records import EVERY_WRITER, ROLES, Protection
 from node.access.rules import Right
 from node.access.snapshot import Snapshot
 from node.workers.objects.shapes import Json, escaped
 
 _LACKING = "required_linear_history required_conversation_resolution required_signatures allow_fork_syncing"
 _FIXED = dict.fromkeys(_LACKING.split(), False)
-_UNCHECKED: Json = {"statuses": None, "strict": False, "bypass": (), "terraform": None}
+_UNCHECKED: Json = {"statuses": None, "strict": False, "bypass": (), "terraform": None, "reporters": EVERY_WRITER}
 _WRITERS = frozenset({"read", "write"})
 
 
@@ -79,6 +79,7 @@ async def update(req: ApiRequest) -> Json:
     if checks := asked.required_status_checks:
         fields |= {"statuses": status_checks.contexts_of(checks), "strict": bool(checks.strict), "bypass": exempt}
         fields["terraform"] = status_checks.argument_of(req, checks)
+        del fields["reporters"]  # this API cannot name them, so it must not reset them
     await records.edit(req, {"protect": {_ref(req): fields}})
     return _shown(req, Protection(**fields))
 

@@ -1,6 +1,7 @@
 """Translates between GitHub's ``required_status_checks`` and the statuses that a protection rule requires.
 
-``contexts`` and ``checks`` are two spellings of one list. There are no GitHub Apps, so a check cannot be tied to one.
+``contexts`` and ``checks`` are two spellings of one list. There are no GitHub Apps, so a check cannot be tied to one. A
+rule's ``reporters`` serve that purpose, and stay as they are for as long as the rule has status checks.
 
 GitHub returns both spellings. Older versions of Terraform's provider then plan a change forever, because their configuration
 has only one. The rule therefore records which one such a provider has sent, and the other one is empty in the responses to it.
@@ -34,7 +35,8 @@ class StatusChecks(Struct):
 
 def contexts_of(asked: StatusChecks) -> list[str]:
     if any(check.app_id not in _ANY_APP for check in asked.checks or ()):
-        raise fixed.invalid("gitquorum has no GitHub Apps, so any writer may report a status: omit app_id, or set it to -1.")
+        advice = "To choose whose statuses count, use gitquorum repo protect --reporter"
+        raise fixed.invalid(f"gitquorum has no GitHub Apps: omit app_id, or set it to -1. {advice}.")
     return unique([*(check.context for check in asked.checks or ()), *(asked.contexts or ())])
 
 

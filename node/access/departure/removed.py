@@ -40,7 +40,7 @@ def cleanups(access: Snapshot, name: str, after: str = "") -> Iterator[tuple[str
     """Yields each record that refers to a removed name, with the fields of a merge patch that removes the references.
 
     A reference stays while it explains why a person must step in, so that ``doctor`` can report that: the role of the last
-    admin, and the last name in a rule's ``push`` or ``force``.
+    admin, and the last name in a rule's ``push``, ``force`` or ``reporters``.
     """
     remaining = Remaining(access)
     for other, _ in groupby(merge(*(access.names(kind, name, after) for kind in (Term.MEMBER, Term.GRANTEE, Term.RULE_NAME)))):

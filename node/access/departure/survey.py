@@ -25,6 +25,7 @@ from node.access.records import (
     ROLES,
     Group,
     Job,
+    Protection,
     Record,
     Removed,
     RepositoryRecord,
@@ -48,6 +49,8 @@ from node.protocol.model.lfs import Lock
 Section = Iterator[tuple[str, list[Effect]]]
 _Lists = Mapping[tuple[str, str, str], tuple[str, ...]]
 """The lists of names in rules, by record, pattern and action."""
+
+_VERBS = {"reporters": "report statuses"}
 
 _CREDENTIALS: Mapping[type, tuple[Kind, str, str]] = {
     Token: ("token", "tokens", "token"),
@@ -259,9 +262,12 @@ class Survey:
         applying = {owner: protect_of(self._after.record(owner)), record: {**ALWAYS, **rules} if "/" in record else rules}
         matchers = {each: lookup({each: "yes"}) for patterns in applying.values() for each in patterns} if rules else {}
         for pattern, rule in sorted(rules.items()):
-            if places := [each for each in NAME_LISTS if not set(self.names).isdisjoint(getattr(rule, each))]:
+            if places := [_VERBS.get(each, each) for each in NAME_LISTS if not set(self.names).isdisjoint(getattr(rule, each))]:
                 text = f"the right to {' and '.join(places)} in the rule for {pattern} of {record}"
                 yield Effect("stops", "rule", record, pattern, text)
+            if self._is_last_reporter(rule):
+                text = f"nobody's statuses count for {pattern} in {record}; name another with gitquorum repo protect --reporter"
+                yield Effect("unusable", "rule", record, pattern, text)
             covering = [
                 (where, each) for where in applying for each in applying[where] if each == pattern or matchers[each](pattern)
             ]
@@ -272,6 +278,12 @@ class Survey:
                 by_name = any(set(ROLES).isdisjoint(names) for (_, _, how), names in lists.items() if how == actions[-1])
                 if involved and by_name and all(lists.values()) and not self._remaining.has_pusher(record, [*lists.values()]):
                     yield from self._without_pusher(record, pattern, verb, lists)
+
+    def _is_last_reporter(self, rule: Protection) -> bool:
+        if not rule.statuses or rule.credentials or not set(ROLES).isdisjoint(rule.reporters):
+            return False
+        involved = not {*self.names, *self._groups}.isdisjoint(map(self.access.present_owner, rule.reporters))
+        return involved and not any(map(self._remaining.has_account, rule.reporters))
 
     def _without_pusher(self, record: str, pattern: str, verb: str, lists: _Lists) -> Iterator[Effect]:
         """The successor joins the lists that name the departing account, and those of this rule that have only names. It gains

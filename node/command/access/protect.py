@@ -8,18 +8,20 @@ from typing import Annotated, Any
 import typer
 
 from node.access.protect import ALWAYS, full_pattern
+from node.access.records import EVERY_WRITER
 from node.access.ref_patterns import overlap
 from node.command.access.records import Record, change_record, owner_name, record, repository_key
 from node.command.client import NodeSilent, get
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import path_of, repository_name
+from node.common.text.access_records import ANY_REPORTER
 
 Target = Annotated[str, typer.Argument(help="owner/name, or an owner for all of its repositories.", metavar="OWNER[/REPO]")]
 
 _DEFAULT = {"push": ["write"], "force": ["admin"]}
 _RESET = ("strict", "bypass")
-_NO_STATUSES = dict.fromkeys(("statuses", "strict", "bypass", "terraform"))
+_NO_STATUSES = dict.fromkeys(("statuses", "strict", "bypass", "terraform", "reporters"))
 
 
 def protect(
@@ -50,6 +52,14 @@ def protect(
     bypass: Annotated[
         list[str] | None, typer.Option(help="With --status: who is exempt. Default: nobody. Repeatable.", metavar="NAME")
     ] = None,
+    reporter: Annotated[
+        list[str] | None,
+        typer.Option(
+            help="Whose statuses count: an account, a group, admin, or token:NAME for a token or CI job of the repository. "
+            "A new rule has write: every writer. Repeatable.",
+            metavar="NAME",
+        ),
+    ] = None,
     no_status: Annotated[bool, typer.Option("--no-status", help="Require no statuses any more.")] = False,
     off: Annotated[bool, typer.Option("--off", help="Remove this rule.")] = False,
 ) -> None:
@@ -59,6 +69,10 @@ def protect(
     rule: Record = {field: list(names) for field, names in (("push", push), ("force", force)) if names}
     if (strict or bypass) and not status:
         raise CommandError("--strict and --bypass need --status: repeat the required statuses", Exit.USAGE)
+    if reporter and (no_status or off):
+        raise CommandError("--reporter cannot be used with --no-status or --off", Exit.USAGE)
+    if reporter:
+        rule["reporters"] = list(dict.fromkeys(reporter))
     if status and no_status:
         raise CommandError("--status cannot be used with --no-status", Exit.USAGE)
     if status or no_status:
@@ -77,6 +91,8 @@ def _change(url: str, name: str, key: str, refs: str, rule: Record | None, outpu
     def patch_of(found: Record) -> Record:
         if rule == _NO_STATUSES and refs not in _own(key, found):
             raise CommandError(f"{name} has no rule for {refs}; see: {see}", Exit.NOT_FOUND)
+        if rule and rule.get("reporters") and not (_own(key, found).get(refs, {}) | rule).get("statuses"):
+            raise CommandError(f"the rule for {refs} requires no status: add --status CONTEXT", Exit.USAGE)
         return {"protect": {refs: rule}}
 
     see, read = f"gitquorum repo protect {name}", partial(record, url, key, entries=False)
@@ -88,6 +104,8 @@ def _change(url: str, name: str, key: str, refs: str, rule: Record | None, outpu
         and (reset := [f"--{each}" for each in _RESET if own.get(refs, {}).get(each) and not rule[each]])
     ):
         output.warning(f"the rule no longer has {' and '.join(reset)}, because --status replaces what is not repeated")
+    if rule and rule.get("statuses") and "reporters" not in own.get(refs, {}) | rule:
+        output.warning(f"{ANY_REPORTER}, even those of a token that is limited to other refs; to choose, add --reporter NAME")
     if rule is None and refs in ALWAYS and "/" in key:
         output.warning(f"{refs} keeps the default rule; to open it: {see} '{refs}' --force write")
     elif rule is None and refs not in own:
@@ -121,6 +139,8 @@ def _show(url: str, name: str, key: str, output: Output) -> None:
 
 def _required(rule: Mapping[str, Any]) -> str:
     notes = ["strict"] * rule.get("strict", False) + [f"bypass: {', '.join(rule.get('bypass', ()))}"] * bool(rule.get("bypass"))
+    if rule.get("statuses") and (reporters := tuple(rule.get("reporters", EVERY_WRITER))) != EVERY_WRITER:
+        notes.append(f"reported by: {', '.join(reporters) or 'nobody'}")
     return "; ".join(filter(None, (", ".join(map(quote, rule.get("statuses", ()))), *notes)))
 
 

@@ -19,7 +19,7 @@ from node.access.changes import changes_of
 from node.access.edit import edited, storable
 from node.access.hooks import PREFIX
 from node.access.parts import ID_BYTES, split, tags_of
-from node.access.records import NAME_LISTS, RecordRefused, decode, encode
+from node.access.records import CREDENTIAL_PREFIX, NAME_LISTS, RecordRefused, decode, encode
 from node.access.snapshot import Snapshot
 from node.command.access.records import Record, applied, portions, records
 from node.command.access.renames import in_present_names, renames_in, renames_missing_from
@@ -152,8 +152,12 @@ def _without(record: Record, removed: AbstractSet[str]) -> Record:
 
 def rules_naming(rules: Record, is_kept: Callable[[str], bool]) -> Record:
     """Returns protection rules without the roles, accounts and groups that are not kept."""
+
+    def kept(names: list[str]) -> list[str]:
+        return [name for name in names if name.startswith(CREDENTIAL_PREFIX) or is_kept(name)]
+
     return {
-        pattern: {field: list(filter(is_kept, value)) if field in NAME_LISTS else value for field, value in rule.items()}
+        pattern: {field: kept(value) if field in NAME_LISTS else value for field, value in rule.items()}
         for pattern, rule in rules.items()
     }
 

@@ -10,6 +10,8 @@ from node.common.text.printable import printable
 
 Record = Mapping[str, Any]
 
+ANY_REPORTER = "every writer's reports count"
+
 ONE_OF = {"keys": "key", "members": "member", "grants": "grant", "links": "login", "jobs": "job"}
 
 
@@ -46,6 +48,8 @@ def sentence_of(change: SettingChange) -> str:
     noun = {**ONE_OF, "tokens": "token", "protect": "rule"}.get(change.setting, "") if change.name else ""
     what = f"{noun} {printable(change.name)}" if noun else change.setting
     was, now = ("none" if each is None else _text(each) for each in values)
+    if change.setting == "protect" and (change.after or {}).get("statuses") and "reporters" not in change.after:
+        now += f"; {ANY_REPORTER}"
     if was != now:
         return f"{record}: {what}: {was} → {now}"
     heir = change.after.get("by") if isinstance(change.after, dict) and change.after != change.before else ""
@@ -72,8 +76,9 @@ def _text(value: Any) -> str:
             return "yes" if value else "no"
         case list() | tuple():
             return " ".join(map(_text, value))
-        case dict() if not value or value.keys() & {"push", "force", "statuses", "strict", "bypass"}:
+        case dict() if not value or value.keys() & {"push", "force", "statuses", "strict", "bypass", "reporters"}:
             joints = {what: " " if what in ("statuses", "terraform") else " by " for what in value}
+            joints["reporters"] = " "
             said = (what if each is True else f"{what}{joints[what]}{_text(each)}" for what, each in value.items())
             return ", ".join(said) or "protected"
         case dict() if "issuer" in value:

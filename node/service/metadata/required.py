@@ -4,11 +4,15 @@ The statuses are read with a majority after the write has arrived, so every stat
 that is reported while the write is under way may not. Statuses are stored only at home, so an outpost reads them there.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import cache, partial
 
+from node.access.records import EVERY_WRITER
+from node.access.reporters import counts
 from node.ports.errors import NodeError, ReadUnavailable, RepositoryAbsent
 from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.names import RepositoryName
+from node.service.access.authorizer import Access
 from node.service.metadata import statuses
 from node.service.metadata.statuses import Status
 from node.service.metadata.store import MetadataStore
@@ -24,8 +28,8 @@ _WORDS = {"pending": "is pending", "failure": "has failed", "error": "has failed
 class RequiredStatuses:
     """Implements ``StatusCheck`` for this node's writes."""
 
-    def __init__(self, reads: Reads, metadata: MetadataStore) -> None:
-        self._reads, self._metadata = reads, metadata
+    def __init__(self, reads: Reads, metadata: MetadataStore, access: Access) -> None:
+        self._reads, self._metadata, self._access = reads, metadata, access
 
     async def unmet(self, home: RepoId, required: Mapping[RefName, Requirement]) -> dict[RefName, str]:
         try:
@@ -35,19 +39,29 @@ class RequiredStatuses:
             raise
         except NodeError as error:
             raise ReadUnavailable(f"cannot read the required statuses ({error}): nothing was written, try again") from error
-        return {ref: reason for ref, each in required.items() if (reason := _refusal(each, found[each.commit]))}
+        is_counted = cache(partial(counts, self._access.snapshot, home))
+        return {ref: reason for ref, each in required.items() if (reason := _refusal(each, found[each.commit], is_counted))}
 
 
-def _refusal(required: Requirement, found: Sequence[Status]) -> str:
+def _refusal(required: Requirement, found: Sequence[Status], is_counted: Callable[[tuple[str, ...], str], bool]) -> str:
     """Names the contexts that are missing, pending or failed. Like the combined status, it ignores their case."""
-    states = {status.context.casefold(): status.state for status in statuses.latest(found)}
+
+    @cache
+    def states(reporters: tuple[str, ...]) -> dict[str, str]:
+        counted = [status for status in found if is_counted(reporters, status.creator)]
+        return {status.context.casefold(): status.state for status in statuses.latest(counted)}
+
     unmet = [
-        f"{context} {_WORDS.get(states.get(key, ''), 'is missing')}"
-        for key, context in {each.casefold(): each for each in required.contexts}.items()
-        if states.get(key) != "success"
+        f"{context} {_WORDS.get(state, 'is missing')}{_whose(reporters)}"
+        for (key, reporters), context in {(each.casefold(), whose): each for each, whose in required.contexts}.items()
+        if (state := states(reporters).get(key, "")) != "success"
     ]
     if not unmet:
         return ""
     more = f", and {len(unmet) - NAMED_MAX} more" * (len(unmet) > NAMED_MAX)
     advice = "" if found else "; push it to an unprotected ref first, so that CI can test it"
     return f"protected: {required.commit[:12]} lacks required statuses: {', '.join(unmet[:NAMED_MAX])}{more}{advice}"
+
+
+def _whose(reporters: tuple[str, ...]) -> str:
+    return "" if reporters == EVERY_WRITER else f" (only reports by {' or '.join(reporters)[:100] or 'nobody'} count)"

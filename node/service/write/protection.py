@@ -9,7 +9,15 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple, Protocol
 
-from node.access.protect import Inherited, inherited, is_being_restored, mentions_restore, refused, required_of_head
+from node.access.protect import (
+    Inherited,
+    RequiredStatus,
+    inherited,
+    is_being_restored,
+    mentions_restore,
+    refused,
+    required_of_head,
+)
 from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Who, client_of, right_of
 from node.catalog.repositories import Outpost, Resolved
 from node.common.concurrency_limiter import ConcurrencyLimiter
@@ -44,7 +52,7 @@ JUDGED_S = 30.0
 class Requirement(NamedTuple):
     commit: Oid
     """The commit that a ref would point to. An annotated tag is peeled."""
-    contexts: Sequence[str]
+    contexts: Sequence[RequiredStatus]
 
 
 class StatusCheck(Protocol):
@@ -151,7 +159,7 @@ class Protector:
         keys = (each.change.requests[0].key or "" for each in history if each.change.kind is ChangeKind.CREATE)
         return next(keys, "").startswith(RESTORE_KEY_PREFIX)
 
-    def required_of_head(self, name: RepositoryName, who: Who) -> Sequence[str]:
+    def required_of_head(self, name: RepositoryName, who: Who) -> Sequence[RequiredStatus]:
         return required_of_head(self._access.snapshot, who, name.key)
 
     async def refuses_head(self, name: RepositoryName, head: RefName, required: Requirement) -> str:

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from node.access.protect import refused
-from node.access.records import RecordRefused, check_level, decode, tag_of
+from node.access.records import RecordRefused, check_level, decode, encode, tag_of
 from node.access.rules import Credential, Ruling, identify
 from node.ports.errors import AccessRefused
 from node.protocol.consensus.outcome import OutcomeKind
@@ -164,6 +164,13 @@ async def test_a_marker_lifts_the_rules_only_while_a_restore_fills_the_repositor
         for name in (WEB, empty, saved):
             assert "reserved" in (await c.push("", (marker, 0, 1), to=name))[marker]
             assert await c.push("", (f"{RELEASE}0", 0, 1), to=name) == {f"{RELEASE}0": NEEDS_QA}
+            statuses = [Command(f"{STATUSES_PREFIX}00", oid(0), oid(1))]
             with pytest.raises(AccessRefused, match="only an unfinished"):
-                statuses = [Command(f"{STATUSES_PREFIX}00", oid(0), oid(1))]
                 await push_to(c.service, await c.resolved(name), statuses, by=OPERATOR, options=[RESTORE_OPTION])
+
+
+def test_reporters_need_level_5_and_their_default_is_not_stored():
+    assert encode(decode("acme/web", b'{"protect":{"HEAD":{"reporters":["write"]}}}')) == b'{"protect":{"HEAD":{}}}'
+    check_level(decoded := decode("acme/web", b'{"protect":{"HEAD":{"reporters":[]}}}'), 5)
+    with pytest.raises(RecordRefused, match="needs cluster level 5"):
+        check_level(decoded, 4)

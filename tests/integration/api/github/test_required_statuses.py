@@ -15,9 +15,9 @@ from node.service.write.command import Command
 from tests.support.github import NATIVE, WEB, Api, file, files
 from tests.support.in_process.outposts import MAIN, world
 from tests.support.in_process.runtime import A, B, C, push_to
-from tests.support.in_process.site import site
+from tests.support.in_process.site import site, words
 from tests.support.in_process.terminal import terminal
-from tests.support.values.access import group, user
+from tests.support.values.access import group, tokens, user
 from tests.support.values.git import git
 
 LACKS = "lacks required statuses"
@@ -205,9 +205,54 @@ async def test_the_pages_set_an_owners_rules_and_show_them_as_inherited(tmp_path
             assert (await ada.post(page, rule | {"statuses": "", "token": ada.token})).status == 422
             assert (await ada.post(page, rule | {"token": ada.token})).status == 303
             assert "statuses: ci/build, <b>lint · strict Remove" in await ada.reads(page)
+        own = rule | {"pattern": "main", "token": bob.token}
+        assert "reports count" in words(await bob.post(f"/{WEB}/settings", {"do": "protect", "pattern": "a", "statuses": "ci"}))
+        assert (await bob.post(f"/{WEB}/settings", own | {"reporters": "Ada token:CI"})).status == 303
+        assert "reported by: ada, token:CI" in await bob.reads(f"/{WEB}/settings")
         assert "<b>lint · strict · inherited from acme Only an admin of acme" in await bob.reads(f"/{WEB}/settings")
         removal = {"do": "unprotect", "pattern": "HEAD", "sure": "yes"}
         await bob.post(f"/{WEB}/settings", removal | {"token": bob.token})
         assert "inherited" in await bob.reads(f"/{WEB}/settings")
         await ada.post("/-/admin/groups/acme", removal | {"token": ada.token})
         assert "inherited" not in await bob.reads(f"/{WEB}/settings")
+
+
+async def test_only_the_reports_of_the_named_reporters_count(tmp_path, capsys):
+    async with site(tmp_path) as here, terminal(here, capsys) as shell:
+        _, second = await furnished(here, {})
+        await here.edit({WEB: {"tokens": tokens("web", "write")}, "qa": group(bob="read")})
+        ada, bob, job = (Api(here, token=each) for each in ("ada-all", "bob-all", "web-write"))
+
+        async def refusal():
+            return (await ada("PATCH", "git/refs/heads/main", {"sha": second}, 422)).json["message"]
+
+        await shell.run(f"repo protect {WEB} main --reporter bob", code=2)
+        await shell.run("repo protect acme main --status ci --reporter token:write", code=2)
+        await shell.run(f"repo protect {WEB} main --status ci --reporter nobody", code=2)
+        assert "every writer's reports count" in (await shell.run(f"repo protect {WEB} main --status ci")).err
+        await report(bob, second, ci="failure")
+        await report(job, second, ci="pending")
+        await report(ada, second, ci="success")
+        await shell.run("user rename bob rob")
+        for reporter, state in (
+            ("rob", "has failed"),
+            ("qa", "has failed"),
+            ("token:write", "is pending"),
+            ("root", "is missing"),
+        ):
+            await shell.run(f"repo protect {WEB} main --reporter {reporter}")
+            assert f"ci {state} (only reports by {reporter} count)" in await refusal()
+
+        # Neither the command nor GitHub's API resets the reporters in passing.
+        await shell.run(f"repo protect {WEB} main --reporter token:write --reporter rob")
+        assert "every writer" not in (await shell.run(f"repo protect {WEB} main --status ci")).err
+        await ada("PUT", "branches/main/protection", {"required_status_checks": {"contexts": ["ci"]}, "enforce_admins": True})
+        assert "reported by: token:write, rob" in (await shell.run(f"repo protect {WEB}")).out
+        await report(job, second, ci="success")
+        await report(ada, second, ci="failure")
+        await ada("PATCH", "git/refs/heads/main", {"sha": second})
+
+        await shell.run(f"repo protect {WEB} main --reporter rob")
+        assert "nobody's statuses count" in (await shell.run("user disable rob --dry-run")).out
+        await shell.run(f"repo protect {WEB} main --reporter write")
+        assert "reporters" not in (await shell.run("access export")).out
