@@ -17,7 +17,7 @@ from node.service.metadata.records import Status
 KEEP_MS = 400 * 86_400_000
 """How long a commit's statuses are kept after its last status."""
 HISTORY_MAX = 500
-"""How many of a commit's newest statuses are kept, in addition to the latest status of every context."""
+"""How many of a commit's newest statuses are kept, in addition to each creator's latest status of every context."""
 REPOSITORY_BYTES_MAX = 100_000_000
 """If a repository has more statuses than this, each log is cut to its share."""
 LOG_BYTES_MAX = 32 * 1024**2
@@ -42,7 +42,7 @@ def compacted(text: bytes, register: Register, now: Now | None, *, crowded: bool
     kept, room = set[Status](), share_bytes()
     for commit, statuses in by_commit.items():
         current = latest(statuses)
-        needed = {*statuses[:HISTORY_MAX], *current}
+        needed = {*statuses[:HISTORY_MAX], *_latest_of_each_creator(statuses)}
         if commit not in tips:
             unsuccessful = {status for status in current if status.state != "success"}
             is_expired = now and now.passed(max(map(_kept_from_ms, statuses)) + KEEP_MS)
@@ -56,6 +56,11 @@ def compacted(text: bytes, register: Register, now: Now | None, *, crowded: bool
 def latest(statuses: Sequence[Status]) -> list[Status]:
     """Returns the latest status of each context, ignoring the context's case. ``statuses`` must be sorted newest first."""
     return list({status.context.casefold(): status for status in reversed(statuses)}.values())
+
+
+def _latest_of_each_creator(statuses: Sequence[Status]) -> list[Status]:
+    """A rule may count only some creators, so the others must not be able to displace their statuses."""
+    return list({(status.context.casefold(), status.creator): status for status in reversed(statuses)}.values())
 
 
 def _corrected(status: Status, now: Now) -> Status:

@@ -82,6 +82,17 @@ def test_no_compaction_improves_a_combined_status_now_or_later(monkeypatch, seed
     assert dropped
 
 
+def test_other_writers_cannot_displace_a_status(monkeypatch):
+    monkeypatch.setattr(retention, "HISTORY_MAX", 2)
+    log = Stored()
+    reported = log.write(statuses.adding(Status("aa1", "success", "ci", None, None, "robot")))
+    for _ in range(5):
+        log.post("aa1", "failure")
+    log.compact(log.now)
+    kept = statuses._of_commit(chains.messages_of(log.tip), "aa1")
+    assert (len(kept), kept[-1]) == (3, reported)
+
+
 def test_a_wrong_clock_neither_expires_statuses_nor_dates_later_ones():
     log = Stored()
     log.now = Now(DAY_MS, DAY_MS, 501 * DAY_MS)  # a slow clock, while another node is down
