@@ -8,7 +8,6 @@ from urllib.parse import quote
 
 from node.access.basis import basis_of
 from node.access.edit import CHANGED_MAX, ENTRIES_MAX
-from node.access.log import holder_of
 from node.access.records import RECORD_BYTES_MAX
 from node.command.client import NodeSilent, get
 from node.command.output import CommandError, Exit
@@ -157,29 +156,35 @@ def made_by(url: str, who: str) -> tuple[list[Record], list[str]]:
         everything = records(url)
     except (CommandError, NodeSilent) as error:
         return [], [f"cannot list the tokens that {who} created for others: {error}"]
-    found, commands = [], []
+    found, commands, renames = [], [], renames_in(everything)
     for name, each in everything.items():
         if name == who:
             continue
         option, what = ("--repo", "repository") if "/" in name else ("--user", "account")
         for label, token in each.get("tokens", {}).items():
-            if _is_by(token, who):
+            if _is_by(token, who, renames):
                 found.append({"token": label, what: name})
                 commands.append(f"  gitquorum token revoke {label} {option} {name}")
         for label, key in each.get("keys", {}).items():
-            if _is_by(key, who):
+            if _is_by(key, who, renames):
                 found.append({"key": label, what: name})
                 commands.append(f"  gitquorum key remove {label} {option} {name}")
         for label, job in each.get("jobs", {}).items():
-            if _is_by(job, who):
+            if _is_by(job, who, renames):
                 found.append({"job": label, what: name})
                 commands.append(f"  gitquorum repo job {name} {label} --off")
     return found, [f"{who} created these credentials, which are still valid; to revoke them:", *commands] if found else []
 
 
-def _is_by(held: Record, who: str) -> bool:
-    maker = held.get("by", "")
-    return who in (maker, holder_of(maker))
+def _is_by(held: Record, who: str, renames: Mapping[str, str]) -> bool:
+    """A credential has the name that its creator had at the time."""
+    account, _, label = held.get("by", "").rpartition("/")
+    return who in (present := renames.get(account, account), f"{present}/{label}")
+
+
+def renames_in(records: Mapping[str, Record]) -> dict[str, str]:
+    """Maps each former name of an account or a group to the present one."""
+    return {name: record["renamed_to"] for name, record in records.items() if "renamed_to" in record}
 
 
 def change(url: str, patch: Mapping[str, Any], failed: str, *, check_with: str, wikis: bool = True, basis: str = "") -> bool:

@@ -6,7 +6,7 @@ from typing import Annotated, Any
 import typer
 
 from node.access.former_names import with_names
-from node.command.access.records import Record, check_kind, owner_name
+from node.command.access.records import Record, check_kind, owner_name, renames_in
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.repositories import counted
@@ -54,11 +54,6 @@ def steps(url: str, kind: str, old: str, new: str) -> Iterator[dict[str, Any]]:
         is_refusal = not began and answer.status < 500
         yield (step := settled(answer, f"cannot rename {old}" if is_refusal else f"not finished (to resume: {command})"))
         finished, began = step["finished"], True
-
-
-def renames_in(records: Mapping[str, Record]) -> dict[str, str]:
-    """Maps each former name of an account or a group to the present one."""
-    return {name: record["renamed_to"] for name, record in records.items() if "renamed_to" in record}
 
 
 def renames_missing_from(present: Mapping[str, Record], saved: Mapping[str, Record]) -> list[tuple[str, str, str]]:

@@ -21,8 +21,8 @@ from node.access.hooks import PREFIX
 from node.access.parts import ID_BYTES, split, tags_of
 from node.access.records import CREDENTIAL_PREFIX, NAME_LISTS, RecordRefused, decode, encode
 from node.access.snapshot import Snapshot
-from node.command.access.records import Record, applied, portions, records
-from node.command.access.renames import in_present_names, renames_in, renames_missing_from
+from node.command.access.records import Record, applied, portions, records, renames_in
+from node.command.access.renames import in_present_names, renames_missing_from
 from node.command.client import get
 from node.command.options import Apply, NodeUrl
 from node.command.output import CommandError, Exit, Output, table

@@ -4,8 +4,7 @@ backup, or before it without all of its repositories having followed."""
 from collections.abc import Callable, Iterable, Mapping
 
 from node.access.hooks import PREFIX
-from node.command.access.records import Record
-from node.command.access.renames import renames_in
+from node.command.access.records import Record, renames_in
 from node.protocol.model.ids import RepoId
 
 
