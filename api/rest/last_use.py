@@ -81,9 +81,9 @@ class LastUseRoutes:
         await access.try_refresh()  # refresh if possible; without a majority, local records are still useful
         if "/" not in holder:
             await access.require(caller, Right.ADMIN, check_owner(holder))
-            if not access.snapshot.user(holder):
+            if not access.snapshot.user(present := access.snapshot.present_owner(holder)):
                 raise problem("no-such-path", f"There is no account {holder}.")
-            return holder
+            return present
         name = await access.resolve(RepositoryName.parse(holder), caller)
         await access.require(caller, Right.ADMIN, name)
         if not await self._service.edits.exists(name):

@@ -44,8 +44,9 @@ def present_basis(access: Snapshot, patch: Json) -> str:
 
 
 def require_basis(access: Snapshot, patch: Json, basis: str) -> None:
-    """Raises ``BasisChanged``, unless ``basis`` is empty or still holds."""
-    if basis and basis != present_basis(access, patch):
+    """Raises ``BasisChanged``, unless ``basis`` is empty or still holds. The edit itself refuses an owner's former name, with
+    a better reason."""
+    if basis and basis != present_basis(access, patch) and all(access.present_owner(name) == name for name in patch):
         raise BasisChanged
 
 

@@ -9,7 +9,7 @@ from typing import Annotated, Any, Literal
 
 import typer
 
-from node.command.access.records import change, check_kind, owned_by, owner_name, records
+from node.command.access.records import change, check_kind, followed, owned_by, owner_name, records
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output, table
 
@@ -59,7 +59,10 @@ def _members(group: str, members: dict[str, str]) -> str:
 
 
 def _groups(url: str, only: str) -> dict[str, dict[str, Any]]:
-    everything = ((name, record) for name, record in records(url, only).items() if only in ("", name))
+    found = records(url, only)
+    if (present := followed(only, found.get(only, {}))) != only:
+        return _groups(url, present)
+    everything = ((name, record) for name, record in found.items() if only in ("", name))
     return {name: {"members": {}, **record} for name, record in everything if record.get("kind") == "group"}
 
 

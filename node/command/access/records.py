@@ -10,7 +10,7 @@ from node.access.basis import basis_of
 from node.access.edit import CHANGED_MAX, ENTRIES_MAX
 from node.access.records import RECORD_BYTES_MAX
 from node.command.client import NodeSilent, get
-from node.command.output import CommandError, Exit
+from node.command.output import CommandError, Exit, Output
 from node.command.repo.repositories import each_listed, parsed_name, repository_name
 from node.command.writes import Outdated, redone, settled, write
 from node.protocol.model.ids import OwnerId, RepoId
@@ -69,8 +69,11 @@ def _pages(url: str, path: str, query: str, what: str) -> Iterator[dict[str, Any
 
 
 def record(url: str, name: str, *, entries: bool = True) -> Record:
-    """Returns the record of one account, group or repository. Raises ``CommandError`` if the caller may not see it."""
+    """Returns the record of one account, group or repository, also by a former name. Raises ``CommandError`` if the caller may
+    not see it."""
     found = records(url, name, entries=entries).get(name)
+    if found and (present := followed(name, found)) != name:
+        return record(url, present, entries=entries)
     if found is not None:
         return found
     if "/" not in name:
@@ -82,6 +85,13 @@ def record(url: str, name: str, *, entries: bool = True) -> Record:
         raise CommandError(f"{name} does not exist, or you need an admin's token to see it", Exit.NOT_FOUND)
     present = _present_name(url, name)  # the repository may have no record, or a new name
     return {} if present == name else records(url, present, entries=entries).get(present, {})
+
+
+def followed(name: str, found: Record) -> str:
+    """Returns the present name of the owner whose record this is, and tells the user if it was renamed."""
+    if "renamed_to" in found:
+        Output().warning(f"{name} was renamed to {found['renamed_to']}")
+    return str(found.get("renamed_to", name))
 
 
 def has_record(url: str, repository: str) -> bool:

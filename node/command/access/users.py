@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from node.command.access import tokens
-from node.command.access.records import change, owned_by, owner_name, records
+from node.command.access.records import change, owned_by, owner_name, records, renames_in
 from node.command.client import NodeSilent
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Output, table
@@ -94,10 +94,10 @@ def edit(
 def show_list(url: NodeUrl, output: Output) -> None:
     """List accounts, their tokens and groups."""
     everything = records(url)
-    groups: dict[str, list[str]] = {}
+    groups, renames = dict[str, list[str]](), renames_in(everything)
     for group, record in everything.items():
         for member in record.get("members", ()):
-            groups.setdefault(member, []).append(group)
+            groups.setdefault(renames.get(member, member), []).append(group)
     found = [
         {
             "account": name,
