@@ -180,6 +180,8 @@ class AccessRoutes:
         access, after = self._service.access, read_cursor(cursor)
         await access.try_refresh()  # refresh if possible; without a majority, local records are still useful
         who = await visitor(access, by(request))
+        if name and "/" in name:  # an owner's former name has a record of its own, which says so
+            name = await self._service.edits.present_name(by(request), check_name(name))
         snapshot, (last, is_cut, _) = access.snapshot, after.partition(" ")
         all_ = right_of(snapshot, who, CLUSTER) >= Right.ADMIN
 
@@ -223,6 +225,7 @@ class AccessRoutes:
         await access.try_refresh()
         snapshot, following = access.snapshot, None
         if account is not None:
+            account = snapshot.present_owner(account)
             holders = [
                 *filter(None, [role_of_account(snapshot, name.key, account)]),
                 *visible_to(snapshot.repository(name.key)),
@@ -234,7 +237,7 @@ class AccessRoutes:
             holders = [holder for _, holder in found[:limit]]
             following = write_cursor(found[limit - 1][0]) if limit and len(found) > limit else None
         roles = [Role(who=who, may=str(right), because=why) for who, right, why in holders]
-        shown = RepositoryAccess(repo_id=snapshot.lists.shown(register), access=roles, next=following)
+        shown = RepositoryAccess(repo_id=snapshot.lists.shown(register), access=roles, account=account, next=following)
         return answer(shown, headers=link_next(request, cursor=following, limit=limit) if following else None)
 
     async def change(self, request: Request, dry_run: DryRun = False, wikis: Wikis = True, if_match: IfMatch = "") -> Response:

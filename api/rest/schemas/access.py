@@ -142,4 +142,5 @@ class RepositoryAccess(BaseModel):
     model_config = example({"repo_id": "alice/project", "access": [{"who": "bob", "may": "write", "because": "granted"}]})
     repo_id: str
     access: list[Role]
+    account: str | None = Field(default=None, description="The present name of the account that the query selects.")
     next: str | None = Field(default=None, description="Cursor of the next page; the Link header has it too.")

@@ -55,7 +55,8 @@ def roles(url: str, repository: str, account: str = "") -> dict[str, Any]:
     """Returns who has access to a repository. The node may omit the accounts other than ``account``."""
     query = f"account={quote(account)}" if account else f"limit={PAGE}"
     pages = list(_pages(url, f"/repos/{repository}/access", query, repository))
-    return {"repo_id": pages[0].get("repo_id", repository), "access": [role for page in pages for role in page["access"]]}
+    found = {"repo_id": pages[0].get("repo_id", repository), "access": [role for page in pages for role in page["access"]]}
+    return found | {"account": pages[0].get("account") or account} if account else found
 
 
 def _pages(url: str, path: str, query: str, what: str) -> Iterator[dict[str, Any]]:

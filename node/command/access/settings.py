@@ -34,8 +34,8 @@ def grant(url: NodeUrl, name: RepoName, who: Who, role: Role, output: Output) ->
         output.warning(f"{holder} had no grant on {name}; check the spelling with: {_show_command(name)}")
     if wanted is None:
         with suppress(CommandError, NodeSilent):  # the command has already succeeded
-            for each in roles(url, repository, holder)["access"]:
-                if each["who"] in (holder, "everybody", "all"):
+            for each in (left := roles(url, repository, holder))["access"]:
+                if each["who"] in (left["account"], "everybody", "all"):
                     output.warning(f"{each['who']} still has {each['may']} on {name}: {each['because']}")
     output.result({"repo_id": repository, "who": holder, "role": wanted, "changed": changed, **notes})
 
