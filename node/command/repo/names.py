@@ -105,9 +105,12 @@ def purge(
 
 
 def _find(url: str, name: str, *, by_id: bool) -> dict[str, Any]:
-    key, field = repository_name(name).key, "id" if by_id else "repo_id"
-    owner = "" if by_id else key.partition("/")[0]  # an ID names the original owner, who may have transferred the repository
-    found = [each for each in each_listed(url, TRASH, owner) if each[field].lower() == key]
+    owner, _, short = (key := repository_name(name).key).partition("/")
+    owner = "" if by_id else owner  # an ID names the original owner, who may have transferred the repository
+    listed = each_listed(url, TRASH, owner)  # the owner may have another name by now
+    found = [each for each in listed if (each["id"] == key if by_id else each["repo_id"].lower().endswith(f"/{short}"))]
+    if not found and not by_id and (renamed := [each for each in each_listed(url, TRASH) if each["id"] == key]):
+        raise CommandError(f"{name} was renamed to {renamed[0]['repo_id']} and then deleted: use that name", Exit.NOT_FOUND)
     if not found:
         raise CommandError(
             f"{name} is not in the trash, or you are not an admin of its owner; see: {LIST_COMMAND}", Exit.NOT_FOUND

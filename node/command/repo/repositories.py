@@ -167,7 +167,8 @@ def each_listed(url: str, path: str = "/repos", owner: str = "", cursor: str = "
             continue
         failed = "repositories cannot be listed" if path == "/repos" else "the trash cannot be listed"
         page = answer.require(failed).get("repositories", [])
-        yield from (each for each in page if each["repo_id"].lower().startswith(owner and f"{owner}/"))
+        prefix = f"{owner}/" if owner and "owner" not in query else ""  # the node's own filter also follows a rename
+        yield from (each for each in page if each["repo_id"].lower().startswith(prefix))
         if not (cursor := answer.body.get("next")):
             return
 

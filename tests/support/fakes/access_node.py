@@ -52,7 +52,9 @@ class AccessNode(Server):
                 case "POST", "/tokens":
                     return self._token(wish)
                 case "GET", "/repos":
-                    return 200, {"repositories": [{"repo_id": name} for name in self.repositories]}, {}
+                    prefix = "".join(f"{owner}/" for owner in parse_qs(urlsplit(asked.path).query).get("owner", ()))
+                    names = (name for name in self.repositories if name.lower().startswith(prefix))
+                    return 200, {"repositories": [{"repo_id": name} for name in names]}, {}
                 case "GET", path if path.endswith("/access"):
                     roles = roles_of(self.snapshot, RepoId(path[len("/repos/") : -len("/access")]), NOW)
                     return 200, {"access": [{"who": who, "may": str(may), "because": why} for _, (who, may, why) in roles]}, {}
