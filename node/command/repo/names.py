@@ -8,7 +8,7 @@ import typer
 from node.command.client import get_pages
 from node.command.options import ById, NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output, table
-from node.command.repo.repositories import clone_url, counted, each_listed, path_of, repository_name
+from node.command.repo.repositories import clone_url, counted, each_listed, path_of, present_name, repository_name
 from node.command.writes import settled, show_notes, write
 
 TRASH = "/-/trash"
@@ -30,11 +30,11 @@ def rename(
 ) -> None:
     """Rename a repository, or transfer it. The old name keeps working until another repository takes it."""
     old, wanted = repository_name(name), repository_name(new)
-    asked = {"to": new, "keep_access": keep_access}
+    asked, last = {"to": new, "keep_access": keep_access}, repository_name(present_name(url, name))
     answer = write(url, "POST", f"{path_of(old)}/rename", asked, check_with=f"gitquorum repo show {new}", timeout_s=WRITE_S)
     body = settled(answer, f"{name} was not renamed")
     lines = [f"renamed {name} to {new}", f"update clones with: git remote set-url origin {clone_url(url, new)}"]
-    if old.owner_id != wanted.owner_id and not keep_access:
+    if last.owner_id != wanted.owner_id and not keep_access:
         lines.insert(1, "any grants, tokens, deploy keys and CI jobs were removed, because the owner has changed")
     output.result(body, "\n".join(lines) if body["changed"] else f"it is named {new} already")
     show_notes(body, output)

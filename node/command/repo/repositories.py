@@ -215,6 +215,11 @@ def parsed_name(parse: Callable[[str], Name], text: str) -> Name:
         raise CommandError(f"{text!r}: {error}", Exit.USAGE) from error
 
 
+def present_name(url: str, name: str) -> str:
+    """Follows a repository's renames. Returns ``name`` itself if the node does not show such a repository."""
+    return str(get(url, path_of(repository_name(name))).body.get("repo_id", name))
+
+
 def path_of(repository: RepositoryName) -> str:
     return f"/repos/{quote(repository.owner)}/{quote(repository.name)}"
 
