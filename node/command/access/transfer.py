@@ -26,7 +26,7 @@ from node.command.access.renames import in_present_names, renames_missing_from
 from node.command.client import get
 from node.command.options import Apply, NodeUrl
 from node.command.output import CommandError, Exit, Output, table
-from node.command.repo.repositories import each_listed
+from node.command.repo.repositories import each_listed, present_name
 from node.command.writes import show_notes
 from node.common.text.access_records import shown_change
 from node.common.text.files import InvalidFile, read_json
@@ -69,6 +69,7 @@ def import_(
     _check_same_names(file, wanted, before)
     wanted = in_present_names(wanted, before)
     there = {name for repo in each_listed(url) if (name := repo["repo_id"].lower()) in wanted}
+    _check_not_renamed(url, file, wanted, there)
     possible, left_out = possible_of(_living(wanted), there, before.keys() - _living(before).keys())
     if left_out:
         output.progress(f"skipped because they no longer exist: {', '.join(left_out[:20])}{' …' * (len(left_out) > 20)}")
@@ -124,6 +125,14 @@ def _check_same_names(file: Path, wanted: dict[str, Record], before: dict[str, R
     for kind, old, new in renames_missing_from(before, wanted):
         problem = f"nothing was changed: in {file}, {old} is renamed to {new}"
         raise CommandError(f"{problem}; first run: gitquorum {kind} rename {old} {new}", Exit.USAGE)
+
+
+def _check_not_renamed(url: str, file: Path, wanted: Mapping[str, Record], there: AbstractSet[str]) -> None:
+    """Refuses a file that has a repository only under a former name, because the import would remove its settings."""
+    for name in sorted(each for each in wanted.keys() - there if "/" in each):
+        if (present := present_name(url, name).lower()) not in wanted:
+            advice = f"export again, or use the new name in {file}"
+            raise CommandError(f"nothing was changed: {name} was renamed to {present}; {advice}", Exit.USAGE)
 
 
 def _living(everything: dict[str, Record]) -> dict[str, Record]:
