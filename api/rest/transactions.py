@@ -16,7 +16,7 @@ from api.rest.schemas.common import at
 from api.rest.schemas.history import Rejection, TransactionState
 from api.rest.schemas.outcomes import TimedVote
 from api.rest.tagged import TaggedRoute
-from node.access.rules import Credential, Right, Ruling
+from node.access.rules import Credential, Right, Ruling, right_of
 from node.facade import Service
 from node.ports.errors import AccessRefused
 from node.ports.journal import TransactionRecord
@@ -64,11 +64,14 @@ class TransactionRoutes:
         record = await find(self._service, by(request), check_txn_id(transaction_id), base_of(repo, base), admin=admin)
         if record is None:
             raise problem("transaction-absent")
+        shown, access = state_of(record), self._service.access.snapshot
+        if right_of(access, request.state.who, record.repository) >= Right.FETCH:
+            shown.name = access.lists.name_of(access.lists.home_id(record.repository))
         headers = {CONSISTENCY_HEADER: Consistency.LOCAL.value, **position_headers(record.position)}
         if record.outcome is OutcomeKind.COMMITTED and is_at_outpost(self._service.access, record):
             headers = {CONSISTENCY_HEADER: Consistency.LOCAL.value}
-            return answer(state_of(record).model_copy(update={"outcome": "outpost"}), headers=headers)
-        return answer(state_of(record), headers=headers)
+            return answer(shown.model_copy(update={"outcome": "outpost"}), headers=headers)
+        return answer(shown, headers=headers)
 
 
 def is_at_outpost(access: Access, record: TransactionRecord) -> bool:
@@ -79,6 +82,8 @@ async def find(service: Service, by: Credential, txn: TxnId, base: Base | None, 
     """Finds a transaction, for REST and the web UI. Returns ``None`` if it does not exist or is hidden from the caller. Both
     cases take the same steps, so a client cannot tell them apart. Raises the same errors as ``Outcomes.at``."""
     judged_by = service.access.snapshot
+    if base is not None and not judged_by.lists.get(base.repository):  # the client has given a name in place of the ID
+        base = replace(base, repository=judged_by.lists.id_of(judged_by.detour(base.repository) or base.repository))
     record = await service.outcomes.transaction(txn, by=by, earlier=admin)
     if base is not None:
         open_there = record is None or (record.outcome is OutcomeKind.UNKNOWN and record.repository == base.repository)

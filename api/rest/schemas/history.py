@@ -172,6 +172,7 @@ class TransactionState(BaseModel):
     )
     transaction_id: str
     repo_id: str
+    name: str | None = Field(default=None, description="The repository's present name. repo_id is its permanent ID.")
     kind: str = Field(description="Empty, like node_id and actor, if there is no record and the answer comes from the base.")
     node_id: str = Field(description="The node that took the request.")
     actor: str
