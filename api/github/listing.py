@@ -8,6 +8,7 @@ To avoid that cost, pages far down the list also get a cursor.
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing, asynccontextmanager, suppress
+from functools import partial
 from typing import NamedTuple
 
 from api.github.request import ApiRequest
@@ -63,9 +64,10 @@ def filter_of(req: ApiRequest) -> Filter:
         is_visible = visibilities <= {settings.visibility}
         if not is_visible or not (wanted or only_own):
             return is_visible
-        owner, groups = name.partition("/")[0], req.snapshot.groups_of(holder)
-        affiliated = {"owner": owner == holder or req.service.access.open, "collaborator": holder in settings.grants}
-        affiliated["organization_member"] = any(group == owner or group in settings.grants for group in groups)
+        owner, groups = req.snapshot.present_owner(name.partition("/")[0]), req.snapshot.groups_of(holder)
+        granted = partial(req.snapshot.role_among, settings.grants)
+        affiliated = {"owner": owner == holder or req.service.access.open, "collaborator": bool(granted(holder))}
+        affiliated["organization_member"] = any(group == owner or granted(group) for group in groups)
         return (affiliated["owner"] or not only_own) and (not wanted or any(affiliated[each] for each in wanted))
 
     if visibilities - {"private"}:

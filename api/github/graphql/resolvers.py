@@ -65,8 +65,8 @@ class Query:
     def root(self) -> Json:
         return {
             "viewer": self._owner(self._req.login) | {"__typename": "User"},
-            "repositoryOwner": lambda login: self._owner(check_owner(login.lower())),
-            "organization": lambda login: self._owner(check_owner(login.lower())),
+            "repositoryOwner": self._named_owner,
+            "organization": self._named_owner,
             "repository": self._named,
             "search": self._search,
             "createRepository": self._create,
@@ -106,6 +106,9 @@ class Query:
             if failed.status != 404 and failed.problem_type != KINDS["conflict"].type:  # only emptiness conflicts with a read
                 raise
             return None
+
+    def _named_owner(self, login: str) -> Json:
+        return self._owner(self._req.snapshot.present_owner(check_owner(login.lower())))
 
     def _owner(self, login: str) -> Json:
         def repositories(first: int, after: str | None = None, privacy: str | None = None, **given: Any) -> Awaitable[Json]:

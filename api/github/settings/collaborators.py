@@ -45,7 +45,7 @@ async def add(req: ApiRequest) -> None:
 
 async def remove(req: ApiRequest) -> None:
     """Withdraws the account's own grant. The account keeps the rights that it has as a member of a group."""
-    if isinstance(req.snapshot.records.get(account := req.parts["account"].lower()), Group):
+    if isinstance(req.snapshot.records.get(account := req.snapshot.present_owner(req.parts["account"].lower())), Group):
         raise records.not_found(f"{account} is a group, not an account.")
     await records.edit(req, {"grants": {account: None}})
 

@@ -145,7 +145,7 @@ async def part(name: str, req: ApiRequest) -> object:
 
 async def _listed(req: ApiRequest, asked: _Restrictions) -> list[str]:
     fixed.check({"restrictions.apps": asked.apps}, {})
-    users = [name.lower() for name in asked.users or ()]
+    users = [req.snapshot.present_owner(name.lower()) for name in asked.users or ()]
     if not all(map(req.snapshot.user, users)):
         raise fixed.invalid("Invalid users: each entry must be the name of an account.")
     return sorted({*users, *await teams.groups_of(req, asked.teams or [])})
@@ -174,7 +174,8 @@ def _forbids_force(req: ApiRequest) -> str:
 
 
 def _shown(req: ApiRequest, rule: Protection) -> Json:
-    url, names = f"{req.api_url}/branches/{escaped(req.parts['ref'])}/protection", sorted(set(rule.push).difference(ROLES))
+    url = f"{req.api_url}/branches/{escaped(req.parts['ref'])}/protection"
+    names = sorted(set(map(req.snapshot.present_owner, rule.push)).difference(ROLES))
     restricted, forced = _WRITERS.isdisjoint(rule.push), not _WRITERS.isdisjoint(rule.force) and not _forbids_force(req)
     flags = {**_FIXED, "allow_force_pushes": forced, "allow_deletions": forced}
     flags |= {"lock_branch": restricted and not names, "block_creations": restricted}

@@ -8,7 +8,7 @@ as a team of the same name in every organization. Only a group's admins can see 
 import asyncio
 import re
 from collections.abc import Iterator, Mapping
-from typing import Annotated, Literal, NamedTuple
+from typing import Annotated, Literal, NamedTuple, cast
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
@@ -207,7 +207,7 @@ async def _save(req: ApiRequest, team: Team, name: str, about: str | UnsetType |
     """Creates or changes a team's record, and returns the response."""
 
     def check_names(access: Snapshot) -> None:
-        if (_by_slug(access, team.organization, _slug(name)) or team).group != team.group:
+        if (_with_slug(access, team.organization, _slug(name)) or team).group != team.group:
             raise fixed.invalid(f"Name must be unique for this org: a team or group named {_slug(name)} already exists.")
         if team.record.team and getattr(access.record(team.group), "team", None) != team.record.team:
             raise problem("conflict", "The team has just been changed. Nothing was written: try again.")
@@ -252,6 +252,11 @@ def _by_number(access: Snapshot, number: str) -> str:
 
 
 def _by_slug(access: Snapshot, organization: str, slug: str) -> Team | None:
+    """The slug of an ordinary group is its name, so it may be a former one."""
+    return _with_slug(access, organization, slug) or _with_slug(access, organization, access.present_owner(slug))
+
+
+def _with_slug(access: Snapshot, organization: str, slug: str) -> Team | None:
     created = _created_in(access, organization)
     team = created.get(slug) or _as_team(access, organization, slug, created)
     return team if team and team.slug == slug else None
@@ -310,8 +315,9 @@ async def _roles(req: ApiRequest, team: Team) -> dict[RepoId, Role]:
     access, group = req.snapshot, team.group
 
     def roles() -> dict[RepoId, Role]:
-        granted = ((name, access.named(name).grants.get(group)) for name in access.names(Term.GRANTEE, group))
-        return {RepoId(access.lists.id_of(name)): role for name, role in granted if role}
+        names = sorted({name for each in access.names_of(group) for name in access.names(Term.GRANTEE, each)})
+        granted = ((name, access.role_among(access.named(name).grants, group)) for name in names)
+        return {RepoId(access.lists.id_of(name)): cast("Role", role) for name, role in granted if role}
 
     return await asyncio.to_thread(roles)
 
