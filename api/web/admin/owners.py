@@ -7,7 +7,7 @@ import asyncio
 from itertools import chain, islice
 from typing import Any
 
-from starlette.responses import Response
+from starlette.responses import RedirectResponse, Response
 
 from api.problems import problem
 from api.web import account, forms, paging, roles, rules
@@ -15,7 +15,7 @@ from api.web.admin import departure
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import NotFound, Page, PageRequest
 from node.access import links
-from node.access.records import Group, Record, User
+from node.access.records import Group, Record, Removed, User
 from node.access.rules import Right
 from node.access.terms import Term
 from node.protocol.model.ids import OwnerId
@@ -45,7 +45,8 @@ async def index(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     else:
         names = chain(name for name in snapshot.groups_of(req.who.holder) if name >= start and _manages(req, name))
     examined = await asyncio.to_thread(list, islice(names, EXAMINED_MAX + 1))
-    found, rest = [name for name in examined[:EXAMINED_MAX] if wanted in name], "".join(examined[EXAMINED_MAX:])
+    present, rest = snapshot.present_owner(wanted), "".join(examined[EXAMINED_MAX:])
+    found = [name for name in examined[:EXAMINED_MAX] if wanted in name or name == present]
     rows = ((name, record) for name in found if isinstance(record := snapshot.record(name), _KINDS[noun]))
     values: dict[str, Any] = {"names": paging.listed(req, "names", rows, rest), "count": None if start or rest else len(found)}
     title = f"{noun.title()}s"
@@ -56,7 +57,15 @@ async def add(req: PageRequest) -> Page | Response:
     return await forms.submit(req, {"add": _add}, index, at="name")
 
 
-async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
+async def show(req: PageRequest) -> Page | Response:
+    """Shows an account or a group. A former name redirects those who may see the page."""
+    present = req.service.access.snapshot.present_owner(req.parts["name"])
+    if present != req.parts["name"] and _manages(req, present):
+        return RedirectResponse(f"{req.here.rpartition('/')[0]}/{present}", 302)
+    return await _page(req)
+
+
+async def _page(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     record, name, snapshot = await _find(req), req.parts["name"], req.service.access.snapshot
     if isinstance(record, User):
         groups = req.paged([(group, snapshot.role_among(snapshot.members(group), name)) for group in snapshot.groups_of(name)])
@@ -76,13 +85,15 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
 
 async def change(req: PageRequest) -> Page | Response:
     changes = _OF_AN_ACCOUNT if isinstance(await _find(req), User) else _OF_A_GROUP
-    return await forms.submit(req, {"rename": _rename, "remove": departure.remove, **changes}, show)
+    return await forms.submit(req, {"rename": _rename, "remove": departure.remove, **changes}, _page)
 
 
 async def _find(req: PageRequest) -> User | Group:
     """Returns the account or group named in the URL. Raises ``NotFound`` unless the viewer administers it."""
     await req.service.access.try_refresh()
     record = req.service.access.snapshot.records.get(req.parts["name"])
+    if isinstance(record, Removed) and record.renamed_to and _manages(req, record.renamed_to):
+        raise problem("conflict", f"Nothing was changed: {req.parts['name']} was renamed to {record.renamed_to}. Use its page.")
     if not (isinstance(record, _KINDS[req.parts["kind"]]) and _manages(req, req.parts["name"])):
         raise NotFound
     return record
