@@ -154,6 +154,8 @@ class Departures:
             raise OwnerAbsent(f"there is no account or group {name}")
         if not (departure.removing or isinstance(record, User)):
             raise RecordRefused(f"{name} is not an account, so it cannot be disabled")
+        if (present := access.present_owner(successor)) != successor:
+            raise RecordRefused(f"cannot hand over to {successor}, which was renamed to {present}: use that name")
         if successor and (successor == name or (user := access.user(successor)) is None or user.disabled):
             raise RecordRefused(f"cannot hand over to {successor}: choose another account, which must be enabled")
         level = self._journal.levels.current.active
