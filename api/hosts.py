@@ -23,7 +23,7 @@ def check_host(scope: Scope, config: Config) -> None:
         said = given.decode("latin-1")[:100]
         raise problem(
             "wrong-host",
-            f"Unknown host name {said}. To allow this name, set public_url or host_names.",
+            f"Unknown host name {said}. To allow it, an operator can set public_url or host_names.",
         )
 
 

@@ -59,7 +59,7 @@ def problem_of(error: Exception) -> Problem:
         case BadRepositoryName():
             return problem("bad-name", str(error))
         case RepositoryAbsent():
-            return problem("repository-absent", f"{error}; create it with gitquorum repo create")
+            return problem("repository-absent", f"{error}; an admin of its owner can create it with gitquorum repo create")
         case VersionNotReached():
             return problem("version-not-reached", str(error))
         case ReadUnavailable():

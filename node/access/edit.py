@@ -189,7 +189,8 @@ def check_issuers(access: Snapshot, changed: Changed, known: Sequence[str]) -> N
         for issuer, _ in sorted(subjects_of(after) - subjects_of(access.records.get(name))):
             if issuer not in known:
                 has = ", ".join(known) or "none"
-                raise RecordRefused(f"node.toml has no issuer {issuer} (it has {has}): check the spelling, or add the issuer")
+                advice = "check the spelling, or ask an operator to add the issuer"
+                raise RecordRefused(f"node.toml has no issuer {issuer} (it has {has}): {advice}")
 
 
 def right_for(access: Snapshot, by: Credential, patch: Mapping[str, object]) -> Right:
@@ -249,7 +250,8 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
         if name in RESERVED:
             raise RecordRefused(f"{name} is reserved: choose another name")
         if not isinstance(wish, dict) or "kind" not in wish:
-            raise RecordRefused(f"there is no account or group {name}: check the spelling, or set kind to create one")
+            advice = f"check the spelling, or add it with gitquorum user add {name} or gitquorum group add {name}"
+            raise RecordRefused(f"there is no account or group {name}: {advice}")
     wish = visibility.completed(wish) if "/" in name else wish
     fields = wish if isinstance(wish, dict) else {}
     if "parts" in fields:

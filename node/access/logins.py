@@ -154,9 +154,9 @@ def _out_of_time(claims: Mapping[str, Any], now: Now, any_lifetime: bool) -> str
     if not all(type(time) in (int, float) for time in (made, ends, begins)):
         return "has timestamps that are not numbers: sign in again"
     if not _begins(claims) <= now.latest_ms / 1000 + CLOCKS_S:
-        return "is from the future: synchronize the clocks, or try again later"
+        return "is from the future: try again later, or ask an operator to synchronize the clocks"
     if not ends > now.earliest_ms / 1000 - CLOCKS_S:
         return "has expired: sign in again"
     if not (any_lifetime or ends - made <= LIFETIME_S_MAX):
-        return "is valid for more than 24 hours: configure the issuer for a shorter lifetime"
+        return "is valid for more than 24 hours: ask an operator to shorten that at the issuer"
     return ""

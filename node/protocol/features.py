@@ -65,4 +65,4 @@ class Feature(Enum):
     def refusal(self, what: str, level: int) -> str:
         """Returns the message that refuses ``what`` at this level, or an empty string if the level allows the feature."""
         problem = f"{what} needs cluster level {self.level}, and this cluster is at level {level}"
-        return "" if self.allowed_at(level) else f"{problem}: run 'gitquorum upgrade finalize'"
+        return "" if self.allowed_at(level) else f"{problem}: a cluster admin can run 'gitquorum upgrade finalize'"

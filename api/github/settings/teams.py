@@ -243,7 +243,7 @@ async def _organization(req: ApiRequest) -> str:
     access = req.snapshot
     name = access.present_owner(req.parts["org"].lower()) if "org" in req.parts else _by_number(access, req.parts["org_id"])
     if not isinstance(access.record(name), Group):
-        raise records.not_found("Not Found: the organization is not a group. Create it with gitquorum group add.")
+        raise records.not_found("Not Found: the organization is not a group. A cluster admin can run gitquorum group add.")
     return name
 
 
@@ -281,7 +281,8 @@ def _as_team(access: Snapshot, organization: str, name: str, created: Mapping[st
 def _created_here(team: Team) -> StoredTeam:
     """Returns the stored team. Refuses an ordinary group, because it may be an organization that owns repositories."""
     if team.record.team is None:
-        raise fixed.invalid(f"Cannot change or delete {team.group}: it is a group, not a team. Use `gitquorum group`.")
+        advice = "A cluster admin can run gitquorum group rename or gitquorum group remove"
+        raise fixed.invalid(f"Cannot change or delete {team.group}: it is a group, not a team. {advice}.")
     return team.record.team
 
 

@@ -124,4 +124,4 @@ def _last_day(url: str, days: int) -> str:
         earliest, latest = (datetime.fromisoformat(time[bound]).date() for bound in ("earliest", "latest"))
         if (ends := earliest + timedelta(days=days)) >= latest:
             return ends.isoformat()
-    raise CommandError("no key was added, because too few of the nodes' clocks answer and agree: run gitquorum doctor")
+    raise CommandError("no key was added: too few of the nodes' clocks answer and agree; an operator can run gitquorum doctor")

@@ -82,5 +82,5 @@ def _change(
         return {"links": patch_of(found.get("links", {}))}
 
     failed = f"the login of {account} at {issuer} is unchanged"
-    found, answer = change_record(url, account, read, patch, failed, check_with="gitquorum access export")
+    found, answer = change_record(url, account, read, patch, failed, check_with=f"gitquorum access log {account}")
     return found.get("links", {}), bool(answer.get("changed"))

@@ -262,7 +262,9 @@ def revoke_everybodys(url: str, output: Output, confirm: Question) -> None:
     if again := [name for name, each in after.items() if each.get("tokens")]:
         raise CommandError(f"new tokens were created in the meantime for {', '.join(again[:5])}: run the command again")
     if keyed := sum(bool(each.get("keys")) for each in before.values()):
-        output.warning(f"SSH keys of {keyed} accounts and repositories still work; to see who added them: gitquorum audit")
+        output.warning(
+            f"SSH keys of {keyed} accounts and repositories still work; an operator can list them with: gitquorum audit"
+        )
     output.result({"revoked": holders}, f"all tokens of {len(holders)} accounts and repositories are revoked")
 
 

@@ -101,7 +101,7 @@ def _searched(url: str, name: str, query: str = "limit=1") -> dict[str, Any]:
         if answer["complete"]:
             return answer
         time.sleep(PAUSE_S)
-    raise CommandError(f"the search of {name} has not finished; try again, and see: gitquorum doctor", Exit.UNAVAILABLE)
+    raise CommandError(f"the search of {name} has not finished; try again, or ask an operator", Exit.UNAVAILABLE)
 
 
 def _summary(found: dict[str, Any]) -> dict[str, Any]:

@@ -32,7 +32,7 @@ def check_options(outpost: str | None, no_outpost: str | None, *, tuned: bool, a
     if (outpost is not None) + (no_outpost is not None) + others > 1:
         raise CommandError("change one outpost at a time, and use a separate command for other settings", Exit.USAGE)
     if "" in (outpost, no_outpost):
-        raise CommandError("specify the outpost's region; see: gitquorum node list", Exit.USAGE)
+        raise CommandError("specify the outpost's region; a cluster admin can run: gitquorum node list", Exit.USAGE)
 
 
 def configure(url: str, name: str, region: str, output: Output, *, writes: str | None, policy: str | None) -> None:

@@ -43,9 +43,8 @@ def sweep(
         raise refuse(before, f"{name} was not swept")
     if now and not confirm(f"Remove from {name}, permanently, all objects that are unreachable now?"):
         raise CommandError(f"{name} was not swept")
-    marked = settled(
-        write(url, "POST", path, {"now": now}, check_with=f"gitquorum audit --repo {name}"), f"{name} was not swept"
-    )
+    check_with = f"gitquorum audit --repo {name} as an operator, or just repeat the sweep"
+    marked = settled(write(url, "POST", path, {"now": now}, check_with=check_with), f"{name} was not swept")
     lately = f"everything that was reachable within sweep_days (since version {marked['keeps_from']})"
     kept = "only what branches and tags reach now" if now else lately
     size = before.body["size"]

@@ -120,7 +120,7 @@ class Forks:
             if len(parent.packs) > PACKS_PER_REQUEST_MAX:
                 raise ReadUnavailable(f"cannot fork {source}: it has too many packs; try again after the next repack")
             if await self._storage.store.files.lacking([each.file for each in parent.files.values() if not each.file.upload]):
-                raise ReadUnavailable(f"this node lacks large files of {source}; use another node, or run: gitquorum doctor")
+                raise ReadUnavailable(f"this node lacks large files of {source}; use another node, or ask an operator")
             if self._quotas.limits(name.owner_id):  # an earlier try may have stored part of the fork
                 lacking_bytes = max(0, stored_bytes(parent) - await self._quotas.count(name.key))
                 stack.enter_context(await self._quotas.reserve(name.owner_id, lacking_bytes))

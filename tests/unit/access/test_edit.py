@@ -84,7 +84,7 @@ def test_unchanged_records_are_left_out_of_an_edit() -> None:
     [
         ({"carol": {"kind": "user"}}, "carol was removed, and its name is never used again: choose another one"),
         ({"operator": {"kind": "user"}}, "operator is reserved: choose another name"),
-        ({"dave": {"disabled": True}}, "there is no account or group dave: check the spelling, or set kind to create one"),
+        ({"dave": {"disabled": True}}, "no account or group dave: check the spelling, or add it with gitquorum user add dave"),
         ({"dave": 1}, "there is no account or group dave"),
         ({"acme": {"kind": "user", "members": None}}, "acme exists already"),
         ({"bob": {"kind": "removed", "tokens": None}}, "bob exists already"),
