@@ -52,5 +52,6 @@ class RateLimiter:
     def count_anonymous_archive(self, client: str) -> None:
         """Limits archive downloads, which cost about as much as a clone and attract crawlers. Raises ``Problem`` (429)."""
         if not self._archives.consume(client, 1 / ARCHIVE_INTERVAL_S, ARCHIVES_BURST):
-            said = f"Too many archives were requested without a token. Send a token, or retry in {ARCHIVE_INTERVAL_S} seconds."
+            most = f"{ARCHIVES_BURST} archives, and then one every {ARCHIVE_INTERVAL_S} seconds"
+            said = f"Too many archives were requested without a token: the limit is {most}. Send a token, or retry later."
             raise problem("too-many-requests", said, headers={"Retry-After": str(ARCHIVE_INTERVAL_S)})

@@ -26,8 +26,6 @@ AT_ONCE_MIN = 4
 WAIT_S = 45.0
 """How long a request may wait for memory. No keepalives are sent meanwhile, and proxies time out after 60 idle seconds."""
 
-_BUSY = "too many large requests at this moment"
-
 
 @dataclass(slots=True)
 class _Copy:
@@ -47,10 +45,13 @@ class Budget:
         self._freed = asyncio.Event()
         self._copies: dict[Hashable, _Copy] = {}
 
+    def _busy(self) -> Busy:
+        return Busy(f"too many large requests at this moment (they share {self._bytes_max >> 20} MiB)")
+
     async def reserve(self, size: int) -> None:
         """Reserves ``size`` bytes. Raises ``Busy`` at once if the queue is full, or after waiting for ``WAIT_S``."""
         if not self._queue_slots:
-            raise Busy(_BUSY)
+            raise self._busy()
         self._queue_slots -= 1
         try:
             async with asyncio.timeout(WAIT_S), self._queue:
@@ -59,7 +60,7 @@ class Budget:
                     await self._freed.wait()
                 self.held += size
         except TimeoutError:
-            raise Busy(_BUSY) from None
+            raise self._busy() from None
         finally:
             self._queue_slots += 1
 

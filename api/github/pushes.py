@@ -60,7 +60,7 @@ async def update_ref(
             if outcome.kind is not OutcomeKind.REJECTED:
                 return result, outcome
             await asyncio.sleep(random.uniform(0, attempt * PAUSE_S))
-    raise problem("conflict", f"Cannot update {name}: too many concurrent updates. Nothing was written: try again.")
+    raise problem("conflict", f"Cannot update {name}: it changed during {TRIES} attempts. Nothing was written: try again.")
 
 
 async def write_ref(req: ApiRequest, ref: RefName | None, build: Build) -> CallResult:

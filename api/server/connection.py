@@ -182,7 +182,8 @@ class Connection(HttpToolsProtocol):
         self._connections.served = self.connections
         self._enter(ConnectionPhase.IDLE)
         if not self._connections.admits():
-            self._refuse("busy", "This node has reached its connection limit; try again later, or ask another node.")
+            most = self._limits.connections_max
+            self._refuse("busy", f"This node has reached its connection limit of {most}; try again later, or ask another node.")
 
     def set_client(self, address: str) -> None:
         self.client, self.proxy = (address, 0), address if address in self._proxies else None

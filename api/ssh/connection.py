@@ -21,8 +21,9 @@ NEXT_COMMAND_S = 1.0
 """How long a stopping node waits for an idle client to send its first command, or to disconnect."""
 TRIES = 3
 """The number of attempts to reach a majority. If all fail, the node disconnects and the user must retype the passphrase."""
+SIGNED_IN_MAX = 128
 
-_CROWDED = "this node has too many SSH connections: try again in a moment, or ask another node"
+_CROWDED = f"this node has too many SSH connections (at most {SIGNED_IN_MAX}): try again in a moment, or ask another node"
 
 log = structlog.get_logger(__name__)
 _breaks = Throttle("ssh connection broke")
@@ -143,7 +144,7 @@ class SshConnection:
                     idle.reschedule(None)
                     channel = Channel(sockets[0], sockets[1], self._address, self._ssh_context.config)
                     if len(self._running) >= 2 * ipc.COMMANDS_MAX:  # a push keeps running after its channel closes
-                        channel.exit(1, "ERROR: this connection has too many commands")
+                        channel.exit(1, f"ERROR: this connection has too many commands (at most {2 * ipc.COMMANDS_MAX})")
                         channel.close()
                         continue
                     task = self._running.spawn(commands.run(self._ssh_context, message, by, channel))

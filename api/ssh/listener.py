@@ -17,7 +17,7 @@ from api.server import proxy_protocol
 from api.server.server import listen, until_idle
 from api.server.trusted_proxies import TrustedProxies
 from api.ssh.call import SshContext
-from api.ssh.connection import SshConnection
+from api.ssh.connection import SIGNED_IN_MAX, SshConnection
 from api.ssh.connection_limiter import ConnectionLimiter
 from node.common.counts import Load
 from node.common.logs import Throttle
@@ -31,7 +31,6 @@ SIGNING_IN_MAX = 100
 """The limit on concurrent sign-ins. It allows for legitimate bursts, such as ``git submodule update --jobs 32``."""
 SIGN_IN_SURE_S = 10.0
 """After this time, a new connection may evict an unfinished sign-in, even if both come from one address, such as a proxy."""
-SIGNED_IN_MAX = 128
 UNNAMED_MAX = 256
 """The limit on connections from trusted proxies that have not named their client yet."""
 SILENT_S, HEADER_S = 1.0, 10.0

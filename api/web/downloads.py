@@ -181,7 +181,7 @@ async def download(
                 async with asyncio.timeout(BEGIN_S):
                     piece = await anext(pieces, None)
             except TimeoutError:
-                raise Busy("this download did not begin in time; try again, or clone the repository") from None
+                raise Busy(f"this download did not begin within {BEGIN_S:g} s; try again, or clone the repository") from None
             await exchange.start(status, media_type.encode(), sent)
             while piece is not None:
                 await exchange.write(piece)

@@ -110,7 +110,8 @@ def edited(access: Snapshot, patch: Mapping[str, object]) -> Changed:
         name = check_name(text)
         size += len(encode(access.records[name])) if name in access.records else 0
         if size > max(CHANGED_BYTES_MAX, RECORD_BYTES_MAX) or len(patch) > CHANGED_MAX:
-            raise RecordRefused("the change is too large: change fewer records per request")
+            most = f"{CHANGED_MAX} records with {CHANGED_BYTES_MAX} bytes in all"
+            raise RecordRefused(f"the change is too large: change at most {most} at a time")
         before, unreadable = access.records.get(name), tag_of(name) in access.unreadable
         after: Record | None
         if wish is None and isinstance(before, Removed) and before.renamed_to:

@@ -92,7 +92,8 @@ class ConcurrencyLimiter:
         if self._waiting_by_key[key] >= self._waiting_each:
             self._refuse(f"{self._at_once_each} {self._what} of this {self._each} are running and {self._waiting_each} queued")
         if client and self._waits_too_often(key, client):
-            self._refuse(f"too many {self._what} of {client} are waiting on this node")
+            most = f"at most {self._client_share} for one {self._each}, and {self._waiting_each} in all"
+            self._refuse(f"too many {self._what} of {client} are waiting on this node ({most})")
         if len(self._waiters) >= self._waiting_max:
             self._refuse(f"{self._at_once} {self._what} are running on this node and {self._waiting_max} queued")
 
@@ -112,8 +113,12 @@ class ConcurrencyLimiter:
     def _free(self, key: RepoId) -> bool:
         return self._working < self._at_once and self._by_key[key] < self._at_once_each
 
+    @property
+    def _client_share(self) -> int:
+        return max(1, self._waiting_each // 2)
+
     def _waits_too_often(self, key: RepoId, client: str) -> bool:
-        waits, share = self._waiting_by_client[client], max(1, self._waiting_each // 2)
+        waits, share = self._waiting_by_client[client], self._client_share
         if waits < share:
             return False
         here = sum(waiter.client == client for waiter in self._waiters if waiter.key == key)

@@ -70,7 +70,7 @@ class NodeListKeeper:
             if (after := edit(before)) == stored:
                 return {}
             if len(blob := encode_nodes(replace(after, version=max(before.version, stored.version) + 1))) > LIST_BYTES_MAX:
-                raise NodeChangeRefused("the list of nodes is full")
+                raise NodeChangeRefused(f"the list of nodes is full: it can have {LIST_BYTES_MAX} bytes")
             return {NODES_KEY: blob}
 
         await self._writer.update(actor, write)

@@ -14,6 +14,8 @@ PARTIAL_CACHE_S = 60.0
 
 GIT_S = 4.5
 """The time limit for a whole job. The node kills the process half a second later."""
+LIMITS = f"{GIT_S:g} s and {RESULT_BYTES_MAX >> 20} MiB"
+"""The limits on one job, for refusals."""
 
 BEYOND_GIT = re.compile(r"[Tt]imestamp (too large|before)|path too long|tree depth|working-tree-encoding|memory")
 """Matches git's errors about content that it can store but not show. Any pusher can cause them, so they do not mean damage."""

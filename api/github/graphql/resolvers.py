@@ -86,7 +86,7 @@ class Query:
     async def _rest(self, method: str, path: str, body: object = None, **query: Any) -> Any:
         async with self._turns:
             if asyncio.get_running_loop().time() > self._ends_at:
-                raise problem("busy", "The query took too long. Request fewer fields or shorter lists.")
+                raise problem("busy", f"The query took more than {TIMEOUT_S:g} s. Request fewer fields or shorter lists.")
             self.spend(1)
             answer = await call(self._req, method, path, body, **query)
         self.spend(0, len(answer.body))

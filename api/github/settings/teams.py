@@ -291,7 +291,7 @@ async def _unused_name(req: ApiRequest, stem: str) -> OwnerId:
     for name in (stem, *(f"{stem}-{number}" for number in range(2, NUMBER_MAX))):
         if name not in req.snapshot.records and not await req.service.directory.owns_any(name):
             return OwnerId(name)
-    raise fixed.invalid(f"Too many group names starting with {stem} are taken. Choose another name.")
+    raise fixed.invalid(f"The group names up to {stem}-{NUMBER_MAX - 1} are taken. Choose another name.")
 
 
 def _slug(name: str) -> str:

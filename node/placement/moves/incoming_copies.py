@@ -52,7 +52,7 @@ class IncomingCopies:
         self._activity.transfers.touch(repository)
         if (task := self._copying.get(repository)) is None:
             if len(self._copying) >= WAITING_MAX:
-                return _state(await self._replicas.get(repository), "too many copies are queued")
+                return _state(await self._replicas.get(repository), f"{WAITING_MAX} copies are already queued")
             task = self._copying[repository] = self._tasks.spawn(self._copy(message))
             task.add_done_callback(lambda _: self._copying.pop(repository))
         await asyncio.wait([task], timeout=ANSWER_S)

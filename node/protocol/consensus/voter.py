@@ -156,7 +156,7 @@ class Voter:
         if self.aside:
             self._refuse(session, f"set aside: {self.aside}")
         elif len(self._sessions) > SESSIONS_MAX and not isinstance(message, Claim):
-            self._too_late(session, "too many requests are waiting on this node")
+            self._too_late(session, f"too many requests are waiting on this node (at most {SESSIONS_MAX})")
         else:
             self._examine(session, now)
 
@@ -193,7 +193,7 @@ class Voter:
             self._lag(session, committed)
             self._end(session)
         elif len(self._sessions) > SESSIONS_MAX:
-            self._too_late(session, "too many requests are waiting on this node")
+            self._too_late(session, f"too many requests are waiting on this node (at most {SESSIONS_MAX})")
         else:
             self._grow(session, committed)
 

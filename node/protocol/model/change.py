@@ -177,7 +177,9 @@ class Request:
         if self.head is not None:
             check_writable_ref(self.head)
         if len(self.updates) > UPDATES_PER_REQUEST_MAX or len(self.packs) > PACKS_PER_REQUEST_MAX:
-            raise ValueError("too many ref updates or packs in one request")
+            raise ValueError(
+                f"a request can have at most {UPDATES_PER_REQUEST_MAX} ref updates and {PACKS_PER_REQUEST_MAX} packs"
+            )
         if self.replaces and (self.updates or self.head or not self.packs or len(self.replaces) > REPLACED_MAX):
             raise ValueError(f"a repack must add a pack, replace at most {REPLACED_MAX} packs, and leave refs unchanged")
         if self.lfs and (self.updates or self.head or self.packs):

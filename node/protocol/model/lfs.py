@@ -107,7 +107,7 @@ class LfsUpdate:
         if sum(map(bool, (self.adds, self.drops, self.locks, self.unlocks))) != 1:
             raise ValueError("an LFS request must do exactly one thing: add files, drop files, lock a path or unlock a path")
         if max(len(self.adds), len(self.drops)) > FILES_PER_REQUEST_MAX:
-            raise ValueError("too many files in one request")
+            raise ValueError(f"too many files in one request (at most {FILES_PER_REQUEST_MAX})")
 
     def files_after(self, version: int) -> dict[Digest, ListedFile | None]:
         """Return the changes that this update makes to the file table. ``None`` marks a deleted file."""

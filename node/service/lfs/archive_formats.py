@@ -86,7 +86,8 @@ class ZipWriter:
         name_bytes = len(_raw(member.name)) + 1
         self._names_bytes += name_bytes
         if len(self._zip.filelist) >= ZIP_MEMBERS_MAX or self._names_bytes > ZIP_NAMES_BYTES_MAX or name_bytes >= 2**16:
-            raise ArchiveRefused("the list of files is too large for a zip file: download the tar.gz instead")
+            most = f"{ZIP_MEMBERS_MAX:,} files, {ZIP_NAMES_BYTES_MAX >> 20} MiB of paths, 64 KiB each"
+            raise ArchiveRefused(f"the list of files is too large for a zip file (at most {most}): download the tar.gz instead")
         at = time.gmtime(min(max(member.mtime, _ZIP_FIRST_S), _ZIP_LAST_S))
         info = _ZipMember(member.name.rstrip("/") + "/" * member.isdir(), at[:6])
         kind = stat.S_IFDIR if member.isdir() else stat.S_IFLNK if member.issym() else stat.S_IFREG

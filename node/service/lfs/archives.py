@@ -140,7 +140,8 @@ async def _next_member(tar: Reader) -> Member | None:
             raise FetchFailed(f"git archive wrote an invalid header: {error}") from error
         if info.type in (XHDTYPE, XGLTYPE):
             if info.size > EXTENDED_BYTES_MAX:
-                raise ArchiveRefused("a path or a link in this commit is too long for an archive: clone the repository")
+                most = f"at most {EXTENDED_BYTES_MAX} bytes"
+                raise ArchiveRefused(f"a path or a link in this commit is too long for an archive ({most}): clone it instead")
             records = await tar.exactly(info.size + -info.size % BLOCKSIZE)
             headers, extended, info.size = headers + records, _extended(records[: info.size]), 0
             if info.type == XHDTYPE:

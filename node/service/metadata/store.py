@@ -114,14 +114,15 @@ class MetadataStore:
         key = name.key, by, edit.ref == RELEASES_REF
         queue, write, clock = self._queues[key], _Write(edit, alone=bool(edit.tag)), self._env.clock
         if len(queue.writes) >= WAITING_MAX:
-            raise Busy("too many statuses and releases are waiting to be written; try again later")
+            raise Busy(f"{WAITING_MAX} statuses and releases are already waiting to be written; try again later")
         queue.writes.append(write)
         give_up_at = clock.now() + self._env.config.timing.limit_s
         try:
             while write.result is None:
                 async with queue.turn:
                     if write.result is None and clock.now() > give_up_at:
-                        raise Busy("too many statuses and releases are being written at once; nothing was written, try again")
+                        waited = f"waited {self._env.config.timing.limit_s:g} s for other statuses and releases"
+                        raise Busy(f"{waited}; nothing was written, try again")
                     if write.result is None:
                         await self._write_batch(name, by, queue.batch())
         finally:

@@ -118,7 +118,9 @@ class Forks:
             if incomplete := why_incomplete(parent):
                 raise RepositoryIncomplete(f"{source} cannot be forked: {incomplete}")
             if len(parent.packs) > PACKS_PER_REQUEST_MAX:
-                raise ReadUnavailable(f"cannot fork {source}: it has too many packs; try again after the next repack")
+                raise ReadUnavailable(
+                    f"cannot fork {source}: it has over {PACKS_PER_REQUEST_MAX} packs; try again after a repack"
+                )
             if await self._storage.store.files.lacking([each.file for each in parent.files.values() if not each.file.upload]):
                 raise ReadUnavailable(f"this node lacks large files of {source}; use another node, or ask an operator")
             if self._quotas.limits(name.owner_id):  # an earlier try may have stored part of the fork

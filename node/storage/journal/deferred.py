@@ -87,7 +87,7 @@ class Deferred:
 
     def _check_room(self, grows: bool) -> None:
         if grows and len(self._waiting) >= self._waiting_max:
-            raise DiskRefused("journal overloaded: too many deferred writes are queued; try again later")
+            raise DiskRefused(f"journal overloaded: {self._waiting_max} deferred writes are queued; try again later")
 
     def __repr__(self) -> str:
         return f"<Deferred {len(self._waiting)} waiting, {len(self._writing)} being written>"

@@ -157,7 +157,8 @@ class GroupCommit:
             self.check_open()
             if not write.later:
                 if len(self._writes) >= self._waiting_max or self._waiting_bytes + write.size_bytes > self._waiting_bytes_max:
-                    raise DiskRefused("journal overloaded: too many writes are queued; try again later")
+                    most = f"at most {self._waiting_max}, with {self._waiting_bytes_max} bytes"
+                    raise DiskRefused(f"journal overloaded: too many writes are queued ({most}); try again later")
                 self._waiting_bytes += write.size_bytes
             if write.urgent:
                 self._hurry()

@@ -69,7 +69,7 @@ class ReadPool:
         if self._closed:
             raise StorageError("the journal is closed")
         if self._reads >= self._reads_max:
-            raise DiskRefused("journal overloaded: too many reads are queued; try again later")
+            raise DiskRefused(f"journal overloaded: {self._reads_max} reads are queued; try again later")
         self._reads += 1
         try:
             return await asyncio.get_running_loop().run_in_executor(self._threads, self._query, question)

@@ -78,10 +78,9 @@ def _without_lines(git: Git, job: PageJob, entry: Entry, content: bytes) -> Show
     if is_binary(content):
         return Shown(instead=f"This is a binary file of {size(entry.size)}. Download it with Raw.")
     if is_too_long(entry, content):
-        return Shown(
-            instead=f"This text of {size(entry.size)} is too long for a page. Download it with Raw, or run in a clone:",
-            command=git.advice,
-        )
+        most = f"{size(TEXT_BYTES_MAX)} and {LINES_MAX:,} lines"
+        said = f"This text of {size(entry.size)} is too long for a page, which shows up to {most}."
+        return Shown(instead=f"{said} Download it with Raw, or run in a clone:", command=git.advice)
     if job.source or not formats.is_rendered(entry.name):
         return None
     prose = formats.rendered(git, job, job.path, decode(content))

@@ -2,7 +2,7 @@
 
 from typing import ClassVar
 
-from node.workers.jobs import PARTIAL_CACHE_S, Job, Result
+from node.workers.jobs import LIMITS, PARTIAL_CACHE_S, Job, Result
 
 
 class PageResult(Result):
@@ -57,5 +57,5 @@ class PageJob(Job[PageResult], frozen=True, kw_only=True):
     """Show only the file with this number in the diff, counting from 1."""
 
     def too_large(self) -> PageResult:
-        html = b'<p class="empty">Too large to show here. Clone the repository to see it.</p>'
+        html = f'<p class="empty">Too large to show here within {LIMITS}. Clone the repository to see it.</p>'.encode()
         return PageResult("Too large to show", html, 422, cache_s=PARTIAL_CACHE_S)

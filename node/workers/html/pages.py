@@ -6,7 +6,7 @@ from node.workers.git import Absent, Git, TooMuch
 from node.workers.html import blame, commits, downloads, files, notes, refs, search
 from node.workers.html.job import PageJob, PageResult
 from node.workers.html.rendering import render
-from node.workers.jobs import PARTIAL_CACHE_S, RESULT_BYTES_MAX
+from node.workers.jobs import LIMITS, PARTIAL_CACHE_S, RESULT_BYTES_MAX
 
 PAGES: Mapping[str, Callable[[Git, PageJob], PageResult]] = {
     "files": files.show,
@@ -32,7 +32,8 @@ def run(git: Git, job: PageJob) -> PageResult:
     except Absent as absent:
         return PageResult("Not found", render("instead.html", job, message=str(absent), command=""), 404, cache_s=0)
     except (TooMuch, MemoryError):
-        html = render("instead.html", job, message="Too large to show here. In a clone, run:", command=git.advice)
+        message = f"Too large to show here within {LIMITS}. In a clone, run:"
+        html = render("instead.html", job, message=message, command=git.advice)
         return PageResult("Too large to show", html, 422, cache_s=PARTIAL_CACHE_S)
     if result.unfinished or result.hurried:
         result.cache_s = 0 if result.unfinished else PARTIAL_CACHE_S

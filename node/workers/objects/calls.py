@@ -8,9 +8,9 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from node.protocol.model.object_format import OID_PATTERN
-from node.workers.jobs import PARTIAL_CACHE_S, Job, Result
+from node.workers.jobs import LIMITS, PARTIAL_CACHE_S, Job, Result
 
-TOO_LARGE = "This request exceeds the limits on time or size. Use git instead."
+TOO_LARGE = f"This request exceeds the limits on time or size ({LIMITS}). Use git instead."
 FILES_MAX = 10_000
 """The maximum number of files in one commit or tree request."""
 

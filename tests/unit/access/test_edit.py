@@ -202,9 +202,9 @@ def test_a_request_can_change_only_a_limited_amount_of_data() -> None:
     world = access({"eve": user("eve"), **{f"eve/{number}": large for number in range(20)}})
     few = {f"eve/{number}": {"about": "a"} for number in range(5)}
     assert len(edited(world, few)) == 5
-    with pytest.raises(RecordRefused, match="change fewer records"):
+    with pytest.raises(RecordRefused, match="at most 500 records with 262144 bytes"):
         edited(world, {f"eve/{number}": {"about": "a"} for number in range(20)})
-    with pytest.raises(RecordRefused, match="change fewer records"):
+    with pytest.raises(RecordRefused, match="at most 500 records with 262144 bytes"):
         edited(world, {f"new-{number}": {"kind": "user"} for number in range(501)})
     with pytest.raises(RecordRefused, match="can protect at most 100 patterns"):
         edited(world, {"eve/new": {"protect": {f"refs/heads/{number}": {} for number in range(101)}}})

@@ -100,7 +100,7 @@ class SmallPacks:
             self._drop(inline.sha256)
             held = Held(inline, self._now())
             if not self._make_room(held.size):
-                raise Busy("too many small packs are waiting to be committed")
+                raise Busy(f"too many small packs are waiting to be committed (at most {self._bytes_max} bytes)")
             self._held[inline.sha256] = held
             self._bytes += held.size
 
