@@ -59,11 +59,10 @@ class HttpReceivers:
         if url.startswith("http:"):
             headers = {**headers, **proxy.get("proxy_headers", {})}
         try:
+            target = URL(url, encoded=True)
             async with (
                 asyncio.timeout(self._answer_s),
-                self._opened().post(
-                    URL(url, encoded=True), data=body, headers=headers, allow_redirects=False, **proxy
-                ) as answer,
+                self._opened().post(target, data=body, headers=headers, allow_redirects=False, **proxy) as answer,
             ):
                 redirect = ", and redirects are not followed" if 300 <= answer.status < 400 else ""
                 return Reception(

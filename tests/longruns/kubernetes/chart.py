@@ -50,6 +50,7 @@ class Release:
 
     def local(self, text, pod):
         root = self.folder / f"git-{pod}"
+        text = text.replace('metrics_host = ""', 'metrics_host = "0.0.0.0"')
         text = re.sub(r"git-(\d)\.git-nodes\.dev\.svc", r"127.0.0.1\1", text).replace("0.0.0.0", f"127.0.0.1{pod}")
         ports = ("3001", "3021", "3101")
         text = re.sub(rf"\b({'|'.join(ports)})\b", lambda found: str(self.port + ports.index(found[0])), text)
