@@ -70,7 +70,7 @@ def with_wikis(
     pairs = {name: wiki for name in patch if "/" in name and (wiki := wiki_of(access, name))}
     if not pairs:
         return patch, []
-    changed, result, notes = edited(access, patch), dict(patch), []
+    changed, result, notes = edited(access, patch), dict(patch), list[str]()
     for name, wiki in pairs.items():
         if not isinstance(own := patch.get(wiki, {}), dict) or tag_of(wiki) in access.unreadable:
             continue
@@ -175,7 +175,7 @@ def deleted(access: Snapshot, who: Who, repository: RepoId, step: Transition) ->
         return Followed(tags, (f"the wiki {found} was moved to the trash too",), wiki)
     patch, note = left_behind(access, step.previous, found)
     for name, record in edited(access, patch).items():
-        tags |= {tag_of(name): record and encode(record)} | naming.touched(access.lists, name)
+        tags |= {tag_of(name): encode(record) if record else None} | naming.touched(access.lists, name)
     return Followed(tags, (note,))
 
 
@@ -225,7 +225,7 @@ def trashed_with(lists: Lists, repository: RepoId) -> RepoId | None:
 
 
 def _write_of(listing: Listing) -> tuple[int, str] | None:
-    return listing.last and (listing.last.version, listing.last.by)
+    return (listing.last.version, listing.last.by) if listing.last else None
 
 
 def _shown(lists: Lists, name: str) -> str:
