@@ -175,15 +175,18 @@ async def test_a_wiki_with_pages_becomes_a_repository_that_is_no_more_visible(tm
         assert (await move.run("--update --exclude denied.wiki"))["open.wiki"] == "updated"
 
 
-async def test_a_gitea_wiki_that_answers_500_is_absent_only_if_the_api_knows_no_pages(tmp_path, capsys, monkeypatch):
+async def test_a_gitea_wiki_that_sends_no_refs_is_absent_only_if_the_api_knows_no_pages(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch) as move:
         for name, status in {"unused": 500, "written": 500, "broken": 500, "proxied": 502}.items():
             move.add(name, has_wiki=True)
             move.advertise(f"{name}.wiki", status=status)
         move.answer("written", "/wiki/pages", [{"title": "Home"}])
-        move.answer("broken", "/wiki/pages", {}, 500)
+        move.add("silent", has_wiki=True)
+        move.advertise("silent.wiki", refs=False)
+        for name in ("broken", "silent"):
+            move.answer(name, "/wiki/pages", {}, 500)
         wikis = {name: result for name, result in (await move.run(code=1)).items() if name.endswith(".wiki")}
-        assert wikis == dict.fromkeys(("written.wiki", "broken.wiki", "proxied.wiki"), "failed")
+        assert wikis == dict.fromkeys(("written.wiki", "broken.wiki", "proxied.wiki", "silent.wiki"), "failed")
         assert sum("unused.wiki" in each.path for each in move.host.asked) == 2  # once for each list, without repetitions
 
 

@@ -60,14 +60,16 @@ def wiki_of(move: Move, naming: Naming, api: SourceApi) -> list[Move]:
         return []
     if (wiki := naming.move(hosted, move)).result == "excluded":
         return [wiki]
+    is_gitea, pages = naming.host.product == GITEA, f"{naming.host.api_url(move.hosted.path)}/wiki/pages?limit=2"
 
     def was_never_created(answer: Response) -> bool:
         """Gitea 1.26 answers 500 if a wiki never had a page. That status may also be a real failure, so its API must agree."""
-        pages = f"{naming.host.api_url(move.hosted.path)}/wiki/pages?limit=2"
-        return naming.host.product == GITEA and answer.status == 500 and api.get(pages).status == 404
+        return is_gitea and answer.status == 500 and api.get(pages).status == 404
 
     try:
         found = api.begin_clone(wiki.source, naming.host.git_user, was_never_created)
+        if is_gitea and found.is_advertisement and not found.has_refs:
+            api.get(pages)  # Gitea 1.25 serves a broken wiki as if it were empty, and only its API fails
     except CommandError as error:
         wiki.fail(str(error))
         return [wiki]
