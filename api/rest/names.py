@@ -6,6 +6,7 @@ import msgspec
 from fastapi import Request, Response
 
 from api.authorization import by
+from api.rest.access import shown_changes
 from api.rest.answers import answer, link_next
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
@@ -20,7 +21,7 @@ from node.config import Config
 from node.facade import Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import RepositoryName
-from node.service.admin.notes import notes_of
+from node.service.admin.notes import changes_in, notes_of
 from node.service.repositories.names import TRASH_DAYS_MAX
 
 TRASH = "/-/trash"
@@ -108,6 +109,7 @@ class NameRoutes:
         if outcome and outcome.kind is not OutcomeKind.COMMITTED:
             return unconfirmed(name, outcome)
         shown, txn = self._service.access.snapshot.lists.name_of(name.key), outcome.txn if outcome else ""
+        notes, changes = notes_of(outcome), shown_changes(changes_in(outcome))
         return answer(
-            Named(repo_id=shown, id=name.key, changed=outcome is not None, transaction_id=txn, notes=notes_of(outcome))
+            Named(repo_id=shown, id=name.key, changed=outcome is not None, transaction_id=txn, notes=notes, changes=changes)
         )

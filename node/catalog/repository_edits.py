@@ -8,12 +8,16 @@ A name, its settings and the hooks that refer to it move in one write (N4). Each
 its label is written and ``finished`` is applied (N5).
 """
 
+from collections.abc import Iterable, Iterator
+
 import msgspec
 from msgspec.structs import replace
 
 from node.access import parts
+from node.access.changes import SettingChange, between
 from node.access.entries import inline
-from node.access.records import KEYS_TAG, RecordRefused, RepositoryRecord, encode, stored, tag_of
+from node.access.hooks import PREFIX
+from node.access.records import KEYS_TAG, RecordRefused, RepositoryRecord, encode, name_of, stored, tag_of
 from node.access.rules import client_of
 from node.access.snapshot import Snapshot
 from node.catalog import hook_edits
@@ -206,3 +210,20 @@ def _carried(settings: RepositoryRecord | None, *, keep_access: bool) -> Reposit
     if settings is None or keep_access:
         return settings
     return replace(settings, grants={}, tokens={}, keys={}, jobs={})
+
+
+def transfer_changes(access: Snapshot, tags: Tags, repositories: Iterable[RepoId]) -> Iterator[SettingChange]:
+    """Lists how these tags change the rights in the repositories that get another owner. The setting ``owner`` stands for
+    the roles and the rules that come with an owner."""
+    after, moved = access.updated(tags), False
+    for repository in repositories:
+        old, new = access.lists.get(repository), after.lists.get(repository)
+        if old is None or new is None or _has_same_owner(access, old, RepositoryName.parse(new.name)):
+            continue
+        moved = True
+        was, now = (access.present_owner(each.key.partition("/")[0]) for each in (old, new))
+        yield SettingChange(new.key, "owner", "", was, now)
+        settings = _settings(access, old) if old.state == "live" else old.settings and access.bound(old.settings)
+        yield from between(new.key, settings, after.record(new.key))
+    for name in (name_of(tag) for tag in tags if moved and tag.startswith(tag_of(PREFIX))):
+        yield from between(name, access.record(name), after.record(name))

@@ -89,7 +89,7 @@ class SettingChange(BaseModel):
 
     model_config = example(CHANGE)
     record: str = Field(description="An account, a group, a repository or a hook.")
-    setting: str = Field(description="The record's field. Empty if a whole hook is added or removed.")
+    setting: str = Field(description="The record's field, or owner. Empty if a whole hook is added or removed.")
     name: str = Field(description="The member, grantee, pattern, credential or issuer. Empty if the setting has no entries.")
     before: Any = Field(description="Null if absent. For a long list that is removed as a whole, its length.")
     after: Any = Field(description="Null if absent.")

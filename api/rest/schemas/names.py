@@ -4,6 +4,7 @@ from datetime import datetime
 
 from pydantic import BaseModel, Field
 
+from api.rest.schemas.access import SettingChange
 from api.rest.schemas.common import TIME, TXN, example, notes_field
 
 _TRASHED = {
@@ -24,6 +25,7 @@ class Named(BaseModel):
     changed: bool
     transaction_id: str
     notes: list[str] = notes_field()
+    changes: list[SettingChange] = Field(default=[], description="What a new owner has changed in the rights.")
 
 
 class Trashed(BaseModel):

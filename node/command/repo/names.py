@@ -10,6 +10,7 @@ from node.command.options import ById, NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import clone_url, counted, each_listed, path_of, present_name, repository_name
 from node.command.writes import settled, show_notes, write
+from node.common.text.printable import printable
 
 TRASH = "/-/trash"
 LIST_COMMAND = "gitquorum repo trash"
@@ -36,8 +37,13 @@ def rename(
     lines = [f"renamed {name} to {new}", f"update clones with: git remote set-url origin {clone_url(url, new)}"]
     if last.owner_id != wanted.owner_id and not keep_access:
         lines.insert(1, "any grants, tokens, deploy keys and CI jobs were removed, because the owner has changed")
+    lines[-1:-1] = _changes(body)
     output.result(body, "\n".join(lines) if body["changed"] else f"it is named {new} already")
     show_notes(body, output)
+
+
+def _changes(body: dict[str, Any]) -> list[str]:
+    return [f"  {printable(each['text'])}" for each in body.get("changes", ())]
 
 
 def trash(
@@ -87,7 +93,7 @@ def undelete(
     if answer.status == 409 and new is None:
         raise CommandError(f"{name} was not undeleted: its name is in use; choose another name with --as OWNER/NAME")
     body = settled(answer, f"{name} was not undeleted")
-    output.result(body, f"undeleted {body['repo_id']}")
+    output.result(body, "\n".join([f"undeleted {body['repo_id']}", *_changes(body)]))
     show_notes(body, output)
 
 

@@ -11,6 +11,7 @@ from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 
+from node.access.changes import SettingChange
 from node.access.protect import of_owner
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.access.rules import CLUSTER, SELF, Creation, Credential, Decision, Right, Ruling, Who, right_to_record
@@ -318,11 +319,12 @@ class NameService:
         self, repository: RepoId, actor: str, edit: Callable[[Snapshot], Followed], admit: Callable[[], Awaitable[Who]]
     ) -> Outcome | None:
         """Writes and finishes a transition. If another node finishes it first, returns the outcome of the write instead."""
-        made = Followed({})
+        made, changes = Followed({}), list[SettingChange]()
 
         def tags(access: Snapshot) -> Tags:
             nonlocal made
             made = edit(access)
+            changes[:] = naming.transfer_changes(access, made.tags, filter(None, (repository, made.wiki)))
             return made.tags
 
         try:
@@ -335,7 +337,7 @@ class NameService:
             outcome = await self.transitions.finish(repository) or written
             if made.wiki:
                 await self.transitions.finish(made.wiki)
-            return with_notes(outcome, made.notes)
+            return with_notes(outcome, made.notes, changes)
         except NodeError as error:
             reason = f"the change is recorded, and will be completed when the repository's voters answer ({error})"
             return replace(written, kind=OutcomeKind.UNKNOWN, reason=reason)

@@ -249,3 +249,14 @@ async def test_a_dry_run_of_a_patch_lists_its_changes_and_writes_nothing(world, 
         assert places(planned["changes"]) == {("acme/web", "public", ""), ("acme/web", "grants", "bob")}
         assert (await shell.rest("PATCH", "/access", patch)).body["changes"] == planned["changes"]
         assert (await shell.rest("PATCH", "/access?dry_run=true", {"acme/none": {"public": True}})).status == 404
+
+
+async def test_a_transfer_lists_the_rights_that_it_changes(world, capsys):
+    async with terminal(world, capsys) as shell:
+        assert (await ran(shell, "repo rename acme/web acme/shop"))["changes"] == []
+        assert places((await ran(shell, "repo rename acme/shop ada/shop"))["changes"]) >= {
+            ("ada/shop", "owner", ""),
+            ("ada/shop", "grants", "bob"),
+            ("ada/shop", "tokens", "write"),
+            ("ada/shop", "keys", "deploy"),
+        }
