@@ -38,7 +38,9 @@ def basis_of(patch: Json, read: Callable[[str], Json | None]) -> str:
 def present_basis(access: Snapshot, patch: Json) -> str:
     def read(name: str) -> Json | None:
         record, tokens = access.record(name), patch[name].get("tokens")
-        return record and as_json(parts.excerpt(record, {"tokens": tokens if isinstance(tokens, dict) else ()}), hashes=False)
+        if record is None:
+            return None
+        return as_json(parts.excerpt(record, {"tokens": tokens if isinstance(tokens, dict) else ()}), hashes=False)
 
     return basis_of(patch, read)
 
@@ -50,7 +52,7 @@ def require_basis(access: Snapshot, patch: Json, basis: str) -> None:
         raise BasisChanged
 
 
-def with_bases(steps: Iterable[Json], records: Mapping[str, Json]) -> Iterator[tuple[Json, str]]:
+def with_bases(steps: Iterable[dict[str, Any]], records: Mapping[str, Json]) -> Iterator[tuple[dict[str, Any], str]]:
     """Yields consecutive patches with their bases. Only the logins of an account may depend on an earlier step."""
     known = dict(records)
     for step in steps:

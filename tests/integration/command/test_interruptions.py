@@ -40,8 +40,10 @@ def test_user_add_can_be_rerun_if_it_was_interrupted_before_creating_the_token(n
 
     for step in killed_at_each_step(run, steps_min=4):
         if "tokens" in records.records(node.url).get(f"ada-{step}", {}):
-            with pytest.raises(CommandError, match=f"gitquorum token create NAME --user ada-{step}"):
+            with pytest.raises(CommandError, match=f"gitquorum token create NAME --user ada-{step}") as raised:
                 run(step)
+            assert str(raised.value).endswith(f"gitquorum user edit ada-{step} --admin")
+            users.edit(node.url, f"ada-{step}", Recorder(), admin=True)
         else:
             assert run(step)["token"]
         assert records.record(node.url, f"ada-{step}")["admin"]
