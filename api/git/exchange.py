@@ -23,6 +23,7 @@ from api.git.pkt import pkt
 from api.problems import CONTENT_TYPE as PROBLEM_JSON
 from api.problems import Problem
 from api.request_log import log_entry_of
+from api.site import chosen_site
 from node.common.tasks import cancel_all
 from node.common.text.printable import printable_lines
 from node.config import Config
@@ -79,6 +80,11 @@ class GitExchange:
         """How many bytes of the request are drained after the response, and for how long."""
         self._scope = scope
         self._send = send
+
+    @property
+    def site_url(self) -> str:
+        """The base URL for links in messages."""
+        return chosen_site(self.config, self._scope) or self.config.client_url
 
     async def answer(self, status: HTTPStatus, content_type: bytes, body: bytes, headers: Sequence[Header] = NO_CACHE) -> None:
         if not self.body.ended:

@@ -96,7 +96,7 @@ async def answer_repeat(
             outcome = await service.writes.repeats.committed(_arrival(exchange, name, by, request, request.commands))
         if outcome is not None:
             band = SideBand(exchange, enabled=request.side_band, quiet=request.quiet)
-            await _answer(exchange, config, name, request, band, outcome, {})
+            await _answer(exchange, name, request, band, outcome, {})
     return outcome is not None
 
 
@@ -114,12 +114,11 @@ async def answer_push(
     band = SideBand(exchange, enabled=request.side_band, quiet=request.quiet)
     pack = _pack(exchange, request, head, pieces, band)
     outcome, written_as = await _push(exchange, service, name, by, request, pack, band)
-    await _answer(exchange, config, name, request, band, outcome, written_as)
+    await _answer(exchange, name, request, band, outcome, written_as)
 
 
 async def _answer(
     exchange: GitExchange,
-    config: Config,
     name: RepositoryName,
     request: CommandList,
     band: SideBand,
@@ -130,7 +129,7 @@ async def _answer(
     if not exchange.body.ended:
         await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
         exchange.linger = (LINGER_BYTES, LINGER_S)
-    url = config.client_url
+    url = exchange.site_url
     notice = unknown_notice(outcome, url) if request.side_band and request.shows_missing_status else ""
     said = report(request.commands, outcome, atomic=request.atomic, url=url, written_as=written_as, omit_unknown=bool(notice))
     result = f"gitquorum: {notice}" if notice else remark(outcome, region_of(name))
