@@ -3,6 +3,7 @@
 import json
 
 from tests.support.github import Api
+from tests.support.in_process.runtime import OPERATOR
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
 from tests.support.values.access import group, tokens, user
@@ -75,6 +76,11 @@ async def test_a_writer_cannot_take_a_name_that_others_have_used(tmp_path):
         assert (settings.about, dict(settings.grants)) == ("", {"bob": "admin"})
         assert (await bob.get("/-/trash"))["repositories"] == []
         await create(ada, "acme/trashed")
+
+        await bob("DELETE", "/repos/acme/own")
+        await here.service.owners.rename("acme", "corp", by=OPERATOR)
+        await create(bob, "corp/erased", 403)  # old clones of acme/erased would reach it
+        await create(bob, "corp/own")
 
 
 async def test_a_writer_cannot_move_a_protected_tag_by_creating_its_repository_again(tmp_path):
