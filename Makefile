@@ -9,7 +9,7 @@ UP_OPTIONS = $(if $(NODES),--nodes $(NODES)) $(if $(PORT),--base-port $(PORT)) $
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-nemesis test-crash test-upgrade test-tx-show test-uploads test-seaweedfs test-octokit test-chart lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release clean
+.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-nemesis test-crash test-upgrade test-tx-show test-uploads test-seaweedfs test-proxies test-octokit test-chart lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -96,6 +96,9 @@ test-uploads: setup ## uploads of large files while nodes die and lose disks; AR
 test-seaweedfs: setup clients .venv/seaweedfs/bin/weed ## git-lfs with a SeaweedFS bucket (micromamba)
 	$(PY) -m tests.longruns.seaweedfs --weed $(CURDIR)/.venv/seaweedfs/bin/weed
 
+test-proxies: setup backend all-clients .venv/proxies/bin/traefik ## stock git through nginx, HAProxy and Traefik while nodes restart (micromamba)
+	$(PY) -m tests.longruns.proxies nginx $(CURDIR)/.venv/proxies/sbin/nginx haproxy $(CURDIR)/.venv/proxies/bin/traefik $(ARGS)
+
 test-octokit: setup ## GitHub's JavaScript client (npm)
 	$(PY) -m tests.longruns.clients.octokit
 
@@ -155,6 +158,9 @@ CONDA = micromamba create --quiet --yes --channel conda-forge --prefix $(CURDIR)
 
 .venv/seaweedfs/bin/weed: | .venv/.installed
 	$(CONDA)/seaweedfs seaweedfs
+
+.venv/proxies/bin/traefik: | .venv/.installed
+	$(CONDA)/proxies nginx traefik
 
 # The chart of release 0.3.0, and the programs that test an upgrade from it.
 .venv/kubernetes/chart: | .venv/.installed

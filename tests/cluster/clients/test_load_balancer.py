@@ -45,7 +45,7 @@ def test_clients_of_the_load_balancer_do_not_notice_a_stopped_node(tmp_path, mon
     with ExitStack() as stack:
         stack.callback(machines.close)
         for number in range(3):
-            machines.start(number, GITQUORUM_SSH_PORT=str(behind[number]))
+            machines.start(number, GITQUORUM_SSH_PORT=str(behind[number]), GITQUORUM_TRUSTED_PROXIES='["127.0.0.1"]')
         wait(machines.ready, 60, "three nodes are ready")
         token = json.loads(gitquorum("user", "add", "ada", "--admin", "--json"))["token"]
         gitquorum("repo", "create", "ada/web")

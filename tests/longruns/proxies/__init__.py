@@ -1,0 +1,1 @@
+"""Stock git pushes through real proxies while the nodes restart in turn."""
