@@ -1,5 +1,6 @@
 """A stock git client that fetches and pushes until it is stopped, and remembers what git said about each push."""
 
+import re
 from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
@@ -65,6 +66,6 @@ class Client:
 
 def _told(ran: Ran) -> str:
     told = told_by_git(ran.code, ran.out, ran.err)
-    if told.outcome is Outcome.REJECTED and told.reason.startswith(("protected", "fetch first", "non-fast-forward")):
+    if told.outcome is Outcome.REJECTED and re.search("^protected|fetch first|non-fast-forward", told.reason):
         return "refused"
     return {Outcome.COMMITTED: "written", Outcome.UNKNOWN: "unknown"}.get(told.outcome, "failed")
