@@ -18,7 +18,7 @@ from node.access.changes import SettingChange, between
 from node.access.entries import inline
 from node.access.hooks import PREFIX
 from node.access.records import KEYS_TAG, RecordRefused, RepositoryRecord, encode, name_of, stored, tag_of
-from node.access.rules import client_of
+from node.access.rules import Right, Who, client_of, right_to_record
 from node.access.snapshot import Snapshot
 from node.catalog import hook_edits
 from node.catalog.repositories import NO_ENTRY, Entry, Listing, Lists, Transition, entry_tag
@@ -212,9 +212,10 @@ def _carried(settings: RepositoryRecord | None, *, keep_access: bool) -> Reposit
     return replace(settings, grants={}, tokens={}, keys={}, jobs={})
 
 
-def transfer_changes(access: Snapshot, tags: Tags, repositories: Iterable[RepoId]) -> Iterator[SettingChange]:
+def transfer_changes(access: Snapshot, who: Who, tags: Tags, repositories: Iterable[RepoId]) -> Iterator[SettingChange]:
     """Lists how these tags change the rights in the repositories that get another owner. The setting ``owner`` stands for
-    the roles and the rules that come with an owner."""
+    the roles and the rules that come with an owner. A hook is listed only if the caller may see it, because it can name
+    other owners' repositories."""
     after, moved = access.updated(tags), False
     for repository in repositories:
         old, new = access.lists.get(repository), after.lists.get(repository)
@@ -226,4 +227,5 @@ def transfer_changes(access: Snapshot, tags: Tags, repositories: Iterable[RepoId
         settings = _settings(access, old) if old.state == "live" else old.settings and access.bound(old.settings)
         yield from between(new.key, settings, after.record(new.key))
     for name in (name_of(tag) for tag in tags if moved and tag.startswith(tag_of(PREFIX))):
-        yield from between(name, access.record(name), after.record(name))
+        if right_to_record(access, who, name) >= Right.ADMIN:
+            yield from between(name, access.record(name), after.record(name))

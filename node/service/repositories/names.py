@@ -196,7 +196,7 @@ class NameService:
             if done := await self._done_before(ChangeKind.DELETE, requested_name(name), key):
                 return done
             await self._check_exists(name)
-            return await self._decided(name.key, actor, edit, admit)
+            return await self._decided(name.key, who, edit, admit)
         except (Busy, AccessRefused):
             raise
         except NodeError as error:
@@ -215,17 +215,17 @@ class NameService:
         def edit(access: Snapshot) -> Followed:
             listing = _listing(access.lists, name, "live")
             naming.check_present_owner(access, new)
-            step = self.transitions.step("renamed", listing, actor)
+            step = self.transitions.step("renamed", listing, who.name)
             return wiki_edits.renamed(access, name.key, new, step, keep_access=keep_access)
 
-        actor = (await admit()).name
+        who = await admit()
         await self._check_exists(name)
         if not self._catalog.enabled and new.key != name.key and await self._edits.exists(new):
             raise NameTaken(new)
-        await self._writer.enable(actor)
+        await self._writer.enable(who.name)
         wiki = wiki_edits.wiki_of(self._access.stored, self._catalog.name_of(name.key))
         with await self._quotas.reserve_transfer(name.key, new.owner_id, wiki and self._catalog.id_of(wiki)):
-            return await self._transition(name.key, actor, edit, admit)
+            return await self._transition(name.key, who, edit, admit)
 
     # ------------------------------------------------------------ the trash
 
@@ -257,23 +257,23 @@ class NameService:
             listing = _listing(access.lists, RepositoryName.parse(repository), "trash")
             name = new or RepositoryName.parse(present_name(access, listing.name))
             naming.check_present_owner(access, name)
-            return wiki_edits.undeleted(access, repository, name, self.transitions.step("undeleted", listing, actor))
+            return wiki_edits.undeleted(access, repository, name, self.transitions.step("undeleted", listing, who.name))
 
-        actor = (await admit()).name
+        who = await admit()
         wiki = wiki_edits.trashed_with(self._catalog.lists, repository)
         with await self._quotas.reserve_transfer(repository, new.owner_id, wiki) if new else nullcontext():
-            return await self._decided(repository, actor, edit, admit)
+            return await self._decided(repository, who, edit, admit)
 
     async def purge(self, repository: RepoId, *, by: Credential) -> Outcome:
         """Erases a repository in the trash."""
 
         def edit(access: Snapshot) -> Followed:
             listing = _listing(access.lists, RepositoryName.parse(repository), "trash")
-            return wiki_edits.purged(access, repository, self.transitions.step("erased", listing, actor))
+            return wiki_edits.purged(access, repository, self.transitions.step("erased", listing, who.name))
 
         admit = partial(self._admit_trash, by, repository)
-        actor = (await admit()).name
-        return await self._decided(repository, actor, edit, admit)
+        who = await admit()
+        return await self._decided(repository, who, edit, admit)
 
     async def set_trash_days(self, days: int, *, by: Credential) -> None:
         """Sets how long newly deleted repositories stay in the trash. Raises ``ReadUnavailable`` if the write fails."""
@@ -309,14 +309,14 @@ class NameService:
             raise ReadUnavailable(f"quorum not reachable ({live}/{quorum}): {', '.join(down)} unreachable; nothing was sent")
 
     async def _decided(
-        self, repository: RepoId, actor: str, edit: Callable[[Snapshot], Followed], admit: Callable[[], Awaitable[Who]]
+        self, repository: RepoId, who: Who, edit: Callable[[Snapshot], Followed], admit: Callable[[], Awaitable[Who]]
     ) -> Outcome:
-        outcome = await self._transition(repository, actor, edit, admit)
+        outcome = await self._transition(repository, who, edit, admit)
         assert outcome is not None, "a change of state is always written"
         return outcome
 
     async def _transition(
-        self, repository: RepoId, actor: str, edit: Callable[[Snapshot], Followed], admit: Callable[[], Awaitable[Who]]
+        self, repository: RepoId, who: Who, edit: Callable[[Snapshot], Followed], admit: Callable[[], Awaitable[Who]]
     ) -> Outcome | None:
         """Writes and finishes a transition. If another node finishes it first, returns the outcome of the write instead."""
         made, changes = Followed({}), list[SettingChange]()
@@ -324,11 +324,11 @@ class NameService:
         def tags(access: Snapshot) -> Tags:
             nonlocal made
             made = edit(access)
-            changes[:] = naming.transfer_changes(access, made.tags, filter(None, (repository, made.wiki)))
+            changes[:] = naming.transfer_changes(access, who, made.tags, filter(None, (repository, made.wiki)))
             return made.tags
 
         try:
-            written = await self.transitions.change(actor, tags, admit)
+            written = await self.transitions.change(who.name, tags, admit)
         except NotWritten as error:
             return error.outcome
         if written is None:

@@ -260,3 +260,13 @@ async def test_a_transfer_lists_the_rights_that_it_changes(world, capsys):
             ("ada/shop", "tokens", "write"),
             ("ada/shop", "keys", "deploy"),
         }
+
+
+async def test_a_transfer_lists_only_the_hooks_that_its_caller_may_see(world, capsys):
+    await world.edit({"ada": {"tokens": tokens("ada", "all")}})
+    await world.edit({"hook:wide": HOOK | {"repos": ["acme/web", "solo/tool"], "owned": True}})
+    async with terminal(world, capsys) as shell:
+        said = (await shell.run("repo rename acme/web ada/web", token="ada-all")).out
+        assert "hook:owned: removed" in said
+        assert "solo" not in said
+        assert world.service.access.snapshot.hook("hook:wide").repos == ("solo/tool",)
