@@ -24,6 +24,10 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
         rule |= {"statuses": contexts, "strict": fields.get("strict") == "yes", "bypass": lists.get("bypass", ())}
         said.append(f"Required statuses{' (strict)' * rule['strict']}: {', '.join(contexts)}.")
         present = protect_of(req.service.access.snapshot.record(forms.record_of(req))).get(full_pattern(typed), Protection())
+        if present.strict and not rule["strict"]:
+            said.append("The rule is no longer strict.")
+        if present.bypass and not rule["bypass"]:
+            said.append(f"It no longer exempts {', '.join(present.bypass)}.")
         if lists.get("reporters", present.reporters) == EVERY_WRITER:
             said.append(f"{ANY_REPORTER.capitalize()}, even those of a token that is limited to other refs.")
     elif lists.keys() & {"bypass", "reporters"} or fields.get("strict") == "yes":

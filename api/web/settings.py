@@ -107,6 +107,13 @@ async def _set_head(req: PageRequest, fields: Fields) -> None:
     forms.check(req, await req.service.pushes.set_head(req.name, head, by=req.by))
 
 
+def _following_wiki(req: PageRequest) -> str:
+    """Returns the name of the repository's wiki, if it has one and the viewer is its admin."""
+    access = req.service.access.snapshot
+    wiki = wiki_of(access, str(req.name))
+    return wiki if wiki and req.may(Right.ADMIN, access.lists.id_of(wiki)) else ""
+
+
 async def _rename(req: PageRequest, fields: Fields) -> None:
     old, new = req.name, RepositoryName.new(fields.get("name", "").strip())
     if str(old) == str(new):
@@ -114,6 +121,8 @@ async def _rename(req: PageRequest, fields: Fields) -> None:
     message = "The old name keeps working until it is used again."
     if new.owner_id != old.owner_id:
         message += f" The repository then belongs to {new.owner}, and loses its grants, tokens, deploy keys and CI jobs."
+    if wiki := _following_wiki(req):
+        message += f" The same happens to the wiki {wiki}."
     forms.confirm(req, fields, f"Rename {old} to {new}", message, opens=True)
     forms.check(req, await req.service.names.rename(old, new, by=req.by))
 
@@ -123,8 +132,7 @@ async def _delete(req: PageRequest, fields: Fields) -> Response:
     if not _trash_days(req):
         raise NotDone("Not done: this repository cannot be moved to the trash.")
     message = f"Clones and pushes stop working. An admin of {req.name.owner} can undelete it."
-    access = req.service.access.snapshot
-    if (wiki := wiki_of(access, str(req.name))) and req.may(Right.ADMIN, access.lists.id_of(wiki)):
+    if wiki := _following_wiki(req):
         message += f" The wiki {wiki} is moved to the trash too."
     forms.confirm(req, fields, f"Move {req.name} to the trash", message, opens=True)
     forms.check(req, await req.service.names.delete(req.name, by=req.by, key=None))

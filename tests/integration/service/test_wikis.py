@@ -161,6 +161,7 @@ async def test_the_pages_say_what_has_happened_to_the_wiki(tmp_path):
         for fields, said in (
             ({"do": "visibility", "to": "private", **sure}, f"The wiki {WIKI} is now private too."),
             ({"do": "grant", "name": "eve", "role": "admin", **sure}, f"run: gitquorum repo grant {WIKI} eve admin"),
+            ({"do": "rename", "name": "root/app"}, f"CI jobs. The same happens to the wiki {WIKI}."),
             ({"do": "delete"}, f"The wiki {WIKI} is moved to the trash too."),
             ({"do": "delete", **sure}, f"The wiki {WIKI} was moved to the trash too."),
         ):
