@@ -74,8 +74,8 @@ test-accidents: .venv/.installed ## operators' accidents, repaired by doctor's a
 	$(PY) -m tests.longruns.accidents --seeds $(or $(SEEDS),480) --from $(FROM)
 	$(PY) -m tests.longruns.accidents --seeds $(or $(REAL),20) --from $$(($(FROM) + $(or $(SEEDS),480))) --real
 
-test-stateful: .venv/.installed ## random operations and faults on stored data, compared with a model; MINUTES=20 SEED=1
-	$(PY) -m tests.stateful --minutes $(or $(MINUTES),20) --seed $(or $(SEED),1)
+test-stateful: .venv/.installed ## random operations on stored data and rights, compared with models; MINUTES=20 SEED=1
+	$(PY) -m tests.stateful --minutes $(or $(MINUTES),20) --seed $(or $(SEED),1) $(ARGS)
 
 test-nemesis: setup ## ten minutes of faults on real nodes; MINUTES=60 SEED=1 ARGS=--placement
 	$(PY) -m tests.longruns.nemesis --minutes $(or $(MINUTES),10) $(if $(SEED),--seed $(SEED)) $(ARGS)

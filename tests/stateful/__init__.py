@@ -1,9 +1,10 @@
-"""A property test of everything that a cluster stores: random operations and faults, compared with a model after each step.
+"""A property test of a cluster: random operations and faults, compared with a model after each step.
 
-    machine.py    the Hypothesis state machine            rules/        the rules and checks, one file for each feature
-    scenario.py   what a rule works with                  model.py      what users were told is stored
-    cluster.py    requests, commands and faults           commits.py    the clients' Git objects
-    disks.py      real storage on simulated time          limits.py     the product's limits, made small
+    machine.py    the Hypothesis state machine            scenario.py      what a rule works with
+    cluster.py    requests, commands and faults           commits.py       the clients' Git objects
+    disks.py      real storage on simulated time          interleaving.py  several commands at once
+    limits.py     the product's limits, made small
 
-To test a new feature, add its data to ``model.py``, and a file to ``rules/``.
+It has two subjects. For *data*, ``model.py`` holds what users were told is stored, and ``rules/`` has the rules and checks, one
+file for each feature. To test a new feature, add to both. The subject *rights* is in ``rights/``.
 """

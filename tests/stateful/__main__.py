@@ -1,8 +1,8 @@
-"""``python -m tests.stateful [--seed N] [--scenarios N | --minutes N] [--shrink]``, or ``--replay STEP...``"""
+"""``python -m tests.stateful [--only SUBJECT] [--seed N] [--scenarios N | --minutes N] [--shrink] [--without FIX...]``, or
+``--replay STEP...``"""
 
 import argparse
 import gc
-import itertools
 import os
 import sys
 import time
@@ -10,72 +10,139 @@ import traceback
 from collections import Counter
 from dataclasses import dataclass, field
 
-from tests.stateful.machine import explore, replay
-from tests.stateful.rules import RULES, SITUATIONS
-from tests.stateful.scenario import Step
+from tests.longruns.accidents.deployment import Violation
+from tests.stateful.machine import SUBJECTS, explore, replay
+from tests.stateful.rights.fixes import FIXES
+from tests.stateful.scenario import Scenario, Step
 
-SCENARIOS = 3
 EXTRA_SCENARIOS_MAX = 10
 """A run continues for up to this many scenarios while a rule or a situation is missing."""
+DIRECTED_STEPS = 40
+PROGRAM = "python -m tests.stateful"
+SUBJECT_OF = {rule: subject for subject in SUBJECTS.values() for rule in subject.rules}
 
 
 @dataclass
 class Report:
+    """What a run has done for one subject."""
+
+    subject: type[Scenario]
+    skipped: list[str] = field(default_factory=list)
     counts: Counter[str] = field(default_factory=Counter)
     steps: list[Step] = field(default_factory=list)
     """The steps of the last scenario."""
     trace: list[str] = field(default_factory=list)
     """Its requests and commands."""
-    skipped: list[str] = field(default_factory=list)
+    scenarios: int = 0
+    spent_s: float = 0.0
 
     @property
     def missing(self):
-        return [] if self.skipped else [name for name in (*RULES, *SITUATIONS) if not self.counts[name]]
+        wanted = () if self.skipped else (*self.subject.rules, *self.subject.situations)
+        return [name for name in wanted if not self.counts[name]]
+
+    @property
+    def command(self):
+        return f"{PROGRAM} --replay {' '.join(map(repr, self.steps))}"
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="python -m tests.stateful", description="Runs the property test of stored data.")
-    parser.add_argument("--seed", type=int, default=0)
-    parser.add_argument("--scenarios", type=int, default=SCENARIOS, help="Run at least this many scenarios.")
+    parser = argparse.ArgumentParser(prog=PROGRAM, description="Runs the property test of stored data and of rights.")
+    parser.add_argument("--only", choices=SUBJECTS, help="Test one subject. By default, they share the time.")
+    parser.add_argument(
+        "--seed", type=int, help="Default: 0. With --without, the default is to repeat the rule that detects the bug."
+    )
+    parser.add_argument("--scenarios", type=int, help="Run at least this many scenarios of each subject.")
     parser.add_argument("--minutes", type=float, default=0, help="Run for at least this long.")
     parser.add_argument("--shrink", action="store_true", help="Shorten a failing sequence. This takes up to five minutes.")
     parser.add_argument("--replay", nargs="+", type=_step, metavar="STEP", help="Take these steps, and print every request.")
     parser.add_argument(
-        "--without", nargs="+", default=(), choices=RULES, metavar="RULE", help="Skip these steps, to look past a finding."
+        "--skip", nargs="+", default=(), choices=SUBJECT_OF, metavar="RULE", help="Skip these steps, to look past a finding."
     )
-    options, report, began_at = parser.parse_args(), Report(), time.perf_counter()
-    report.skipped = options.without
+    parser.add_argument(
+        "--without", nargs="+", choices=FIXES, metavar="FIX", help="Remove each fix in turn, and succeed if a step then fails."
+    )
+    options = parser.parse_args()
+    if options.replay:
+        return _replay(options.replay, Report(SUBJECT_OF[options.replay[0].rule], options.skip))
+    if options.without:
+        return max(_find_failure(FIXES[name], options) for name in options.without)
+    options.seed = options.seed or 0
+    return _test({name: Report(each, options.skip) for name, each in SUBJECTS.items() if options.only in (None, name)}, options)
+
+
+def _test(reports, options):
+    began_at = time.perf_counter()
     try:
-        if options.replay:
-            replay(options.replay, report)
-            _print(*report.trace)
-            return 0
-        _run(options, report, began_at + options.minutes * 60)
+        for report in _turns(reports.values(), options):
+            _explore(report, options)
     except Exception as error:
-        _print(*report.trace[0 if options.replay else -40 :], "".join(traceback.format_exception(error, limit=-4)))
-        _print(f"FAILED after {report.counts['(steps)']:,} steps and {time.perf_counter() - began_at:.0f} s. To repeat it:")
-        _print(f"{parser.prog} --replay {' '.join(map(repr, report.steps))}")
+        _print_failure(report, error, report.trace[-40:])
         return 1
-    _print(*(f"{report.counts[name]:7,} {name}" for name in sorted({*report.counts, *report.missing})))
+    for subject, report in reports.items():
+        _print(f"{subject}: {report.scenarios} scenarios in {report.spent_s:.0f} s")
+        _print(*(f"{report.counts[name]:7,} {name}" for name in sorted({*report.counts, *report.missing})))
     _print(f"seed {options.seed}: no finding in {time.perf_counter() - began_at:.0f} s ({sum(os.times()[:4]):.0f} s of CPU)")
-    if report.missing:
-        _print(f"FAILED, because these never took effect: {', '.join(report.missing)}")
-    return bool(report.missing)
+    if missing := [name for report in reports.values() for name in report.missing]:
+        _print(f"FAILED, because these never took effect: {', '.join(missing)}")
+    return bool(missing)
 
 
-def _run(options, report, ends_at):
-    for number in itertools.count(1):
-        explore(f"{options.seed} {number}", report, shrink=options.shrink)
-        gc.collect()
-        enough = options.scenarios + (EXTRA_SCENARIOS_MAX if report.missing else 0)
-        if number >= enough and time.perf_counter() >= ends_at:
-            return
+def _turns(reports, options):
+    """Yields the report of the subject that is to run its next scenario, until the run is complete."""
+    ends_at = time.perf_counter() + options.minutes * 60
+
+    def is_due(report):
+        enough = (options.scenarios or report.subject.scenarios_min) + (EXTRA_SCENARIOS_MAX if report.missing else 0)
+        return report.scenarios < enough or time.perf_counter() < ends_at
+
+    while due := list(filter(is_due, reports)):
+        yield min(due, key=lambda report: report.spent_s)
+
+
+def _explore(report, options):
+    report.scenarios, began_at = report.scenarios + 1, time.perf_counter()
+    explore(f"{options.seed} {report.scenarios}", report, shrink=options.shrink)
+    gc.collect()
+    report.spent_s += time.perf_counter() - began_at
+
+
+def _replay(steps, report):
+    try:
+        replay(steps, report)
+    except Exception as error:
+        _print_failure(report, error, report.trace)
+        return 1
+    _print(*report.trace)
+    return 0
+
+
+def _find_failure(fix, options):
+    """Looks for steps that fail without the fix, and checks that they pass with it."""
+    report = Report(SUBJECT_OF[fix.scenario], options.skip)
+    try:
+        with fix.planted():
+            if options.seed is None:
+                replay([Step(fix.scenario, seed) for seed in range(DIRECTED_STEPS)], report)
+            for _ in () if options.seed is None else _turns([report], options):
+                _explore(report, options)
+    except Violation as violation:
+        replay(report.steps, Report(report.subject))
+        _print(f"without {fix.name}, step {len(report.steps)} ({report.steps[-1]}) fails: {violation}")
+        return False
+    _print(f"without {fix.name}, no step fails")
+    return True
+
+
+def _print_failure(report, error, trace):
+    _print(*trace, "".join(traceback.format_exception(error, limit=-4)))
+    _print(f"FAILED after {report.counts['(steps)']:,} steps. To repeat it:", report.command)
 
 
 def _step(text):
     rule, _, seed = text.partition(":")
-    if rule not in RULES or not seed.isdecimal():
-        raise argparse.ArgumentTypeError(f"{text} is not RULE:SEED; the rules are {', '.join(sorted(RULES))}")
+    if rule not in SUBJECT_OF or not seed.isdecimal():
+        raise argparse.ArgumentTypeError(f"{text} is not RULE:SEED; the rules are {', '.join(sorted(SUBJECT_OF))}")
     return Step(rule, int(seed))
 
 

@@ -3,6 +3,7 @@
 import errno
 import json
 import os
+import shlex
 import shutil
 import subprocess
 import tempfile
@@ -17,6 +18,7 @@ from tests.longruns.accidents.deployment import Deployment, Violation
 from tests.longruns.accidents.seed import IN_MEMORY
 from tests.longruns.accidents.shortcuts import shortcuts
 from tests.stateful.disks import DiskSimulation
+from tests.stateful.interleaving import interleaved
 from tests.stateful.limits import SETTINGS, small_limits
 
 NODES = ("node-1", "node-2", "node-3")
@@ -61,13 +63,13 @@ class Cluster(Deployment):
         """The folder that holds the cluster's own folder and the backups."""
         self.stopped = self.skewed = ""
         self._simulation = simulation
-        self._token, self._nodes = "", {}
+        self.token, self._nodes = "", {}
 
     def found(self):
         """Starts a new cluster. The clients' token never expires, because years may pass."""
         self.must("up", "--broker", "direct", "--admin", "ada")
         self._nodes = {node.id: node for node in self.nodes}
-        self._token = self.must("token", "create", "test", "--user", "ada", "--may", "all", "--days", 0, "--json").json["token"]
+        self.token = self.must("token", "create", "test", "--user", "ada", "--may", "all", "--days", 0, "--json").json["token"]
 
     def found_again(self):
         """Erases all nodes, and starts an empty cluster in their place."""
@@ -78,7 +80,7 @@ class Cluster(Deployment):
 
     def call(self, node, method, path, body=None, headers=None):
         """Sends a request with the token of a cluster admin. A body other than bytes is sent as JSON."""
-        headers = {"Authorization": f"Bearer {self._token}", "Content-Type": "application/json", **(headers or {})}
+        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json", **(headers or {})}
         sent = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         status, _, received = self.request(self._nodes[node], method, path, sent, headers)
         answer = Answer(status, received)
@@ -102,6 +104,16 @@ class Cluster(Deployment):
             self.start_node()
         with patch.dict(os.environ, GITQUORUM_NODE=self.reliable[0]):
             return self.run(*arguments)
+
+    def command(self, node, secret, *arguments):
+        """Runs a command against one node. With a ``secret``, it runs on a user's machine, and otherwise as the operator."""
+        with patch.dict(os.environ, GITQUORUM_NODE=self._nodes[node].url, GITQUORUM_TOKEN=secret):
+            folder = self.folder / "laptop" if secret else self.home.folder
+            return self.paste(shlex.join(("gitquorum", "-C", str(folder), *map(str, arguments))))
+
+    def at_once(self, calls, rng):
+        """Runs functions that each run a command, and returns their results. See ``interleaving.py``."""
+        return interleaved(self._simulation.loop, calls, rng)
 
     def check_logs(self):
         if errors := self._simulation.errors + self._simulation.loop.problems:

@@ -6,7 +6,7 @@ from unittest.mock import patch
 HOOK_ORIGIN = "https://ci.example.org"
 """The simulation delivers events in memory."""
 ISSUER = {"name": "corp", "url": "http://127.0.0.1:1", "audience": "gitquorum"}
-"""No scenario signs in, so the issuer is never contacted."""
+"""The issuer is never contacted: the nodes get its keys from ``rights/issuer.py``."""
 SETTINGS = {"issuers": (ISSUER,), "client_requests_per_s": 0, "hook_targets": (HOOK_ORIGIN,), "join_packs": 48}
 
 STATUS_BYTES = 16 * 1024

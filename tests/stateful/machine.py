@@ -15,47 +15,54 @@ import hypothesis
 from hypothesis import strategies
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
 
+from tests.longruns.accidents.determinism import seeded_randomness
 from tests.stateful import rules
 from tests.stateful.cluster import new_cluster
-from tests.stateful.scenario import Scenario, Step
+from tests.stateful.rights import rules as rules_of_rights
+from tests.stateful.rights.scenario import RightsScenario
+from tests.stateful.scenario import DataScenario, Step
 
-for _module in pkgutil.iter_modules(rules.__path__):
-    importlib.import_module(f"{rules.__name__}.{_module.name}")
+for _package in (rules, rules_of_rights):
+    for _module in pkgutil.iter_modules(_package.__path__):
+        importlib.import_module(f"{_package.__name__}.{_module.name}")
 
-STEPS = 50
-"""The length of a scenario."""
+SUBJECTS = {"data": DataScenario, "rights": RightsScenario}
+"""Each subject has its own model, rules and scenarios."""
 BONUS = 15
 """The additional weight of a rule that has not taken effect, or not reached its situation, in the earlier scenarios."""
 FIRST_NUMBER = 7_654_321_000_000
 """Hypothesis mixes constants from the imported source into its draws. None is in this range, so edits do not change a seed."""
 
 
-def _step(weights, number):
+def _step(weights, first, number):
     """The smallest number stands for no step. Hypothesis always begins with an example that has only that number."""
     if number == FIRST_NUMBER:
         return None
     rng = random.Random(number)
-    return Step(rng.choices(list(weights), list(weights.values()))[0], rng.randrange(1_000_000))
+    name = first.pop(rng.randrange(len(first))) if first else rng.choices(list(weights), list(weights.values()))[0]
+    return Step(name, rng.randrange(1_000_000))
 
 
-class StoredData(RuleBasedStateMachine):
-    def __init__(self, report, weights=None):
+class Machine(RuleBasedStateMachine):
+    def __init__(self, report, weights=None, first=()):
         super().__init__()
-        self._weights = weights
+        self._weights, self._first = weights, list(first)
         self._report, self._stack, self._scenario = report, ExitStack(), None
 
     def _steps(self):
-        return strategies.integers(FIRST_NUMBER, FIRST_NUMBER + 2**23).map(partial(_step, self._weights))
+        return strategies.integers(FIRST_NUMBER, FIRST_NUMBER + 2**23).map(partial(_step, self._weights, self._first))
 
     @rule(step=strategies.runner().flatmap(_steps))
     def take(self, step):
         if step is None or step.rule in self._report.skipped:
             return
         if self._scenario is None:
-            self._scenario = Scenario(cluster := self._stack.enter_context(new_cluster()), self._report.counts)
+            self._stack.enter_context(seeded_randomness(step.seed))
+            self._scenario = self._report.subject(cluster := self._stack.enter_context(new_cluster()), self._report.counts)
             self._report.steps, self._report.trace = [], cluster.trace
-            cluster.found()
         self._report.steps.append(step)
+        if len(self._report.steps) == 1:
+            self._scenario.begin()
         self._report.counts["(steps)"] += 1
         self._scenario.take(step)
 
@@ -70,11 +77,13 @@ class StoredData(RuleBasedStateMachine):
 
 def explore(seed, report, *, shrink=False):
     """Runs one scenario. Raises the first violation."""
-    overdue = {rules.SITUATIONS.get(name, name) for name in report.missing} if report.steps else ()
-    weights = {name: each.weight + BONUS * (name in overdue) for name, each in sorted(rules.RULES.items())}
+    subject = report.subject
+    missing = {subject.situations.get(name, name) for name in report.missing} - {None}
+    first, overdue = (sorted(missing), ()) if subject.begins_with_missing else ((), missing if report.steps else ())
+    weights = {name: each.weight + BONUS * (name in overdue) for name, each in sorted(subject.rules.items())}
     settings = hypothesis.settings(
         max_examples=2,
-        stateful_step_count=STEPS,
+        stateful_step_count=subject.length,
         phases=[hypothesis.Phase.generate, *[hypothesis.Phase.shrink] * shrink],
         database=None,
         deadline=None,
@@ -83,11 +92,11 @@ def explore(seed, report, *, shrink=False):
         suppress_health_check=list(hypothesis.HealthCheck),
         verbosity=hypothesis.Verbosity.quiet,
     )
-    run_state_machine_as_test(hypothesis.seed(seed)(lambda: StoredData(report, weights)), settings=settings)
+    run_state_machine_as_test(hypothesis.seed(seed)(lambda: Machine(report, weights, first)), settings=settings)
 
 
 def replay(steps, report):
-    machine = StoredData(report)
+    machine = Machine(report)
     try:
         for step in steps:
             machine.take(step)

@@ -4,13 +4,14 @@ import base64
 import itertools
 import random
 import time
+from collections.abc import Mapping
 from contextlib import suppress
 from datetime import datetime
 from typing import NamedTuple
 
 from tests.longruns.accidents.deployment import Violation
 from tests.stateful.model import Backups, Model
-from tests.stateful.rules import CLUSTER_CHECKS, REPOSITORY_CHECKS, RULES, writing_rules
+from tests.stateful.rules import CLUSTER_CHECKS, REPOSITORY_CHECKS, RULES, SITUATIONS, Rule, writing_rules
 
 RETRY_S = 10.0
 UNAVAILABLE = (429, 503)
@@ -42,33 +43,38 @@ def require_equal(shown, stored, what):
 
 
 class Scenario:
+    """What all subjects of the test have in common. A subclass sets the attributes below, and implements ``check``."""
+
+    rules: Mapping[str, Rule]
+    situations: Mapping[str, str | None]
+    """Maps each entry of ``counts`` that a run must reach to the rule that reaches it."""
+    length: int
+    """The number of steps."""
+    scenarios_min: int
+    """How many scenarios the shortest run has."""
+    begins_with_missing = False
+    """Whether the first steps are the rules that the run still lacks. Otherwise those only get more weight."""
+
     def __init__(self, cluster, counts):
         self.cluster, self.counts = cluster, counts
-        self.model, self.backups = Model(), Backups()
         self.rng = random.Random(0)
         self.numbers = itertools.count(1)
-        self.focus = ""
-        """The repository that was used last. Rules prefer it, so that their effects combine."""
         self.entry_node = ""
         """The node that receives all writes, if a rule has chosen one."""
-        self._digests, self._verified = {}, set()
+
+    def begin(self):
+        self.cluster.found()
 
     def take(self, step):
         self.rng = random.Random(step.seed)
         self.cluster.record(f"--- {step}")
-        self.attempt(RULES[step.rule].action)
+        self.attempt(self.rules[step.rule].action)
 
     def attempt(self, rule, *arguments, **options):
         """Applies a rule, and counts it if it takes effect."""
         with suppress(NoEffect):
             rule(self, *arguments, **options)
             self.counts[rule.__name__] += 1
-
-    def write_randomly(self, count):
-        """Applies some of the rules that write to a repository."""
-        rules = writing_rules()
-        for rule in self.rng.choices(rules, [each.weight for each in rules], k=count):
-            self.attempt(rule.action)
 
     # ------------------------------------------------------------ choices
 
@@ -83,14 +89,6 @@ class Scenario:
     def text(self, length):
         """Returns text that barely compresses."""
         return base64.b64encode(self.rng.randbytes(length))[:length].decode()
-
-    def repository(self):
-        """Returns the name and the model of a live repository."""
-        if not self.model.live:
-            self.attempt(RULES["create_repository"].action)
-        if self.focus not in self.model.live:
-            self.focus = self.pick(self.model.live)
-        return self.focus, self.model.live[self.focus]
 
     # ------------------------------------------------------------ requests
 
@@ -115,6 +113,41 @@ class Scenario:
 
     def read(self, path):
         return self.must("GET", path).json
+
+    def listed(self):
+        """Maps the name of each repository to the digest of its history."""
+        time.sleep(0.1)  # the list is a local read
+        found = self.read("/repos")["repositories"]
+        return {each["repo_id"]: each["digest"] for each in found if not each["repo_id"].startswith("gitquorum/")}
+
+
+class DataScenario(Scenario):
+    """A scenario of the rules in ``rules/``."""
+
+    rules, situations, length, scenarios_min = RULES, SITUATIONS, 50, 3
+
+    def __init__(self, cluster, counts):
+        super().__init__(cluster, counts)
+        self.model, self.backups = Model(), Backups()
+        self.focus = ""
+        """The repository that was used last. Rules prefer it, so that their effects combine."""
+        self._digests, self._verified = {}, set()
+
+    def write_randomly(self, count):
+        """Applies some of the rules that write to a repository."""
+        rules = writing_rules()
+        for rule in self.rng.choices(rules, [each.weight for each in rules], k=count):
+            self.attempt(rule.action)
+
+    def repository(self):
+        """Returns the name and the model of a live repository."""
+        if not self.model.live:
+            self.attempt(RULES["create_repository"].action)
+        if self.focus not in self.model.live:
+            self.focus = self.pick(self.model.live)
+        return self.focus, self.model.live[self.focus]
+
+    # ------------------------------------------------------------ requests
 
     def write(
         self, name, method, path, body=None, headers=None, *, size_bytes=0, invalid=False, too_large=False, accepted=None
@@ -164,12 +197,6 @@ class Scenario:
         unverified = (name, key) not in self._verified
         self._verified.add((name, key))
         return unverified
-
-    def listed(self):
-        """Maps the name of each repository to the digest of its history."""
-        time.sleep(0.1)  # the list is a local read
-        found = self.read("/repos")["repositories"]
-        return {each["repo_id"]: each["digest"] for each in found if not each["repo_id"].startswith("gitquorum/")}
 
     def check(self):
         """Compares the cluster with the model. Skips a repository if neither has changed and no fault has occurred."""

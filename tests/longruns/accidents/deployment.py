@@ -165,12 +165,15 @@ class Deployment:
         return self._credentials.operator()
 
     def request(self, node, method, path, body=None, headers=None):
-        """Returns the status, the headers and the body. The status is 0 if the node does not answer."""
-        secret = {"Authorization": f"Bearer {self._operator(node)}"}
+        """Returns the status, the headers and the body. The status is 0 if the node does not answer.
+
+        A header that is given as ``None`` is not sent.
+        """
+        headers = {"Authorization": f"Bearer {self._operator(node)}", **(headers or {})}
         connection = client.connection_to(node.url, client.TIMEOUT_S, verify=False)
         try:
             with suppress(OSError, HTTPException):
-                connection.request(method, path, body, secret | (headers or {}))
+                connection.request(method, path, body, {name: value for name, value in headers.items() if value is not None})
                 response = connection.getresponse()
                 return response.status, response.headers, response.read()
             return 0, {}, b""

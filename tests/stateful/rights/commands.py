@@ -1,0 +1,251 @@
+"""The commands that change rights. Each function returns an ``Edit``: the command line, and its effect by the manual."""
+
+from copy import deepcopy
+from functools import partial
+
+from tests.stateful.rights.decisions import ADMIN, CONTEXT, WRITE, rank_of
+from tests.stateful.rights.edits import Edit
+from tests.stateful.rights.model import OPERATOR, Owner, Repository, Rule, Token, is_literal, label_of
+
+# ---------------------------------------------------------------- accounts and groups
+
+
+def add_owner(kind, name, number, *, admin=False):
+    def effect(e):
+        e.require(name not in e.model.names)
+        e.model.owners[number] = Owner(name, kind, admin=admin)
+        e.model.register(number)
+        if kind == "user":
+            e.model.tokens[token] = Token(number, "all")
+
+    token = f"first-{number}" if kind == "user" else ""
+    return Edit((kind, "add", name, *["--admin"] * admin), effect, OPERATOR, token)
+
+
+def rename_owner(kind, old, new):
+    def effect(e):
+        model = e.model
+        if model.names.get(old) == model.names.get(new) and model.name_of(model.names[new]) == new:
+            return
+        number = e.find(old, kind)
+        e.require(model.names.get(new, number) == number)
+        model[number].name = new
+        for each in (number, *(each for each in model.having() if model[each].owner == number)):
+            model.register(each)
+
+    return Edit((kind, "rename", old, new), effect, OPERATOR)
+
+
+def set_admin(name, is_admin):
+    def effect(e):
+        e.require_admin()
+        e.administered(name, "user").admin = is_admin
+
+    return Edit(("user", "edit", name, "--admin" if is_admin else "--no-admin"), effect)
+
+
+def enable(name):
+    def effect(e):
+        e.require_admin()
+        e.administered(name, "user").disabled = False
+
+    return Edit(("user", "enable", name), effect)
+
+
+def set_member(group, account, role):
+    def effect(e):
+        _set_role(e, e.administered(group, "group").members, account, "user", role)
+
+    return Edit(("group", "set", group, account, role), effect)
+
+
+def let_writers_create(group, is_allowed):
+    def effect(e):
+        e.administered(group, "group").writers_create = is_allowed
+
+    return Edit(("group", "edit", group, "--writers-create" if is_allowed else "--no-writers-create"), effect)
+
+
+def _set_role(e, roles, name, kind, role):
+    if role == "none":
+        roles.pop(e.model.names[name], None)
+    else:
+        roles[e.find(name, kind)] = role
+
+
+# ---------------------------------------------------------------- credentials
+
+
+def link(name, subject, *, add):
+    def effect(e):
+        e.require_admin()
+        account, logins = e.find(name, "user"), e.model.logins
+        e.require(logins.get(subject, account) == account)
+        e.model.logins = {each: holder for each, holder in logins.items() if add or holder != account} | {subject: account}
+
+    return Edit(("user", "link", name, "corp", subject, *["--add"] * add), effect)
+
+
+def unlink(name, subject=None):
+    def effect(e):
+        e.require_admin(account := e.find(name, "user"))
+        e.model.logins = {each: at for each, at in e.model.logins.items() if at != account or subject not in (None, each)}
+
+    return Edit(("user", "unlink", name, "corp", *filter(None, [subject])), effect)
+
+
+def create_token(holder, name, may, refs=()):
+    def effect(e):
+        e.require_admin(number := e.find(holder))
+        e.model.tokens[name] = Token(number, may, refs, e.caller.holder)
+
+    limits = (word for pattern in refs for word in ("--refs", pattern))
+    return Edit(("token", "create", name, *_holder(holder), "--may", may, *limits), effect, token=name)
+
+
+def revoke_token(holder, name):
+    def effect(e):
+        number = e.find(holder)
+        if not (e.caller.token == name and number in e.model.owners):
+            e.require_admin(number)
+        e.model.tokens.pop(name, None)
+
+    return Edit(("token", "revoke", label_of(name), *_holder(holder)), effect)
+
+
+def _holder(name):
+    return "--repo" if "/" in name else "--user", name
+
+
+# ---------------------------------------------------------------- a repository's settings
+
+
+def grant(repository, grantee, role):
+    def effect(e):
+        _set_role(e, e.administered(repository).grants, grantee, None, role)
+
+    return Edit(("repo", "grant", repository, grantee, role), effect)
+
+
+def set_visibility(repository, visibility):
+    def effect(e):
+        e.administered(repository).visibility = visibility
+
+    return Edit(("repo", "edit", repository, f"--{visibility}"), effect)
+
+
+def archive(repository, is_archived):
+    def effect(e):
+        e.administered(repository).archived = is_archived
+
+    return Edit(("repo", "edit", repository, "--archived" if is_archived else "--no-archived"), effect)
+
+
+def protect(target, pattern, *, status=False, strict=False, **lists):
+    """``lists`` has the names for ``push``, ``force``, ``bypass`` and ``reporters``. What is not given stays as it is, except
+    that ``--status`` is given together with its ``--strict`` and ``--bypass``."""
+
+    def effect(e):
+        rules = e.administered(target).rules
+        changes = {"statuses": frozenset({CONTEXT}), "strict": strict, "bypass": frozenset()} if status else {}
+        changes |= {
+            field: frozenset(each if is_literal(each) else e.find(each) for each in names) for field, names in lists.items()
+        }
+        rules[pattern] = rules.get(pattern, Rule())._replace(**changes)
+
+    options = [
+        word
+        for field, names in lists.items()
+        for name in names
+        for word in (f"--{'reporter' if field == 'reporters' else field}", name)
+    ]
+    return Edit(("repo", "protect", target, pattern, *options, *["--status", CONTEXT] * status, *["--strict"] * strict), effect)
+
+
+def unprotect(target, pattern):
+    def effect(e):
+        e.administered(target).rules.pop(pattern, None)
+
+    return Edit(("repo", "protect", target, pattern, "--off"), effect)
+
+
+# ---------------------------------------------------------------- a repository's life
+
+
+def fork(parent, name, number, refs):
+    """The model does not have the parent, which only cluster admins may fork."""
+
+    def effect(e):
+        e.require_admin()
+        _name(e, number, Repository(0, "", refs=dict(refs)), name)
+
+    return Edit(("repo", "fork", parent, name), effect)
+
+
+def fork_as_member(parent, name, number):
+    """Forks to a name that was never used."""
+
+    def effect(e):
+        original, owner = e.find(parent), e.find(name.partition("/")[0])
+        role, group = rank_of(e.model, e.caller, owner), e.model[owner]
+        e.require(e.caller.may == ADMIN and rank_of(e.model, e.caller, original) >= WRITE)
+        e.require(role == ADMIN or (role == WRITE and group.writers_create and not group.rules))
+        grants = {} if role == ADMIN else {e.caller.holder: "admin"}
+        _name(e, number, Repository(0, "", grants=grants, refs=dict(e.model[original].refs)), name)
+
+    return Edit(("repo", "fork", parent, name), effect)
+
+
+def rename_repository(old, new, *, keep_access=False):
+    def effect(e, keep_access=keep_access):
+        repository = e.model[number := e.find(old)]
+        e.require_admin(repository.owner)
+        _move(e, number, new, keep_access)
+
+    return Edit(("repo", "rename", old, new, *["--keep-access"] * keep_access), effect, move=partial(effect, keep_access=True))
+
+
+def delete(name, *, permanent=False):
+    def effect(e):
+        e.administered(name).state = "erased" if permanent else "trash"
+        if permanent:
+            e.model.drop_tokens(e.model.names[name])
+
+    return Edit(("repo", "delete", name, "--yes", *["--permanent"] * permanent), effect)
+
+
+def undelete(words, number, new):
+    """``words`` select the repository ``number`` in the trash."""
+
+    def effect(e, keep_access=False):
+        e.require(e.model[number].state == "trash")
+        e.require_admin(e.model[number].owner)
+        _move(e, number, new, keep_access)
+        e.model[number].state = "live"
+
+    return Edit(("repo", "undelete", *words, "--as", new), effect, move=partial(effect, keep_access=True))
+
+
+def restored(e, number, saved, name):
+    """Adds a copy of a saved repository to the model. It has the saved rules, but is private and has no grants or tokens."""
+    copy = deepcopy(saved)
+    copy.visibility, copy.grants = "private", {}
+    _name(e, number, copy, name)
+    e.model.forget_removed()
+
+
+def _move(e, number, name, keep_access):
+    repository, owner = e.model[number], e.find(name.partition("/")[0])
+    e.require_admin(owner)
+    if owner != repository.owner and not keep_access:
+        repository.grants = {}
+        e.model.drop_tokens(number)
+    _name(e, number, repository, name)
+
+
+def _name(e, number, repository, name):
+    model, (owner, _, short) = e.model, name.partition("/")
+    owner = e.find(owner)
+    e.require(all(each == number or (model[each].owner, model[each].name) != (owner, short) for each in model.having()))
+    repository.owner, repository.name, model.repositories[number] = owner, short, repository
+    model.register(number)

@@ -1,0 +1,150 @@
+"""What the manual allows a caller to do. The sections are those of ``docs/use/access.md``."""
+
+from typing import NamedTuple
+
+from tests.stateful.commits import Commit
+from tests.stateful.rights.model import ROLES, Rule, is_literal
+
+NONE, READ, WRITE, ADMIN = range(4)
+RANKS = {None: NONE, "read": READ, "write": WRITE, "admin": ADMIN, "all": ADMIN}
+MAIN = "refs/heads/main"
+"""The default branch of every repository."""
+DEFAULT_RULES = {"HEAD": Rule(), "refs/tags/*": Rule()}
+CONTEXT = "ci"
+"""The only status that the test reports and requires."""
+
+
+class Caller(NamedTuple):
+    holder: int | None
+    """An account or a repository. Guests and operators have none."""
+    may: int
+    refs: tuple[str, ...] = ()
+    token: str = ""
+    is_operator: bool = False
+
+
+class Request(NamedTuple):
+    action: str
+    """One of ``read``, ``administer``, ``report`` and ``update``."""
+    repository: int
+    ref: str = ""
+    commit: Commit | None = None
+    """The commit to report on, or the new value of the ref. An update without one deletes the ref."""
+
+
+def allows(model, credential, request):
+    caller, repository = caller_of(model, credential), model[request.repository]
+    rank = rank_of(model, caller, request.repository) if repository.state == "live" else NONE
+    if request.action in ("read", "administer"):
+        return rank >= (READ if request.action == "read" else ADMIN)
+    if rank < WRITE or repository.archived:
+        return False
+    return request.action == "report" or _may_update(model, caller, request)
+
+
+def kind_of(model, request):
+    """Returns the action, or for an update one of ``push``, ``force-push`` and ``delete``."""
+    if request.action != "update":
+        return request.action
+    if request.commit is None:
+        return "delete"
+    old = model[request.repository].refs.get(request.ref)
+    return "force-push" if old and (old not in request.commit.history or request.ref.startswith("refs/tags/")) else "push"
+
+
+# ---------------------------------------------------------------- tokens and company login
+
+
+def caller_of(model, credential):
+    if credential.kind in ("guest", "operator"):
+        return Caller(None, READ) if credential.kind == "guest" else Caller(None, ADMIN, is_operator=True)
+    if credential.kind == "login":
+        caller = Caller(model.logins.get(credential.name), ADMIN)
+    elif token := model.tokens.get(credential.name):
+        caller = Caller(token.holder, RANKS[token.may], token.refs, credential.name)
+    else:
+        caller = Caller(None, NONE)
+    is_valid = (
+        caller.holder is not None and model.exists(caller.holder) and not getattr(model[caller.holder], "disabled", False)
+    )
+    return caller if is_valid else Caller(None, NONE)
+
+
+# ---------------------------------------------------------------- roles
+
+
+def rank_of(model, caller, target=None):
+    """Returns the caller's role in a repository, an owner or, by default, the cluster. Its credential limits the role."""
+    if caller.is_operator or (caller.holder in model.owners and model[caller.holder].admin):
+        return caller.may
+    return NONE if target is None else min(caller.may, max(roles_of(model, caller.holder, target)))
+
+
+def roles_of(model, holder, target):
+    """Yields the roles that ownership, membership, grants and visibility confer."""
+    repository = model.repositories.get(target)
+    owner = repository.owner if repository else target
+    yield ADMIN if holder in (target, owner) else RANKS[model[owner].members.get(holder)]
+    if repository:
+        yield from (RANKS[role] for grantee, role in repository.grants.items() if includes(model, grantee, holder))
+        if repository.visibility == "public" or (repository.visibility == "internal" and holder in model.owners):
+            yield READ
+
+
+def includes(model, owner, holder):
+    return owner == holder or holder in model[owner].members
+
+
+# ---------------------------------------------------------------- protected refs
+
+
+def rules_of(model, number):
+    """Returns the record, the pattern and the content of each rule that applies to a repository."""
+    repository = model[number]
+    own = [(number, *each) for each in (DEFAULT_RULES | repository.rules).items()]
+    return own + [(repository.owner, *each) for each in model[repository.owner].rules.items()]
+
+
+def matches(pattern, ref):
+    return ref.startswith(pattern[:-1]) if pattern.endswith("*") else ref == (MAIN if pattern == "HEAD" else pattern)
+
+
+def is_listed(model, caller, target, names):
+    return any(
+        rank_of(model, caller, target) >= RANKS[name] if name in ROLES else includes(model, name, caller.holder)
+        for name in names
+        if name in ROLES or not is_literal(name)
+    )
+
+
+def _may_update(model, caller, request):
+    if caller.refs and not any(matches(pattern, request.ref) for pattern in caller.refs):
+        return False
+    rules = (rule for _, pattern, rule in rules_of(model, request.repository) if matches(pattern, request.ref))
+    return all(_satisfies(model, caller, request, rule) for rule in rules)
+
+
+def _satisfies(model, caller, request, rule):
+    def is_among(names):
+        return is_listed(model, caller, request.repository, names)
+
+    rewinds = kind_of(model, request) != "push"
+    if not is_among(rule.push) or (rewinds and not is_among(rule.force)):
+        return False
+    if not rule.statuses or is_among(rule.bypass):
+        return True
+    old = model[request.repository].refs.get(request.ref)
+    if rule.strict and old and (request.commit is None or old not in request.commit.history):
+        return False
+    return request.commit is None or _has_passed(model, request, rule)
+
+
+def _has_passed(model, request, rule):
+    """The newest report of one of the rule's reporters counts."""
+
+    def counts(reporter):
+        is_named = reporter.holder in model.repositories and f"token:{reporter.token}" in rule.reporters
+        return "write" in rule.reporters or is_named or is_listed(model, reporter, request.repository, rule.reporters)
+
+    states = [state for reporter, state in model[request.repository].statuses.get(request.commit, ()) if counts(reporter)]
+    return states[-1:] == ["success"]

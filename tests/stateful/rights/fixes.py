@@ -1,0 +1,187 @@
+"""Removes one bug fix at a time, to show that the test detects the bug. ``Mutation.scenario`` is the rule that does."""
+
+from api.rest import access as access_routes
+from node.access import log, protect
+from node.access.departure.survey import Survey
+from node.access.snapshot import Snapshot
+from node.catalog import repository_edits, wiki_edits
+from node.command.access import groups, records, transfer, users
+from node.command.audit import audit
+from node.command.backup.owners import Owners
+from node.command.repo import names as repository_names
+from node.service.admin import access_edits
+from node.service.departures.departures import Departures
+from node.service.metadata import required, retention
+from node.service.write.protection import Protector
+from tests.simulation.planted.planting import Mutation, replaced, rewritten
+
+
+def _fix(name, rule, removes, *patches):
+    return Mutation(name, "docs/use/access.md", removes, patches, scenario=rule)
+
+
+async def _true(*_):
+    return True
+
+
+_FIXES = (
+    _fix(
+        "hand-over-role",
+        "hand_over_a_rule",
+        "A successor who joins a rule gets no role in the repository.",
+        rewritten(
+            Survey,
+            "_without_pusher",
+            (
+                "right < Right.WRITE:",
+                'right < Right.WRITE and patch.setdefault(record, {}).setdefault("grants", {successor: "write"}):',
+            ),
+        ),
+    ),
+    _fix(
+        "hand-over-lists",
+        "hand_over_a_rule",
+        "A successor joins no list that admitted the departing account only by its role.",
+        rewritten(Survey, "_without_pusher", ("if not own.isdisjoint(names) or", "if True or")),
+    ),
+    _fix(
+        "preview",
+        "hand_over_a_rule",
+        "A preview lists what the hand-over changes.",
+        rewritten(Departures, "page", ("*_remedies(departure, page.effects, in_trash=False).items()", "")),
+    ),
+    _fix(
+        "result",
+        "hand_over_a_rule",
+        "A result lists what the hand-over has changed.",
+        rewritten(Departures, "settle", (", changes=changes)", ")")),
+    ),
+    _fix(
+        "transfer-result",
+        "change_a_repository_with_a_wiki",
+        "A transfer lists the grants and tokens that it has removed.",
+        replaced(repository_edits, "transfer_changes", lambda *_: ()),
+    ),
+    _fix(
+        "stale-edit",
+        "change_logins_at_once",
+        "An edit is redone if what it has read has changed.",
+        replaced(access_edits, "require_basis", lambda *_: None),
+    ),
+    _fix(
+        "unique-login",
+        "change_logins_at_once",
+        "Two nodes cannot link one login to two accounts.",
+        replaced(access_edits, "adds_unique", lambda *_: False),
+    ),
+    _fix(
+        "admin-after-token",
+        "add_an_account_twice",
+        "Of two runs of user add, only the one that succeeds makes a cluster admin.",
+        rewritten(users, "add", ("token, failure = ", "admin and set_admin(url, account, True)\n    token, failure = ")),
+    ),
+    _fix(
+        "reporters",
+        "report_and_push",
+        "Only the statuses of a rule's reporters count.",
+        replaced(required, "counts", lambda *_: True),
+    ),
+    _fix(
+        "displaced-status",
+        "report_and_push",
+        "Many reports by others do not displace the status that a rule counts.",
+        replaced(retention, "_latest_of_each_creator", retention.latest),
+    ),
+    _fix(
+        "strict-deletion",
+        "delete_and_recreate",
+        "A strict rule forbids deleting the ref.",
+        replaced(protect._Rules, "_undeletable", lambda *_: ""),
+    ),
+    _fix(
+        "restore-marker",
+        "push_the_marker_of_a_restore",
+        "Only a restore's own marker lifts an owner's rules.",
+        replaced(Protector, "_is_from_backup", _true),
+        replaced(protect, "is_being_restored", lambda _: True),
+    ),
+    _fix(
+        "wiki-settings",
+        "change_a_repository_with_a_wiki",
+        "A wiki follows its repository's visibility, grants and archiving.",
+        replaced(wiki_edits, "with_wikis", lambda access, who, patch, follow: (patch, [])),
+    ),
+    _fix(
+        "wiki-transfer",
+        "change_a_repository_with_a_wiki",
+        "A wiki follows a rename or a transfer.",
+        rewritten(wiki_edits, "renamed", ("wiki_of(access, step.previous)", "None")),
+    ),
+    _fix(
+        "wiki-deletion",
+        "change_a_repository_with_a_wiki",
+        "A wiki follows its repository into the trash.",
+        rewritten(wiki_edits, "deleted", ("wiki_of(access, step.previous)", "None")),
+    ),
+    _fix(
+        "audit-account",
+        "investigate_a_leak",
+        "An audit covers all names of an account.",
+        replaced(audit, "owner_names", lambda _, name: (name,)),
+    ),
+    _fix(
+        "audit-repository",
+        "investigate_a_leak",
+        "An audit covers a repository's settings under all of its names.",
+        rewritten(log.Selection, "has", ("(change.repository or change.name)", "change.name")),
+    ),
+    _fix(
+        "access-log",
+        "investigate_a_leak",
+        "The access log covers all names of an account.",
+        replaced(access_routes, "concerns", lambda change, name, *_: log.concerns(change, name)),
+    ),
+    _fix(
+        "left-tokens",
+        "investigate_a_leak",
+        "A revocation lists what the token has created under its account's former name.",
+        rewritten(records, "_is_by", ("renames.get(account, account)", "account")),
+    ),
+    _fix(
+        "restore-owner",
+        "restore_after_a_rename",
+        "A repository is restored under its owner's present name.",
+        replaced(Owners, "owner", lambda _, name: name),
+    ),
+    _fix(
+        "former-owner-url",
+        "restore_after_a_rename",
+        "An owner's former name leads to all of its repositories.",
+        replaced(Snapshot, "detour", lambda *_: ""),
+    ),
+    _fix(
+        "former-name-records",
+        "ask_by_a_former_name",
+        "Commands show an owner's tokens, rules and members by a former name.",
+        *(replaced(each, "followed", lambda name, _: name) for each in (groups, records)),
+    ),
+    _fix(
+        "former-name-trash",
+        "undelete_after_a_rename",
+        "A repository can be undeleted by its owner's former name.",
+        rewritten(repository_names, "_find", ('.endswith(f"/{short}")', " == key")),
+    ),
+    _fix(
+        "former-name-import",
+        "export_edit_and_import",
+        "An import refuses a file that has a repository under a former name.",
+        replaced(transfer, "_check_not_renamed", lambda *_: None),
+    ),
+    _fix(
+        "former-name-successor",
+        "hand_over_a_rule",
+        "A hand-over to a former name says that the account was renamed.",
+        rewritten(Departures, "_survey", ("access.present_owner(successor)", "successor")),
+    ),
+)
+FIXES = {fix.name: fix for fix in _FIXES}

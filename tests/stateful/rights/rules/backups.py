@@ -1,0 +1,107 @@
+"""Backups, and the restores of ``docs/run/backup.md``: of one repository, of all, of a new cluster, and after a rollback."""
+
+from copy import deepcopy
+
+from tests.stateful.rights import commands
+from tests.stateful.rights.edits import Edit, perform
+from tests.stateful.rights.model import OPERATOR
+from tests.stateful.rights.rules import credentials, owners, protection, repositories, rule, situation
+from tests.stateful.rights.rules.at_once import any_edit
+from tests.stateful.scenario import NoEffect, require
+
+RENAMED = situation("a repository is restored after its owner's rename", "restore_after_a_rename")
+SETTINGS = owners.set_member, owners.rename_owner, repositories.grant, protection.protect, credentials.link_login
+
+
+@rule(2)
+def back_up(s, *others):
+    """With another command at once, the backup may have the state before or after it."""
+    before = deepcopy(s.model)
+    require(perform(s, Edit(("backup", str(_folder(s))), lambda _: None, OPERATOR), *others)[0], "the backup has failed")
+    s.backups.append((before, deepcopy(s.model)))
+
+
+@rule(1)
+def back_up_during_an_edit(s):
+    back_up(s, s.pick(SETTINGS)(s))
+
+
+@rule(3)
+def restore_one(s):
+    """Restores from any backup, sometimes at once with another command."""
+    if not s.backups:
+        back_up(s)
+    number = s.rng.randrange(len(s.backups))
+    first, last = s.backups[number]
+    saved = s.pick(
+        each for each in last.having() if s.model.exists(last[each].owner) and first.name_of(each) == last.name_of(each)
+    )
+    if s.model.exists(saved) and s.chance(0.6):
+        _delete(s, saved)
+    restoring = _restoring(s, number, saved)
+    if not perform(s, restoring, *[any_edit(s)] if s.chance(0.3) else ())[0]:
+        raise NoEffect
+
+
+@rule(2)
+def restore_after_a_rename(s):
+    """Without ``--only``, only the deleted repository returns. Its old URL works again."""
+    old = s.model.name_of(repository := s.writable_repository())
+    back_up(s)
+    perform(s, owners.rename_owner(s, s.model[repository].owner))
+    _delete(s, repository)
+    restoring = _restoring(s, len(s.backups) - 1, repository)
+    perform(s, restoring._replace(words=restoring.words[:2]) if s.chance(0.5) else restoring)
+    s.must("GET", f"/{old}.git/info/refs?service=git-upload-pack")
+    s.counts[RENAMED] += 1
+
+
+@rule(1)
+def restore_a_new_cluster(s):
+    """Everything returns but the trash and the former names of repositories."""
+    back_up(s)
+    s.cluster.found_again()
+    s.cluster.must("restore", _folder(s))
+    model = s.model
+    for number in model.having("trash"):
+        model[number].state = "erased"
+        model.drop_tokens(number)
+    model.names = {name: each for name, each in model.names.items() if each in model.owners}
+    for number in model.having():
+        model.register(number)
+    s.backups, s.pushes, s.clusters = [], [], s.clusters + 1
+    s.require_as_modeled("after the restore")
+
+
+@rule(1)
+def roll_back_and_restore_the_rights(s):
+    cluster = s.cluster
+    with cluster.shut_down():
+        cluster.copy_folder(cluster.home.folder, cluster.folder / "cold")
+    for choose in s.rng.sample(SETTINGS, 3):
+        perform(s, choose(s))
+    back_up(s)
+    with cluster.shut_down():
+        cluster.copy_folder(cluster.folder / "cold", cluster.home.folder)
+    cluster.must("restore", _folder(s), "--accounts")
+    s.backups, s.clusters = [], s.clusters + 1
+    s.require_as_modeled("after restore --accounts")
+
+
+def _restoring(s, number, saved):
+    first, last = s.backups[number]
+    copy, owner = next(s.numbers), last[saved].owner
+    name = f"{s.model.name_of(owner)}/{last[saved].name}"
+    options = ["--number", str(number + 1), "--only", s.pick((name, last.name_of(saved)))]
+    if s.model.is_taken(name):
+        options += ["--as", name := f"{s.model.name_of(s.owner())}/copy-{copy}"]
+    effect, alternative = (lambda e, each=each: commands.restored(e, copy, each[saved], name) for each in (last, first))
+    return Edit(("restore", str(_folder(s)), *options), effect, OPERATOR, alternative=alternative)
+
+
+def _delete(s, repository):
+    perform(s, commands.delete(s.model.name_of(repository), permanent=s.chance(0.6))._replace(by=OPERATOR))
+
+
+def _folder(s):
+    return s.cluster.folder / f"backups-{s.clusters}"

@@ -1,0 +1,49 @@
+"""Accounts and groups: adding, renaming, and their members and flags."""
+
+from tests.stateful.rights import commands
+from tests.stateful.rights.model import ROLES
+from tests.stateful.rights.rules import edit
+
+
+@edit(2)
+def add_account(s):
+    return commands.add_owner("user", _new_name(s), next(s.numbers), admin=s.chance(0.15))
+
+
+@edit(1)
+def add_group(s):
+    return commands.add_owner("group", _new_name(s), next(s.numbers))
+
+
+@edit(5)
+def rename_owner(s, number=None):
+    number = number or s.owner()
+    former = [name for name in s.model.names_of(number) if name != s.model[number].name]
+    new = s.pick(former) if former and s.chance(0.25) else _new_name(s)
+    return commands.rename_owner(s.model[number].kind, s.model[number].name, new)
+
+
+@edit(2)
+def change_cluster_admin(s):
+    account = s.pick([each for each in s.model.living("user") if s.model[each].admin] or [s.account()])
+    return commands.set_admin(s.name(account), not s.model[account].admin)
+
+
+@edit(3)
+def enable_account(s):
+    return commands.enable(s.name(s.pick([each for each in s.model.living("user") if s.model[each].disabled] or [s.account()])))
+
+
+@edit(6)
+def set_member(s):
+    return commands.set_member(s.name(s.group()), s.name(s.account()), s.pick((*ROLES, "none")))
+
+
+@edit(1)
+def let_writers_create(s):
+    return commands.let_writers_create(s.name(s.group()), s.chance(0.8))
+
+
+def _new_name(s):
+    """Two commands that run at once often choose the same name."""
+    return f"name-{len(s.model.names)}{s.pick('ab')}"

@@ -1,0 +1,47 @@
+"""A wiki follows its repository's visibility, rights, name, archiving and deletion, or the command says that it does not."""
+
+from tests.stateful.rights import commands
+from tests.stateful.rights.edits import Edit, perform
+from tests.stateful.rights.model import OPERATOR
+from tests.stateful.rights.rules import rule
+from tests.stateful.rights.scenario import TEMPLATE, TEMPLATE_REFS
+from tests.stateful.scenario import require
+
+
+@rule(1)
+def change_a_repository_with_a_wiki(s):
+    numbers, account = (next(s.numbers), next(s.numbers)), s.model.name_of(s.account())
+    name, moved = (f"{s.model.name_of(owner)}/{word}-{numbers[0]}" for owner, word in ((s.owner(), "old"), (s.group(), "new")))
+    for number, each in zip(numbers, (name, f"{name}.wiki"), strict=True):
+        perform(s, commands.fork(TEMPLATE, each, number, TEMPLATE_REFS)._replace(by=OPERATOR))
+        s.must("PATCH", "/access", {each: {"public": True, "grants": {account: "write"}}})
+        s.model[number].visibility, s.model[number].grants = "public", {s.model.names[account]: "write"}
+    changes = [
+        lambda suffix: commands.set_visibility(name + suffix, "private"),
+        lambda suffix: commands.grant(name + suffix, account, "none"),
+        lambda suffix: commands.archive(name + suffix, True),
+    ]
+    endings = (
+        lambda suffix: commands.rename_repository(name + suffix, moved + suffix),
+        lambda suffix: commands.delete(name + suffix),
+    )
+    for change in s.pick(changes), s.pick(endings):
+        perform(s, _with_wiki(change(""), change(".wiki")))
+    for number in reversed(numbers):
+        if s.model.exists(number):
+            perform(s, commands.delete(s.model.name_of(number), permanent=True)._replace(by=OPERATOR))
+        else:
+            s.model[number].state = "erased"  # no rule undeletes it
+
+
+def _with_wiki(own, wikis):
+    def both(*effects):
+        return lambda e: [effect(e) for effect in effects]
+
+    def stays(e):
+        own.effect(e)
+        require(e.result is None or "wiki" in e.result.out + e.result.err, "the command does not mention the wiki")
+
+    return Edit(
+        own.words, both(own.effect, wikis.effect), OPERATOR, alternative=stays, move=own.move and both(own.move, wikis.move)
+    )
