@@ -60,6 +60,12 @@ class Status:
         """Names the other nodes that are not ready, with their reasons."""
         return "; ".join(f"{name} ({node['reason']})" for name, node in self.nodes.items() if name != me and not node["ready"])
 
+    def uncounted_by(self, node: str) -> list[str]:
+        """Names the nodes of its region that do not count this node in their quorums, although it may be ready."""
+        near = (name for name in self.nodes if self.health(name).get("region") == self.health(node).get("region"))
+        views = ((name, peer) for name in near for peer in self.health(name).get("peers") or ())
+        return [name for name, peer in views if peer["node_id"] == node and peer["state"] != "alive"]
+
 
 def await_turn(read: Callable[[], Status], me: str) -> None:
     """Returns when this node may be stopped at once. Raises ``InstallError`` if another node is down."""
@@ -85,13 +91,16 @@ def await_turn(read: Callable[[], Status], me: str) -> None:
 def _all_up(status: Status, me: str) -> Status:
     if down := status.others_down(me):
         raise InstallError(f"restarting {me} could stop all pushes, because another node is down: {down}", UNAVAILABLE)
+    for node in status.nodes.keys() - {me}:
+        if others := ", ".join(name for name in status.uncounted_by(node) if name != me):
+            raise InstallError(f"restarting {me} could stop all pushes, because {others} cannot reach {node}", UNAVAILABLE)
     return status
 
 
 def await_current(
     read: Callable[[], Status], me: str, has_exited: Callable[[], bool], wait_s: float, unreported_s: float = 0.0
 ) -> None:
-    """Returns when the node accepts pushes and its replicas have caught up. Raises ``InstallError``.
+    """Returns when the node accepts pushes, its peers count it and its replicas have caught up. Raises ``InstallError``.
 
     A node does not report a lag of less than ``unreported_s``, so its report counts only once it has been ready for longer.
     """
@@ -125,6 +134,8 @@ def _why_not_current(status: Status, me: str, targets: dict[str, int]) -> str:
     """Busy repositories are never all current at one moment, so ``targets`` keeps the first version seen of each."""
     if not status.is_ready(me):
         return str(status.nodes.get(me, {}).get("reason") or "it is not among the cluster's nodes")
+    if others := status.uncounted_by(me):
+        return f"{', '.join(others)} cannot reach it yet"
     if status.state["more_repositories"] and not status.state["repositories"]:
         return "the repositories cannot be listed"
     behind = [each["repo_id"] for each in status.state["repositories"] if not _has_caught_up(each, me, targets)]

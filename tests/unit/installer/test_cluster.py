@@ -52,3 +52,20 @@ def test_the_wait_covers_the_repositories_that_the_status_does_not_list(clock):
 def test_a_divergent_replica_is_not_current(clock):
     with pytest.raises(InstallError, match="ada/web"):
         await_current(lambda: Status(status(replicas=[("divergent", 5), ("current", 5)])), "node-1", bool, 600)
+
+
+def suspecting(node, by, **health):
+    state = status()
+    state["nodes"][by - 1]["health"] |= {"peers": [{"node_id": f"node-{node}", "state": "suspected"}], **health}
+    return Status(state)
+
+
+def test_a_node_is_not_current_until_the_peers_of_its_region_count_it(clock):
+    await_current(lambda: suspecting(1, by=2, region="us" if clock.now >= 30 else None), "node-1", bool, 600)
+    assert clock.now == 30
+
+
+def test_a_node_is_not_restarted_while_the_other_two_do_not_count_each_other(clock):
+    await_turn(lambda: suspecting(1, by=2), "node-1")
+    with pytest.raises(InstallError, match="node-2 cannot reach node-3"):
+        await_turn(lambda: suspecting(3, by=2), "node-1")
