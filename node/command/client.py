@@ -156,7 +156,9 @@ def request(
         who = {} if unknown or not verify else authorization(base_url)
         with (
             closing(Connection(base_url, timeout_s, verify=verify)) as connection,
-            connection.request(method, path, {**given, **who, **(headers or {})}, payload) as response,
+            connection.request(
+                method, path, {"User-Agent": "gitquorum", **given, **who, **(headers or {})}, payload
+            ) as response,
         ):
             return response.answer()
 

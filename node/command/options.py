@@ -3,6 +3,7 @@
 import os
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Literal
@@ -18,6 +19,7 @@ from node.command.remote import store, trust
 from node.command.remote.cluster import RemoteHome
 from node.command.remote.urls import node_url
 from node.common.text.printable import printable_lines
+from node.config import Config
 
 Json = Annotated[bool, typer.Option("--json", help="Print the result as JSON on stdout. Progress goes to stderr.")]
 NodeName = Annotated[str, typer.Argument(help="Id (node-2) or number (2) of a node.", metavar="NODE")]
@@ -84,6 +86,15 @@ def url_of(context: typer.Context, node: At) -> str:
     return first_alive((each.url for each in home.load().nodes), local=home.exists)
 
 
+def _url_for_clients(context: typer.Context, url: Annotated[str, From(url_of)]) -> str:
+    """On a node's machine, commands contact an address that clients may be unable to reach, such as a pod's."""
+    home = home_of(context)
+    with suppress(OSError, ValueError):
+        if home.config.is_file() and home.has_node(url):
+            return Config.from_file(home.config).public_url or url
+    return url
+
+
 def cluster_of(context: typer.Context, node: str | None = None, *, partial: bool = False) -> Home:
     """Chooses the cluster. It prefers a URL in ``--node`` or GITQUORUM_NODE, then the local cluster, then the last login.
 
@@ -120,6 +131,8 @@ def _partial_cluster(context: typer.Context, node: At) -> Home:
 
 
 NodeUrl = Annotated[str, From(url_of)]
+ClientUrl = Annotated[str, From(_url_for_clients)]
+"""The cluster's URL, for advice to git's users."""
 WholeCluster = Annotated[Home, From(_whole_cluster)]
 PartialCluster = Annotated[Home, From(_partial_cluster)]
 DefaultCluster = Annotated[Home, From(_default_cluster)]

@@ -5,7 +5,7 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 from itertools import islice
 from typing import Annotated, Any
-from urllib.parse import quote
+from urllib.parse import quote, urlsplit
 
 import typer
 from rich.console import Group
@@ -15,7 +15,9 @@ from node.command.client import NodeSilent, first_alive, request
 from node.command.cluster.stored import HEALTHY_PAGES_MAX, in_order, stranded_pages
 from node.command.options import At, Confirm, From, NodeName, NodeUrl, home_of, url_of
 from node.command.output import CommandError, Exit, Output, table
+from node.command.remote.urls import node_url
 from node.command.repo.repositories import counted
+from node.common.platform.installation import helm_release
 from node.protocol.model.reasons import Reason, received
 
 PATH = "/-/nodes"
@@ -23,6 +25,7 @@ TIMEOUT_S = 600.0
 """The timeout is long because every repository is processed when the first node is added, or when any node is removed."""
 SURVEY_TIMEOUT_S = 30.0
 JOIN_TIMEOUT_S = 120.0
+POD_START_S = 300.0
 POLL_S = 0.5
 STUCK_S = 30.0
 """How long to tolerate a lack of progress. It must exceed a node's restart time."""
@@ -75,8 +78,21 @@ def add_node(
         )
         output.result(made, f"gitquorum setup --join {made['invitation']}")
     else:
+        _await_pod(at, url, output)
         add(at, {**body, "public_key": key})
         show(wait_active(at, [name], output), output)
+
+
+def _await_pod(at: str, url: str, output: Output) -> None:
+    """Helm returns before a new pod runs, and DNS learns of it later still. If it never answers, the cluster says why."""
+    if all(helm_release(urlsplit(each).hostname or "") for each in (at, node_url(url))):
+        give_up_at = time.monotonic() + POD_START_S
+        with output.waiting(f"waiting for {url} to start …"):
+            while time.monotonic() < give_up_at:
+                with suppress(CommandError):
+                    first_alive([url], local=False)
+                    return
+                time.sleep(2 * POLL_S)
 
 
 def drain(

@@ -83,9 +83,12 @@ def init_helm(
     if (count := values.added("replicaCount")).isdecimal() and 0 < int(count) < needed:
         output.warning(f"replicaCount in {folder.name}/values.json is {count}: raise it to run {needed} pods")
     secret = f"create secret generic {release}-keys --from-file {folder.name}/keys --dry-run=client -o yaml"
+    options = f"-f {folder.name}/values.json --reset-then-reuse-values"  # which keeps the image, and what else --set gave
+    if is_new:
+        options += " --set image.repository=YOUR_REGISTRY/gitquorum --wait"
     output.progress(f"{folder.name} has the private keys of {len(values.public_keys)} pods: keep it safe. Next:")
     output.progress(f"  kubectl -n {namespace} {secret} | kubectl apply -f -")
-    output.progress(f"  helm -n {namespace} upgrade --install {release} ./chart -f {folder.name}/values.json")
+    output.progress(f"  helm -n {namespace} upgrade --install {release} ./chart {options}")
     for pod in (f"{release}-{ordinal}" for ordinal in vacated):
         output.progress(f"Check that 'node list' does not show {values.nodes_of(pod)[-2]}, and erase its volume:")
         output.progress(f"  kubectl -n {namespace} delete --ignore-not-found pvc/data-{pod} pod/{pod}")

@@ -7,11 +7,11 @@ from urllib.parse import urlsplit
 
 from node.command.cluster.copies import copies_of
 from node.command.cluster.nodes import Survey
-from node.command.doctor.check import Check, Statuses, by_answer
+from node.command.doctor.check import Check, Statuses, Step, by_answer
 from node.command.doctor.network import if_moved
 from node.command.doctor.symptoms import Symptom
 from node.command.local.home import ClusterNode
-from node.common.platform.installation import helm_release
+from node.common.platform.installation import helm_release, installation_of
 from node.crypto.validity import RENEW, helm_remedy
 
 _DEGRADED = {
@@ -63,6 +63,21 @@ def enough_copies(listed: Survey | None, *, local: bool) -> list[Check]:
     """Too few copies are only a note, because a cluster of one or two nodes may be what the operator wants."""
     copies = copies_of(listed, local=local) if listed else None
     return [Check("replicas", "note", copies.detail, copies.fix)] if copies else []
+
+
+def zones_known(listed: Survey | None) -> list[Check]:
+    """Kubernetes spreads the pods over zones, but placement cannot see them. That matters once it has a choice of nodes."""
+    active = [each for each in (listed or {}).get("nodes", ()) if each["state"] == "active"]
+    if listed is None or listed.get("replicas", "all") == "all" or len(active) <= int(listed["replicas"]):
+        return []
+    steps = []
+    for each in (each for each in active if not each["zone"]):
+        installation = installation_of(name := each["node_id"], each["url"])
+        if installation.zone:
+            command = installation.run(f'gitquorum node update {name} --zone "$({installation.zone})"')
+            steps.append(Step(name, installation.place, command))
+    detail = f"no zone is set for {', '.join(each.node for each in steps)}, so a repository's copies may share a zone"
+    return [Check("zones", "note", detail, "take each node's zone from Kubernetes", elsewhere=tuple(steps))] if steps else []
 
 
 def is_full(state: Mapping[str, Any]) -> bool:

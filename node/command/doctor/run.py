@@ -166,6 +166,7 @@ def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check], *, every: 
     may_drain = len(full) == 1 and not (problems or way_out)
     found += [recovery.full_disk(available, name, reason, may_drain=may_drain) for name, reason in full.items()]
     found += nodes.enough_copies(available.survey, local=not isinstance(home, RemoteHome) and home.exists)
+    found += nodes.zones_known(available.survey)
     if available.is_sampled:
         detail = "all nodes work, so only the first repositories were checked for a majority"
         found.append(Check("repositories", "note", detail, "gitquorum doctor --all"))

@@ -1,6 +1,7 @@
 """Checks SSH by performing a key exchange with each node at its advertised address."""
 
 import asyncio
+import os
 from urllib.parse import urlsplit
 
 from node.command.client import NodeSilent, at_once, get
@@ -37,6 +38,7 @@ async def _handshake(url: str, known_hosts: list[str]) -> str:
     """Returns the problem, or an empty string if there is none. The user's SSH configuration and keys are not used."""
     import asyncssh
 
+    os.environ.setdefault("LOGNAME", "git")  # asyncssh insists on a local user name, which a container's user may lack
     parts = urlsplit(url)
     options = asyncssh.SSHClientConnectionOptions(config=None, client_keys=None, known_hosts=None, username="git")
     try:

@@ -6,7 +6,7 @@ from typing import Annotated, Any
 import typer
 
 from node.command.client import get_pages
-from node.command.options import ById, NodeUrl, Question, RepoName, always_ask
+from node.command.options import ById, ClientUrl, NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import clone_url, counted, each_listed, path_of, present_name, repository_name
 from node.command.writes import settled, show_notes, write
@@ -21,6 +21,7 @@ WRITE_S = 60.0
 
 def rename(
     url: NodeUrl,
+    client_url: ClientUrl,
     name: RepoName,
     new: Annotated[str, typer.Argument(help="The new name. Another owner makes it a transfer.", metavar="OWNER/NEW")],
     output: Output,
@@ -34,7 +35,7 @@ def rename(
     asked, last = {"to": new, "keep_access": keep_access}, repository_name(present_name(url, name))
     answer = write(url, "POST", f"{path_of(old)}/rename", asked, check_with=f"gitquorum repo show {new}", timeout_s=WRITE_S)
     body = settled(answer, f"{name} was not renamed")
-    lines = [f"renamed {name} to {new}", f"update clones with: git remote set-url origin {clone_url(url, new)}"]
+    lines = [f"renamed {name} to {new}", f"update clones with: git remote set-url origin {clone_url(client_url, new)}"]
     if last.owner_id != wanted.owner_id and not keep_access:
         lines.insert(1, "any grants, tokens, deploy keys and CI jobs were removed, because the owner has changed")
     lines[-1:-1] = _changes(body)

@@ -11,7 +11,7 @@ import typer
 from rich.console import Group
 
 from node.command.client import get
-from node.command.options import NodeUrl, Question, RepoName, always_ask
+from node.command.options import ClientUrl, NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output, facts, table
 from node.command.writes import settled, show_notes, write
 from node.protocol.model.names import NameRefused, RepositoryName, check_owner
@@ -30,6 +30,7 @@ Name = TypeVar("Name")
 
 def create(
     url: NodeUrl,
+    client_url: ClientUrl,
     name: RepoName,
     output: Output,
     home: Annotated[
@@ -46,7 +47,7 @@ def create(
     if answer.status == 409:
         raise CommandError(f"{name} exists already")
     body = settled(answer, f"{name} was not created")
-    output.result(body, f"created {name}: {_where(body)}\nclone it with: git clone {clone_url(url, name)}")
+    output.result(body, f"created {name}: {_where(body)}\nclone it with: git clone {clone_url(client_url, name)}")
     return body
 
 

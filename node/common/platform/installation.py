@@ -33,6 +33,8 @@ class Installation:
     edit: str
     prefix: str = ""
     """What precedes a ``gitquorum`` command that needs the node's files."""
+    zone: str = ""
+    """A command that prints the zone of the node's machine, if the installation knows it."""
 
     def run(self, command: str) -> str:
         return f"{self.prefix}{command}"
@@ -80,7 +82,9 @@ def _kubernetes(pod: str, release: str, namespace: str) -> Installation:
     )
     edit = f"helm -n {namespace} upgrade {release} ./chart --reuse-values --set-file extraConfig=FILE"
     logs, prefix = f"{kubectl} logs {pod}", f"{kubectl} exec {pod} -- "
-    return Installation("kubernetes", "with access to Kubernetes", replace, stop, replace, logs, edit, prefix)
+    machine = f"{kubectl} get pod {pod} -o jsonpath='{{.spec.nodeName}}'"
+    zone = rf"kubectl get node $({machine}) -o jsonpath='{{.metadata.labels.topology\.kubernetes\.io/zone}}'"
+    return Installation("kubernetes", "with access to Kubernetes", replace, stop, replace, logs, edit, prefix, zone)
 
 
 def _editor(path: str) -> str:

@@ -3,6 +3,7 @@
 import pytest
 
 from node.command.cluster.copies import copies_of
+from node.command.doctor.nodes import zones_known
 
 ADD, WATCH = "gitquorum node add NAME --url URL", "gitquorum node list --watch"
 FAR = {"region": "eu", "repositories": 0}
@@ -54,3 +55,12 @@ def test_three_voters_need_no_warning(survey):
 
 def test_a_local_cluster_grows_with_up():
     assert str(copies_of(listed({}), local=True)).endswith("gitquorum up --nodes 3")
+
+
+def test_doctor_shows_how_to_set_the_zones_of_pods_that_outnumber_the_copies():
+    pods = [{"node_id": f"git-{n}", "url": f"https://git-{n}.git-nodes.dev.svc:3001", "zone": "a" * n} for n in range(4)]
+    (check,) = zones_known(listed(*pods))
+    (step,) = check.elsewhere
+    assert step.command.startswith('kubectl -n dev exec git-0 -- gitquorum node update git-0 --zone "$(kubectl get node ')
+    assert zones_known(listed(*pods[:3])) == zones_known(listed(*pods, replicas="all")) == []
+    assert zones_known(listed(*[{"node_id": "git1", "zone": ""}] * 4)) == []

@@ -5,7 +5,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.command.options import NodeUrl
+from node.command.options import ClientUrl, NodeUrl
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.importing.hosts.owner import import_all
 from node.command.repo.importing.report import listed
@@ -19,6 +19,7 @@ NOT_COPIED = ["releases", "topics", "wiki", "issues", "pull_requests"]
 
 def import_(
     url: NodeUrl,
+    client_url: ClientUrl,
     source: Annotated[str, typer.Argument(help="URL or folder, as for git clone. With --all, an owner's URL.", metavar="URL")],
     name: Annotated[
         str | None, typer.Argument(help="owner/name. With --all, only an owner, which is optional.", metavar="OWNER/REPO")
@@ -84,7 +85,7 @@ def import_(
     if all_:
         return import_all(url, job, output, jobs=jobs or JOBS, exclude=exclude or ())
     report = import_repository(url, job, output)
-    advice = [f"clone it with: git clone {clone_url(url, name)}"] if report.created else []
+    advice = [f"clone it with: git clone {clone_url(client_url, name)}"] if report.created else []
     if report.created and not os.path.exists(source):
         advice.insert(0, "only Git data was copied; --all with the owner's URL also copies releases, topics and wikis")
     result = report.as_json() | {"not_copied": NOT_COPIED}
