@@ -19,6 +19,7 @@ from typing import cast
 from broker.codec import Codec, EnvelopeRefused, Opened, Sealed
 from broker.http_peer import Dropped, HttpPeer
 from broker.kinds import BY_MESSAGE, BY_WORD, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
+from node.common.resolver import Hints
 from node.common.tasks import cancel_all
 from node.crypto.peer_tls import PeerTls
 from node.crypto.tls import peer_context, unverified_context
@@ -44,10 +45,15 @@ class HttpPeers:
     """Implements ``ports.Direct``: sends requests to peers by direct HTTP."""
 
     def __init__(
-        self, codec: Codec, urls: Mapping[NodeId, str], budget: RetryBudget | None = None, mutual: PeerTls | None = None
+        self,
+        codec: Codec,
+        urls: Mapping[NodeId, str],
+        budget: RetryBudget | None = None,
+        mutual: PeerTls | None = None,
+        hints: Hints | None = None,
     ) -> None:
         """``urls`` maps members to URLs; this node's URL is ignored. Connects on first use. ``budget`` limits retries."""
-        self._budget = budget
+        self._budget, self._hints = budget, hints
         self.codec = codec
         self._mutual, self._by_authorities = mutual, cache(peer_context)
         self._urls: dict[NodeId, str] = {}
@@ -75,7 +81,7 @@ class HttpPeers:
             self._closing.add(task := asyncio.create_task(self._connections.pop(node).aclose()))
             task.add_done_callback(self._closing.discard)
         for node, url in self._urls.items() - before.items():
-            self._connections[node] = HttpPeer(node, url, partial(self.tls, node))
+            self._connections[node] = HttpPeer(node, url, partial(self.tls, node), self._hints)
 
     async def request(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
         sealed = self._seal(to, message)

@@ -13,6 +13,7 @@ from ssl import SSLContext
 import aiohttp
 from aiohttp.connector import Connection
 
+from node.common.resolver import HintedResolver, Hints
 from node.common.text.hosts import url_host
 from node.crypto.tls import expired_on
 from node.ports.errors import NoAnswer, PeerUnreachable
@@ -39,10 +40,11 @@ class Dropped(NoAnswer):
 class HttpPeer:
     """Its methods raise ``PeerUnreachable`` if the peer has certainly not acted on the request, and otherwise ``NoAnswer``."""
 
-    def __init__(self, name: str, url: str, tls: Callable[[], SSLContext]) -> None:
+    def __init__(self, name: str, url: str, tls: Callable[[], SSLContext], hints: Hints | None = None) -> None:
         """``url`` is already validated by ``node.config``; ``tls`` is for ``https://``. Connects on first use."""
         self._name, self._url, self._tls = name, url, tls if url.startswith("https:") else None
         self._sessions: dict[str, aiohttp.ClientSession] = {}
+        self._hints = hints
         self._closed = False
 
     async def post(self, word: str, body: bytes, answer_bytes_max: int, *, retry: bool = False) -> bytes:
@@ -116,7 +118,11 @@ class HttpPeer:
             idle_s = None if pool == "retry" else IDLE_S
             self._sessions[pool] = aiohttp.ClientSession(
                 connector=aiohttp.TCPConnector(
-                    limit=CONNECTIONS[pool], force_close=not idle_s, keepalive_timeout=idle_s, use_dns_cache=False
+                    limit=CONNECTIONS[pool],
+                    force_close=not idle_s,
+                    keepalive_timeout=idle_s,
+                    use_dns_cache=False,
+                    resolver=HintedResolver(self._hints),
                 ),
                 headers={"Content-Type": "application/json"},
                 skip_auto_headers=("Accept-Encoding",),

@@ -201,7 +201,7 @@ class Runtime:
         replicas, restorer, rebalancer = self.replication.replicas, self.membership.restorer, placement.rebalancer
 
         fenced = replicas, restorer, repairs.large_files, repairs.scrub, self.activity.alarms, repairs.backfill, rebalancer
-        self.storage.fence.subscribe(self.membership, restorer, *fenced)
+        self.storage.fence.subscribe(self.membership, restorer, self.readiness.arrival, *fenced)
         for follower in peers, self.membership.upgrade, admin.node_list, admin.addresses, admin.outposts, rebalancer:
             self.nodes.subscribe(follower.on_nodes_changed)
         self.nodes.subscribe(placement.last_uses.on_nodes_changed)
@@ -218,6 +218,7 @@ class Runtime:
         peers.subscribe_to_suspicion(replicas.suspect)
         peers.subscribe_to_pongs(self.membership.on_heartbeat)
         peers.subscribe_to_pongs(self.health.slow_disk.on_pong)
+        peers.subscribe_to_pongs(self.readiness.arrival.on_pong)
         for listener in self.adapters.host_keys, placement.access, placement.lag_detector, repairs.anti_entropy:
             if listener is not None:
                 peers.subscribe_to_pongs(listener.on_pong)
@@ -271,6 +272,7 @@ class Runtime:
     def drain(self) -> None:
         """Fail the readiness probe, and forward new requests to other voters. The node keeps voting until ``stop``."""
         self.readiness.stopping = self.service.routing.stopping = True
+        self.readiness.balancers.leave()
 
     async def stop(self) -> None:
         """Stop accepting requests, end every task, and close the journal last. Every step runs even if an earlier one fails."""

@@ -54,6 +54,7 @@ from node.membership.recall import recall
 from node.peers.epochs import SeenEpochs
 from node.peers.nodes import Nodes
 from node.peers.partition import GatedEndpoint, GatedPeers, GatedTransport, Isolation
+from node.peers.pod_addresses import own_addresses
 from node.peers.retry_budget import RetryBudget
 from node.ports.errors import NodeError
 from node.ports.hooks import HookEdges
@@ -207,6 +208,7 @@ async def _live(config: Config, keys: _Keys, journal: SqliteJournal, open_: Open
         probe=partial(_probe, config, keys.signer, epochs),
     )
     runtime = Runtime(config, adapters, grace_s=GRACE_HEARTBEATS * config.heartbeat_s)
+    runtime.cluster.peers.pod_addresses.announce(own_addresses(config.urls[config.me], await asyncio.to_thread(_hosts)))
     front = _FrontEnd(config, runtime, network, store)
 
     async def follow() -> SqliteJournal:
@@ -239,7 +241,7 @@ class _Network:
         nodes.subscribe(lambda: signer.set_keys(nodes.public_keys, nodes.retired_keys))
         self.codec = codec = Codec(config.signed_cluster, config.me, signer, epochs, members=nodes, levels=journal.levels)
         self.mutual = PeerTls(signer.private, signer.public_keys) if keys.certificate else None
-        self.http_peers = HttpPeers(codec, nodes.urls, budget, None if config.mutual_tls == "off" else self.mutual)
+        self.http_peers = HttpPeers(codec, nodes.urls, budget, None if config.mutual_tls == "off" else self.mutual, nodes.hints)
         nodes.subscribe(lambda: self.http_peers.set_urls(nodes.urls))
         self._over_http = DirectTransport(codec, self.http_peers)
         self.direct: Direct = self.http_peers
@@ -278,7 +280,7 @@ class _FrontEnd:
         smart_http = SmartHttp(service, config)
         self._request_log = request_log = RequestLog(debug=config.log_level == "debug", link=link)
         self._connections = Connections(Limits.of(config), request_log)
-        upstream = Upstream(service.routing, network.http_peers.tls)
+        upstream = Upstream(service.routing, network.http_peers.tls, runtime.nodes.hints)
         ssh = SshContext(service, config, request_log, smart_http.budget, smart_http.rate_limiter, upstream)
         self._app = create_app(
             service,
@@ -308,7 +310,7 @@ class _FrontEnd:
                 certificate=self._runtime.adapters.certificate,
                 peers=self._network.mutual,
                 on_draining=self._drain,
-                busy=self._ssh.busy,
+                busy=lambda: self._ssh.busy() or self._runtime.readiness.is_still_balanced,
                 cut=self.cut,
             )
 
@@ -364,6 +366,13 @@ async def _metrics(config: Config, runtime: Runtime, adapters: Source) -> AsyncI
     with closing(Scrapes(config, (runtime.readings, adapters), runtime.nodes)) as scrapes:
         async with MetricsPort(scrapes.text, runtime.readiness.passes_probe).open(config.metrics_host, config.metrics_port):
             yield
+
+
+def _hosts() -> str:
+    try:
+        return Path("/etc/hosts").read_text(errors="replace")
+    except OSError:
+        return ""
 
 
 def _keyring(config: Config) -> Keyring:

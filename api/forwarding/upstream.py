@@ -23,6 +23,7 @@ from yarl import URL
 
 from api.problems import problem
 from api.request_log import log_entry_of
+from node.common.resolver import HintedResolver, Hints
 from node.ports.errors import ReadUnavailable
 from node.protocol.model.ids import NodeId, RepoId, TxnId
 from node.service.routing import NodeRouting, RoutedRequest
@@ -79,9 +80,11 @@ class Outgoing:
 class Upstream:
     """The connections over which this node forwards requests. Each client request uses at most one connection."""
 
-    def __init__(self, routing: NodeRouting, tls: Callable[[NodeId], ssl.SSLContext | None]) -> None:
+    def __init__(
+        self, routing: NodeRouting, tls: Callable[[NodeId], ssl.SSLContext | None], hints: Hints | None = None
+    ) -> None:
         self.routing = routing
-        self._tls = tls
+        self._tls, self._hints = tls, hints
         self._sessions: dict[bool, aiohttp.ClientSession] = {}
         """The client sessions, keyed by whether the session opens a new connection for every request."""
 
@@ -158,7 +161,13 @@ class Upstream:
         """Returns the client session. Writes without a body need a ``fresh`` connection: a voter that is shutting down may
         close a reused connection at any moment, which would leave the outcome of the write unknown."""
         self._sessions[fresh] = self._sessions.get(fresh) or aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=0, force_close=fresh, keepalive_timeout=None if fresh else IDLE_S),
+            connector=aiohttp.TCPConnector(
+                limit=0,
+                force_close=fresh,
+                keepalive_timeout=None if fresh else IDLE_S,
+                use_dns_cache=False,
+                resolver=HintedResolver(self._hints),
+            ),
             cookie_jar=aiohttp.DummyCookieJar(),
             timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_S, sock_read=STALL_S),
             skip_auto_headers=("Accept", "Accept-Encoding", "Content-Type", "User-Agent"),

@@ -61,6 +61,8 @@ class Nodes:
         }
         self._vouched: dict[NodeId, NodeRecord] = {}
         self.provisional: dict[NodeId, ProvisionalAddress] = {}
+        self.hints: dict[str, tuple[str, ...]] = {}
+        """The IP addresses of new pods, by host name (``pod_addresses.py``)."""
         self._subscribers: list[Callable[[], None]] = []
         self._peer_versions: dict[NodeId, int] = {}
         self._adopting = asyncio.Lock()

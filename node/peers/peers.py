@@ -28,6 +28,7 @@ from node.peers.identity import CONFLICT_S, ClusterIdentity
 from node.peers.keepalives import KeepaliveSender
 from node.peers.nodes import Nodes
 from node.peers.outbox import DOUBT_S, Outbox
+from node.peers.pod_addresses import PodAddresses
 from node.peers.retry_budget import RetryBudget
 from node.peers.router import Router
 from node.ports.errors import NoAnswer, PeerUnreachable, StorageError, TransportError
@@ -127,6 +128,7 @@ class Peers:
         )
         self.outbox = Outbox(clock, router, epochs, self._breakers, budget, self.heartbeats)
         self.keepalives = KeepaliveSender(direct)
+        self.pod_addresses = PodAddresses(nodes, clock)
 
     def subscribe_to_suspicion(self, changed: Callable[[frozenset[NodeId]], None]) -> None:
         """``changed`` is called with ``suspected`` whenever that set may have changed."""
@@ -246,6 +248,8 @@ class Peers:
         if pong.outposts and (self.heartbeats.suspected or any(each.unsent for each in pong.outposts)):
             self.heartbeats.watch(peer)  # this node needs fresh reports to decide when its clients stop using an outpost
         self.pongs[peer] = pong
+        for moved in self.pod_addresses.on_pong(pong, self.heartbeats.heard) if pong.pods else ():
+            self.doubt(moved)
         for answered in self._on_pongs:
             answered(peer, pong)
 
@@ -310,7 +314,9 @@ class Peers:
         if isinstance(message, GUARDED):
             self._check(to)
         ping = isinstance(message, Ping)
-        if not ping:
+        if isinstance(message, Ping):
+            message = self.pod_addresses.added_to(message)
+        else:
             self._budget.earn()
         asked_at = self.clock.instant() if ping else None
         with self._watched(to, quick=isinstance(message, QUICK), ping=ping):
@@ -441,6 +447,7 @@ class Peers:
             if ping:
                 self.clock.lose(to)
                 self.epochs.set_reached(to, None)
+                self.pod_addresses.on_failure(to)
             raise
         else:
             now = self.clock.now()

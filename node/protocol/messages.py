@@ -388,6 +388,10 @@ class SummaryPage:
     summaries: tuple[Summary, ...]
 
 
+PodHints = tuple[tuple[NodeId, tuple[str, ...]], ...]
+"""The IP addresses of some nodes' pods."""
+
+
 class Ping(Struct, frozen=True):
     """A heartbeat. It asks whether the receiver is alive and has new history. It also carries two journal epochs, which
     reveal disk rollbacks: the sender's own epoch, and the last epoch that the sender saw from the receiver (R4)."""
@@ -416,6 +420,10 @@ class Ping(Struct, frozen=True):
     """Asks the receiver to measure its write delay, because the sender suspects that its own disk is slow."""
     copy: bool | Unset = UNSET
     """Set by a process that has stopped because it only copies its node (I9). It then names no epoch."""
+    pod: tuple[str, ...] | Unset = UNSET
+    """The IP addresses of the sender's pod, while DNS caches may still have the former ones (I9)."""
+    leave: bool | Unset = UNSET
+    """Asks the receiver to leave its load balancers, because it is about to be removed."""
 
 
 class Condition(Struct, frozen=True):
@@ -484,6 +492,10 @@ class Pong(Struct, frozen=True):
     """Tells degraded nodes where to forward their clients' requests. Releases before 0.6.0 do not send it."""
     copy: bool | Unset = UNSET
     """Tells the asking process that another one answers at its node's URL, so that it must stop (I9)."""
+    pods: PodHints | Unset = UNSET
+    """The ``Ping.pod`` of the peers that the answering node hears."""
+    leaves_in_s: float | Unset = UNSET
+    """Answers ``Ping.leave``: how much longer load balancers may send clients to the answering node."""
 
 
 class Enrol(Struct, frozen=True):

@@ -129,6 +129,8 @@ class HealthRoutes:
         code: dict[str, Any] = {}
         if state.stopping:
             kind, reason = "not-ready", "the node is stopping"
+        elif state.being_removed:
+            kind, reason = "not-ready", "the node is being removed"
         elif state.ready and role == "write" and state.degraded is Cause.DISK_FULL and not state.cannot_forward:
             kind, reason, code = "not-ready", "disk full, so the node forwards writes", {"code": Reason.DISK_FULL.value}
         elif not state.ready or (role == "write" and not state.write_ready):
@@ -137,7 +139,12 @@ class HealthRoutes:
             kind, reason = "not-ready", "the node is restoring its repositories"
         elif state.cannot_forward:
             kind, reason = "not-ready", "the node is degraded, and cannot forward all requests"
+        elif state.uncounted_by:
+            kind, reason = "not-ready", "the node's peers do not count it in their quorums yet"
         elif access.known or await access.probe():
+            # Scripts poll for writes. The commands and the image's health check name themselves, and route no clients.
+            if role == "read" and not request.headers.get("user-agent", "").startswith("gitquorum"):
+                self._service.status.on_probe_passed()
             return answer(Ready(role=role))
         else:
             kind, reason = "access-unknown", "this node cannot confirm access rights with its peers"

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Literal
@@ -18,7 +19,7 @@ from node.config import Config, Member, plain
 from node.crypto.invitations import SKEW_S_MAX, InvitationText, JoinRequest
 from node.crypto.keys import read_public
 from node.membership.addresses import Probe, is_foreign
-from node.membership.node_list import NodeListKeeper
+from node.membership.node_list import ANSWER_S, NodeListKeeper
 from node.membership.replacements import Replacements
 from node.membership.welcome import shares_host, welcome
 from node.ports.errors import NodeError, ReadUnavailable, TransportError
@@ -30,6 +31,7 @@ from node.protocol.recovery.epochs import MemberState
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.transfer.moves import Transfers
 from node.service.admin.lists import ListWriter
+from node.service.cluster.balancers import REMOVAL_NOTICE_S
 from node.service.cluster.readiness import NodeReadiness
 from node.service.disk import Disk
 
@@ -377,6 +379,7 @@ class NodeService:
             raise NodeChangeRefused(f"{node} cannot remove itself: ask another node")
         if node in checked.having("draining", "gone"):
             await self._check_empty(node, checked.version)
+            await self._take_out_of_balancers(node)
 
         def edit(nodes: NodeList) -> NodeList:
             if nodes.version != checked.version:  # the node may have been reactivated after the check
@@ -384,6 +387,14 @@ class NodeService:
             return edits.remove(nodes, node)
 
         await self._change(actor, edit)
+
+    async def _take_out_of_balancers(self, node: NodeId) -> None:
+        """A removed node can serve no client, so its load balancers must drop it first. Releases before 0.6.0 ignore this."""
+        peers = self._cluster.peers
+        if node in peers.heartbeats.heard:
+            with suppress(TransportError):
+                pong = await peers.request(node, replace(peers.heartbeats.ping(node), leave=True), timeout_s=ANSWER_S)
+                await asyncio.sleep(min(pong.leaves_in_s or 0.0, REMOVAL_NOTICE_S))
 
     async def _check_empty(self, node: NodeId, version: int) -> None:
         """Checks that the node votes on no repository. If the node is up, it must also have deleted its copies (P8, P13)."""

@@ -11,11 +11,13 @@ from node.membership.membership import Membership
 from node.ports.journal import Journal
 from node.protocol.messages import Ping, Pong
 from node.protocol.model.ids import NodeId
+from node.protocol.recovery.epochs import MemberState
 from node.protocol.unset import UNSET
 from node.replica.parts import ClusterView
 from node.replica.replicas import Replicas
 from node.replica.transfer.moves import Transfers
 from node.service.access.authorizer import Access
+from node.service.cluster.balancers import REMOVAL_NOTICE_S, REMOVAL_S
 from node.service.cluster.readiness import NodeReadiness
 from node.service.degradation import Degradation
 from node.service.disk import Disk
@@ -42,11 +44,17 @@ class PeerHeartbeats:
             return self._pong_to_stranger(sender)
         if await peers.is_copy(sender, message):
             return structs.replace(self._pong_to_stranger(sender), copy=True)
+        if peers.pod_addresses.on_ping(sender, message):
+            peers.doubt(sender)
         if message.unreached:
             await self.membership.query_on_behalf(sender, message.unreached)
         mine = peers.heartbeats.ping(sender)
         self.membership.on_heartbeat(sender, message)
         peers.heartbeats.on_ping(sender, message)
+        as_member = mine.member_record is not None and mine.member_record.state is MemberState.MEMBER
+        self.readiness.arrival.on_ping(sender, as_member=as_member)
+        if message.leave:
+            self.readiness.balancers.leave(REMOVAL_S)
         if message.measure:
             self.degradation.slow_disk.on_asked()
         identity = self.journal.identity
@@ -78,6 +86,8 @@ class PeerHeartbeats:
             voucher=self.membership.vouchers.issue(sender),
             access=self.access.confirmation if mine.nodes_version and peers.heartbeats.large else UNSET,
             condition=self.degradation.condition,
+            pods=peers.pod_addresses.of(peers.heartbeats.heard) or UNSET,
+            leaves_in_s=self.readiness.balancers.remaining_s(REMOVAL_NOTICE_S) if message.leave else UNSET,
         )
 
     def _pong_to_stranger(self, sender: NodeId) -> Pong:

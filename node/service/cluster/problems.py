@@ -58,6 +58,10 @@ class NodeProblems:
             return f"{quorum}; {broker}" if broker else quorum
         if self.storage.fence.restoring:
             return f"this node has rejoined, and waits for {self.membership.view().waits_for}"
+        if self.readiness.is_being_removed:
+            return "this node is being removed"
+        if awaited := self.readiness.arrival.awaited:
+            return f"this node has started, and waits until {', '.join(awaited)} can reach it"
         if broker and self.cluster.peers.on_fallback:
             broker += "; messages go over HTTP"
         if self.readiness.partial and (count := self.activity.transfers.progress.without_quorum):

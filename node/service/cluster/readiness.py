@@ -11,6 +11,8 @@ from node.protocol.model.quorum import VoterSet
 from node.replica.parts import ClusterView
 from node.replica.transfer.moves import Transfers
 from node.service.access.authorizer import Access
+from node.service.cluster.arrival import Arrival
+from node.service.cluster.balancers import STOP_NOTICE_S, Balancers
 from node.service.degradation import Degradation
 from node.service.disk import Disk
 
@@ -39,6 +41,7 @@ class NodeReadiness:
         self.started = self.stopping = False
         self.ssh = SshState()
         self.degradation = degradation
+        self.arrival, self.balancers = Arrival(config, cluster.peers), Balancers(cluster.peers.clock)
         self._config, self._fence, self._cluster, self._transfers = config, fence, cluster, transfers
         self._disk, self._access, self._lag_detector = disk, access, lag
 
@@ -55,8 +58,24 @@ class NodeReadiness:
         return self.ready(role) and self._access.known
 
     def passes_probe(self, role: str) -> bool:
-        """Whether /readyz succeeds. It fails until all repositories are restored, so nodes can safely be replaced in turn."""
-        return self.accepts_clients(role) and not (self._fence.restoring or self.stopping or self.cannot_forward)
+        """Whether /readyz succeeds. It fails until all repositories are restored and the peers count this node, so nodes can
+        safely be restarted or replaced in turn."""
+        avoided = self._fence.restoring or self.stopping or self.is_being_removed or self.cannot_forward
+        passes = self.accepts_clients(role) and not (avoided or self.arrival.awaited)
+        if passes:
+            self.balancers.on_probe_passed()
+        return passes
+
+    @property
+    def is_being_removed(self) -> bool:
+        """A removed node is not told so. Its peers only stop answering."""
+        balancers = self.balancers
+        return balancers.has_left and not self.stopping and (balancers.leaving or not self._cluster.peers.heartbeats.heard)
+
+    @property
+    def is_still_balanced(self) -> bool:
+        """Whether load balancers may not have noticed yet that this node is stopping."""
+        return self.balancers.remaining_s(STOP_NOTICE_S) > 0
 
     @property
     def cannot_forward(self) -> bool:

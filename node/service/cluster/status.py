@@ -93,6 +93,9 @@ class NodeState:
     degraded: Cause | None = None
     cannot_forward: bool = False
     """Whether the node is degraded, and load balancers should use the others."""
+    being_removed: bool = False
+    uncounted_by: tuple[NodeId, ...] = ()
+    """The peers that do not count this node in their quorums yet, since it has started."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,6 +133,9 @@ class NodeStatus:
     data: DataStatus
     delivery: Delivery
     host_keys: HostKeys | None
+
+    def on_probe_passed(self) -> None:
+        self.readiness.balancers.on_probe_passed()
 
     def state(self) -> NodeState:
         config, identity, peers = self.env.config, self.storage.journal.identity, self.cluster.peers
@@ -175,5 +181,7 @@ class NodeStatus:
             stopping=self.readiness.stopping,
             degraded=self.readiness.degradation.cause,
             cannot_forward=self.readiness.cannot_forward,
+            being_removed=self.readiness.is_being_removed,
+            uncounted_by=self.readiness.arrival.awaited,
         )
         return self.data.added_to(state)

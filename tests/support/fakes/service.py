@@ -203,6 +203,9 @@ class FakeService:
 
     undelete = purge = set_trash_days = rename
 
+    def on_probe_passed(self) -> None:
+        pass
+
     def state(self) -> NodeState:
         peers = tuple(PeerState(node, f"http://127.0.0.1:300{node[-1]}", "alive", last_seen_s=0.1) for node in (SECOND, THIRD))
         return self.node or NodeState(ME, "test", 1, 2, VOTERS.nodes, peers, "direct", True, "no broker", True, True)

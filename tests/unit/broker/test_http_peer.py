@@ -262,3 +262,18 @@ async def test_stopping_aborts_running_exchanges_and_refuses_new_ones() -> None:
             await under_way
         with pytest.raises(PeerUnreachable, match="stopping"):
             await post(peer)
+
+
+async def test_a_hint_replaces_dns_but_not_the_check_of_the_certificate(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ignore_stalls()
+    certificate, key = certify(tmp_path, timedelta(days=1))
+    monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
+    server = await asyncio.start_server(Server(OK), "127.0.0.2", 0, ssl=ServerCertificate(certificate, key).context)
+    port, hints = server.sockets[0].getsockname()[1], dict.fromkeys(("localhost", "pod.invalid"), ("127.0.0.2",))
+    async with server, aclosing(HttpPeer("node-2", f"https://localhost:{port}", peer_context, hints)) as peer:
+        assert await post(peer) == b"yes"
+        async with aclosing(HttpPeer("node-2", f"https://pod.invalid:{port}", peer_context, hints)) as misnamed:
+            with pytest.raises(PeerUnreachable, match="certificate verify failed"):
+                await post(misnamed)

@@ -86,3 +86,9 @@ async def test_the_sampler_notices_when_the_pre_receive_program_changes(tmp_path
 async def test_a_node_is_not_ready_until_it_has_restored_every_repository(app, service):
     service.node = replace(service.status.state(), unrestored=1)
     assert (await ask(app, "GET", "/readyz")).status == 503
+
+
+@pytest.mark.parametrize("state", [{"uncounted_by": (SECOND,)}, {"being_removed": True}])
+async def test_a_node_is_not_ready_before_its_peers_count_it_or_while_it_is_removed(app, service, state):
+    service.node = replace(service.status.state(), **state)
+    assert (await ask(app, "GET", "/readyz")).status == 503
