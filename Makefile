@@ -9,7 +9,7 @@ UP_OPTIONS = $(if $(NODES),--nodes $(NODES)) $(if $(PORT),--base-port $(PORT)) $
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-nemesis test-crash test-upgrade test-tx-show test-uploads test-seaweedfs test-proxies test-octokit test-chart lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release clean
+.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-nemesis test-crash test-upgrade test-tx-show test-uploads test-seaweedfs test-proxies test-octokit test-chart test-pods lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -106,6 +106,11 @@ test-chart: setup .venv/kubernetes/chart ## the Helm chart, on real nodes and on
 	PATH="$(CURDIR)/.venv/kubernetes/bin:$$PATH" $(PY) -m tests.longruns.kubernetes.chart
 	PATH="$(CURDIR)/.venv/kubernetes/bin:$$PATH" $(PY) -m tests.longruns.kubernetes.chart_updates .venv/kubernetes/chart
 
+test-pods: setup clients .venv/kubernetes/bin/kubelet ## kubernetes.md on real pods while clients push (root, Docker, micromamba); ARGS=--help
+	@. tools/lib.sh; [ -x /usr/lib/cni/ptp ] && command -v containerd >/dev/null && command -v conntrack >/dev/null || \
+		apt_install containerd runc containernetworking-plugins busybox-static iptables conntrack iproute2 openssl
+	PATH="$(CURDIR)/.venv/kubernetes/bin:$$PATH" $(PY) -m tests.longruns.kubernetes.pods $(ARGS)
+
 bench: setup backend clients gitea ## stock git on a real history, against git http-backend and Gitea; REPOSITORY=PATH ARGS=--help
 	$(PY) -m bench.real $(if $(REPOSITORY),--repository '$(REPOSITORY)') $(ARGS)
 
@@ -162,9 +167,12 @@ CONDA = micromamba create --quiet --yes --channel conda-forge --prefix $(CURDIR)
 .venv/proxies/bin/traefik: | .venv/.installed
 	$(CONDA)/proxies nginx traefik
 
-# The chart of release 0.3.0, and the programs that test an upgrade from it.
-.venv/kubernetes/chart: | .venv/.installed
-	$(CONDA)/kubernetes kubernetes-server kubernetes-client kubernetes-helm etcd pip
+# Later kubelets refuse cgroup v1.
+.venv/kubernetes/bin/kubelet: | .venv/.installed
+	$(CONDA)/kubernetes kubernetes-server=1.34 kubernetes-node=1.34 kubernetes-client=1.34 kubernetes-helm etcd coredns pip
+
+# The chart of release 0.3.0, for the test of an upgrade from it.
+.venv/kubernetes/chart: | .venv/kubernetes/bin/kubelet
 	$(@D)/bin/pip install --quiet kubernetes-validate
 	git archive 0252c061 chart | tar -xC $(@D)
 

@@ -1,4 +1,6 @@
-"""Checks the Helm chart without Kubernetes: validates its schemas, and starts real nodes from the rendered configuration.
+"""Checks the Helm chart without Kubernetes: validates its schemas, and runs what ``pods.py`` leaves out on real nodes.
+
+Those are the configuration for a mesh, and the removal of a founder.
 
 Needs ``helm`` and ``kubernetes-validate`` (PyPI) on PATH. ``make test-chart`` installs them, and runs this script.
 """
@@ -118,14 +120,6 @@ def install(release, pods):
     release.execute(0, "selfcheck")
 
 
-def grow(release):
-    before = release.template
-    release.render(4)
-    assert release.template == before, "growing restarts no pod"
-    release.add(3, "git-3")
-    assert release.nodes(3) == ["git-0", "git-1", "git-2", "git-3"]
-
-
 def shrink_and_grow(release):
     """Removes the last pod's node and adds a new one. The pod must refuse to start until its old volume is deleted."""
     before = release.template
@@ -173,9 +167,7 @@ if __name__ == "__main__":
         secrets = "rabbitmq.existingSecret=broker", "bucketSecret=s3"
         check_values(Release(stack, "mesh=linkerd", *secrets, "persistence.storageClass=fast"))
     with ExitStack() as stack:
-        install(release := Release(stack, "mesh=none"), 3)
-        grow(release)
-        shrink_and_grow(release)
+        Release(stack, "mesh=none").render(3)
     with ExitStack() as stack:
         install(release := Release(stack, "mesh=istio", "updater.enabled=false"), 4)
         shrink_and_grow(release)
