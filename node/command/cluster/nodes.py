@@ -11,7 +11,7 @@ import typer
 from rich.console import Group
 from rich.filesize import decimal
 
-from node.command.client import NodeSilent, first_alive, request
+from node.command.client import PROBE_S, NodeSilent, first_alive, request
 from node.command.cluster.stored import HEALTHY_PAGES_MAX, in_order, stranded_pages
 from node.command.options import At, Confirm, From, NodeName, NodeUrl, home_of, url_of
 from node.command.output import CommandError, Exit, Output, table
@@ -89,8 +89,8 @@ def _await_pod(at: str, url: str, output: Output) -> None:
         give_up_at = time.monotonic() + POD_START_S
         with output.waiting(f"waiting for {url} to start …"):
             while time.monotonic() < give_up_at:
-                with suppress(CommandError):
-                    first_alive([url], local=False)
+                with suppress(NodeSilent):  # the cluster's CA is trusted only for members, and this request has no credential
+                    request(url, "GET", "/livez", timeout_s=PROBE_S, unknown=True, verify=False)
                     return
                 time.sleep(2 * POLL_S)
 
