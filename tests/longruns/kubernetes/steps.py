@@ -196,7 +196,7 @@ def check(release):
         release.gitquorum(words, "git-2")
 
 
-SCENARIOS = {"upgrade": (upgrade, finalize), "routine": (restart, drain, grow, shrink, grow_again, lose_volume)}
+SCENARIOS = {"routine": (restart, drain, grow, shrink, grow_again, lose_volume), "upgrade": (upgrade, finalize)}
 
 
 def run_scenario(release, name, old, say):
