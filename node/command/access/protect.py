@@ -20,7 +20,6 @@ from node.common.text.access_records import ANY_REPORTER
 Target = Annotated[str, typer.Argument(help="owner/name, or an owner for all of its repositories.", metavar="OWNER[/REPO]")]
 
 _DEFAULT = {"push": ["write"], "force": ["admin"]}
-_RESET = ("strict", "bypass")
 _NO_STATUSES = dict.fromkeys(("statuses", "strict", "bypass", "terraform", "reporters"))
 
 
@@ -47,11 +46,15 @@ def protect(
         typer.Option(help="Accept only commits on which this status is success. Repeatable.", metavar="CONTEXT"),
     ] = None,
     strict: Annotated[
-        bool, typer.Option("--strict", help="With --status: the commit must also contain the current one. Forbids deletion.")
-    ] = False,
-    bypass: Annotated[
-        list[str] | None, typer.Option(help="With --status: who is exempt. Default: nobody. Repeatable.", metavar="NAME")
+        bool | None,
+        typer.Option(
+            "--strict/--no-strict", help="Beside statuses: the commit must contain the current one. Forbids deletion."
+        ),
     ] = None,
+    bypass: Annotated[
+        list[str] | None, typer.Option(help="Who is exempt from the statuses and --strict. Repeatable.", metavar="NAME")
+    ] = None,
+    no_bypass: Annotated[bool, typer.Option("--no-bypass", help="Exempt nobody any more.")] = False,
     reporter: Annotated[
         list[str] | None,
         typer.Option(
@@ -63,22 +66,26 @@ def protect(
     no_status: Annotated[bool, typer.Option("--no-status", help="Require no statuses any more.")] = False,
     off: Annotated[bool, typer.Option("--off", help="Remove this rule.")] = False,
 ) -> None:
-    """Restrict who may push to a branch, and require statuses. A push must satisfy every rule that matches the branch."""
+    """Restrict who may push to a branch, and require statuses. A push must satisfy every rule that matches the branch.
+
+    A rule keeps the settings that no option names."""
     name = name.removesuffix("/*")
     key = repository_key(name) if "/" in name else owner_name(name)
     rule: Record = {field: list(names) for field, names in (("push", push), ("force", force)) if names}
-    if (strict or bypass) and not status:
-        raise CommandError("--strict and --bypass need --status: repeat the required statuses", Exit.USAGE)
-    if reporter and (no_status or off):
-        raise CommandError("--reporter cannot be used with --no-status or --off", Exit.USAGE)
+    if bypass and no_bypass:
+        raise CommandError("--bypass cannot be used with --no-bypass", Exit.USAGE)
+    if no_status and (status or strict or bypass or reporter):
+        raise CommandError("--no-status cannot be used with --status, --strict, --bypass or --reporter", Exit.USAGE)
+    if status or no_status:
+        rule |= {"statuses": status} if status else _NO_STATUSES
+    if strict is not None:
+        rule["strict"] = strict or None
+    if bypass or no_bypass:
+        rule["bypass"] = bypass or None
     if reporter:
         rule["reporters"] = list(dict.fromkeys(reporter))
-    if status and no_status:
-        raise CommandError("--status cannot be used with --no-status", Exit.USAGE)
-    if status or no_status:
-        rule |= {"statuses": status, "strict": strict or None, "bypass": bypass or None} if status else _NO_STATUSES
     if off and rule:
-        raise CommandError("--off cannot be used with --push or --force, nor with --status or --no-status", Exit.USAGE)
+        raise CommandError("--off cannot be used with --push, --force or any option about statuses", Exit.USAGE)
     if pattern is not None:
         _change(url, name, key, full_pattern(pattern), None if off else rule, output)
     elif rule or off:
@@ -91,21 +98,20 @@ def _change(url: str, name: str, key: str, refs: str, rule: Record | None, outpu
     def patch_of(found: Record) -> Record:
         if rule == _NO_STATUSES and refs not in _own(key, found):
             raise CommandError(f"{name} has no rule for {refs}; see: {see}", Exit.NOT_FOUND)
-        if rule and rule.get("reporters") and not (_own(key, found).get(refs, {}) | rule).get("statuses"):
+        if rule and rule.keys() & _NO_STATUSES.keys() and "statuses" not in _own(key, found).get(refs, {}) | rule:
             raise CommandError(f"the rule for {refs} requires no status: add --status CONTEXT", Exit.USAGE)
         return {"protect": {refs: rule}}
 
     see, read = f"gitquorum repo protect {name}", partial(record, url, key, entries=False)
     found, answer = change_record(url, key, read, patch_of, f"{refs} keeps its protection", check_with=see)
     own, done = _own(key, found), {"changed": bool(answer.get("changed")), "changes": answer.get("changes", [])}
-    if (
-        rule
-        and rule.get("statuses")
-        and (reset := [f"--{each}" for each in _RESET if own.get(refs, {}).get(each) and not rule[each]])
-    ):
-        output.warning(f"the rule no longer has {' and '.join(reset)}, because --status replaces what is not repeated")
-    if rule and rule.get("statuses") and "reporters" not in own.get(refs, {}) | rule:
-        output.warning(f"{ANY_REPORTER}, even those of a token that is limited to other refs; to choose, add --reporter NAME")
+    if rule and rule.get("statuses"):
+        kept = {field: value for field, value in own.get(refs, {}).items() if field not in rule}
+        rule = {field: kept.get(field) for field in ("strict", "bypass")} | rule
+        if "bypass" in kept:
+            output.warning(f"the rule still exempts {', '.join(kept['bypass'])}; to end that, add --no-bypass")
+        if "reporters" not in kept | rule:
+            output.warning(f"{ANY_REPORTER}, even those of a token limited to other refs; to choose, add --reporter NAME")
     if rule is None and refs in ALWAYS and "/" in key:
         output.warning(f"{refs} keeps the default rule; to open it: {see} '{refs}' --force write")
     elif rule is None and refs not in own:

@@ -142,12 +142,11 @@ def archive(repository, is_archived):
 
 
 def protect(target, pattern, *, status=False, strict=False, **lists):
-    """``lists`` has the names for ``push``, ``force``, ``bypass`` and ``reporters``. What is not given stays as it is, except
-    that ``--status`` is given together with its ``--strict`` and ``--bypass``."""
+    """``lists`` has the names for ``push``, ``force``, ``bypass`` and ``reporters``. What is not given stays as it is."""
 
     def effect(e):
         rules = e.administered(target).rules
-        changes = {"statuses": frozenset({CONTEXT}), "strict": strict, "bypass": frozenset()} if status else {}
+        changes = ({"statuses": frozenset({CONTEXT})} if status else {}) | ({"strict": True} if strict else {})
         changes |= {
             field: frozenset(each if is_literal(each) else e.find(each) for each in names) for field, names in lists.items()
         }

@@ -167,6 +167,28 @@ async def test_stock_git_and_the_commands_name_what_is_missing(tmp_path, capsys)
             await shell.run(f"repo protect acme {wrong}", code=2)
 
 
+async def test_an_option_changes_only_the_setting_that_it_names(tmp_path, capsys):
+    async with site(tmp_path) as here, terminal(here, capsys) as shell:
+        await furnished(here, {})
+
+        async def after(options):
+            said = await shell.run(f"repo protect {WEB} main {options}")
+            rule = here.service.access.snapshot.named(WEB).protect[MAIN]
+            return rule.statuses, rule.strict, rule.bypass, "still exempts ada" in said.err
+
+        assert await after("--status ci --strict --bypass ada") == (("ci",), True, ("ada",), False)
+        assert await after("--status lint") == (("lint",), True, ("ada",), True)
+        assert await after("--no-strict") == (("lint",), False, ("ada",), False)
+        assert await after("--no-bypass --strict") == (("lint",), True, (), False)
+        for wrong in (
+            "other --no-strict",
+            "main --bypass ada --no-bypass",
+            "main --strict --no-status",
+            "main --no-bypass --off",
+        ):
+            await shell.run(f"repo protect {WEB} {wrong}", code=2)
+
+
 async def test_an_outpost_reads_the_statuses_at_home_and_home_checks_them_again(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()
