@@ -136,7 +136,7 @@ class HttpPeers:
 
     async def stop(self) -> None:
         self._stopped = True
-        await asyncio.gather(*self._closing, *(peer.aclose() for peer in self._connections.values()))
+        await asyncio.shield(asyncio.gather(*self._closing, *(peer.aclose() for peer in self._connections.values())))
 
     # ------------------------------------------------------------ one request
 

@@ -69,9 +69,9 @@ class HttpPeer:
             raise self._mapped(error) from error
 
     async def aclose(self) -> None:
-        """Closes all connections, which ends the running requests."""
+        """Closes all connections, which ends the running requests. It does so even if the caller's time runs out."""
         self._closed = True
-        await asyncio.gather(*(session.close() for session in self._sessions.values()))
+        await asyncio.shield(asyncio.gather(*(session.close() for session in self._sessions.values())))
 
     async def _start_download(self, word: str, body: bytes, stall_s: float) -> aiohttp.ClientResponse:
         """Starts a download, and retries after a spurious timeout. aiohttp 3.14 may leave a read timer running on an idle

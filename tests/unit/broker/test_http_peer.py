@@ -277,3 +277,12 @@ async def test_a_hint_replaces_dns_but_not_the_check_of_the_certificate(
         async with aclosing(HttpPeer("node-2", f"https://pod.invalid:{port}", peer_context, hints)) as misnamed:
             with pytest.raises(PeerUnreachable, match="certificate verify failed"):
                 await post(misnamed)
+
+
+async def test_the_connections_are_closed_even_if_the_caller_is_cancelled_meanwhile() -> None:
+    peer = HttpPeer("node-2", "http://127.0.0.1:1", peer_context)
+    session, closing = peer._session("quick"), asyncio.create_task(peer.aclose())
+    await asyncio.sleep(0)
+    closing.cancel()
+    await asyncio.wait([closing])
+    assert session.closed
