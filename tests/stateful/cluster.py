@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from unittest.mock import patch
 
+from api.rest.idempotency import KeyMemory
 from node.command.local.home import Home
 from tests.longruns.accidents.deployment import Deployment, Violation
 from tests.longruns.accidents.seed import IN_MEMORY
@@ -49,6 +50,7 @@ def new_cluster():
         tempfile.TemporaryDirectory(prefix="stateful-", dir=IN_MEMORY) as folder,
         shortcuts(SETTINGS),
         small_limits(),
+        patch.object(KeyMemory, "check", lambda *_: None),  # this cache would outlive the cluster, and seeded keys recur
         DiskSimulation(Home(Path(folder) / "cluster")).running() as simulation,
     ):
         yield Cluster(simulation)
