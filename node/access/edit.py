@@ -178,6 +178,15 @@ def adds_unique(access: Snapshot, changed: Changed) -> bool:
     return any(_unique(after) - _unique(access.records.get(name)) for name, after in changed.items())
 
 
+def authority(access: Snapshot, changed: Changed, caller: str) -> dict[RefName, bytes]:
+    """Returns the caller's own record if the change is to another cluster admin, who may be locking the caller out at the same
+    moment. Writing that record back unchanged lets only one of the two succeed. Other admins cannot revoke each other through
+    different records."""
+    others = (access.user(name) for name in changed if caller not in changed)
+    found = access.stored(tag_of(caller)) if access.user(caller) and any(each and each.admin for each in others) else None
+    return {tag_of(caller): found.blob} if found else {}
+
+
 def _unique(record: Record | None) -> set[object]:
     logins = subjects_of(record) if isinstance(record, User) else ()
     teams = [(record.team.organization, record.team.name)] if isinstance(record, Group) and record.team else ()

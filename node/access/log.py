@@ -94,7 +94,7 @@ def blobs_of(change: Change) -> set[Oid]:
 def changes_of(change: Change, blobs: Mapping[Oid, bytes]) -> Iterator[RecordChange]:
     for request in change.requests:
         (old, new), (ids, unknown) = touched_by(request), _repository_ids(request, blobs)
-        for update in request.updates:
+        for update in (each for each in request.updates if each.old != each.new):  # see ``edit.authority``
             try:
                 name = name_of(update.ref)
             except NameRefused:

@@ -20,6 +20,7 @@ from node.access.edit import (
     KeyTaken,
     LoginTaken,
     adds_unique,
+    authority,
     check_issuers,
     edited,
     needs_cluster_admin,
@@ -352,12 +353,13 @@ class AccessEdits:
             if not await self._access.try_refresh():
                 raise ReadUnavailable("access rights cannot be changed without a majority")
             old = self._access.refs
-            changed = wished(self._access.snapshot, self._judge_all(by, needed))
+            changed = wished(self._access.snapshot, who := self._judge_all(by, needed))
             if not changed:
                 return None
             lists = self._access.snapshot.lists
             named = (*changed, *(each for each in new_patterns(self._access.snapshot, changed) if not each.endswith("*")))
             guards = {tag: blob for name in named for tag, blob in touched(lists, name).items()}
+            guards |= authority(self._access.snapshot, changed, who.holder)
             if adds_unique(self._access.snapshot, changed):  # the check has read other records, so serialize such edits (S3)
                 guards[KEYS_TAG] = secrets.token_hex().encode()
             for name, record in changed.items():

@@ -7,7 +7,10 @@ import pytest
 
 from node.access.links import further_label
 from node.access.records import RecordRefused
+from node.access.rules import Credential
+from node.access.tokens import sha256_of
 from node.config import Issuer
+from node.ports.errors import AccessRefused
 from node.service.admin.access_edits import AccessEdits
 from tests.support.github import WEB, Api
 from tests.support.in_process.runtime import OPERATOR, A, B, InProcessCluster, simulated
@@ -142,3 +145,21 @@ async def test_an_add_that_loses_the_race_for_the_first_token_makes_no_admin(her
         monkeypatch.setattr(AccessEdits, "create_token", after_another_run)
         await shell.run("user add eve --admin", code=1)
         assert not (await now(here, "eve")).admin
+
+
+@pytest.mark.parametrize("lockout", [{"admin": False}, {"disabled": True}, {"tokens": None}, None])
+@simulated
+async def test_two_cluster_admins_cannot_lock_each_other_out_at_once(lockout):
+    async with InProcessCluster(access="tokens") as cluster:
+        admins = {
+            name: {"kind": "user", "admin": True, "tokens": {"all": {"sha256": sha256_of(name), "may": "all"}}}
+            for name in ("ada", "bob")
+        }
+        await cluster[A].service.edits.edit(OPERATOR, admins)
+        await cluster.settle()
+        edits = (
+            cluster[node].service.edits.edit(Credential.of(caller), {other: lockout})
+            for node, caller, other in ((A, "ada", "bob"), (B, "bob", "ada"))
+        )
+        results = await asyncio.gather(*edits, return_exceptions=True)
+        assert sum(isinstance(each, AccessRefused) for each in results) == 1

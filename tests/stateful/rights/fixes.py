@@ -75,6 +75,12 @@ _FIXES = (
         replaced(access_edits, "adds_unique", lambda *_: False),
     ),
     _fix(
+        "mutual-lockout",
+        "demote_each_other",
+        "Of two cluster admins who demote each other at once, one is refused.",
+        replaced(access_edits, "authority", lambda *_: {}),
+    ),
+    _fix(
         "admin-after-token",
         "add_an_account_twice",
         "Of two runs of user add, only the one that succeeds makes a cluster admin.",
