@@ -74,7 +74,7 @@ def perform(s, *edits):
     for edit, result in zip(edits, results, strict=True):
         if edit.token and not result.code:
             s.secrets[edit.token] = result.json["token"]
-    shown, problems = s.shown(), []
+    shown, possible, problems = s.shown(), [], []
     variants = product(*([edit, *[edit._replace(effect=edit.alternative)] * bool(edit.alternative)] for edit in edits))
     for order in (order for each in variants for order in permutations(zip(each, results, strict=True))):
         try:
@@ -86,11 +86,14 @@ def perform(s, *edits):
         except Violation as violation:
             problems.append(f"after {', then '.join(repr(' '.join(edit.words)) for edit, _ in order)}: {violation}")
         else:
-            if len(edits) == 1 and not results[0].code:
-                _check_changes(s, edits[0], results[0].json, shown)
-            s.model = model
-            return [not result.code for result in results]
-    raise Violation("; and ".join(problems))
+            possible.append(model)
+    require(possible, "; and ".join(dict.fromkeys(problems)))
+    if len(edits) == 1 and not results[0].code:
+        _check_changes(s, edits[0], results[0].json, shown)
+    s.model, *others = possible
+    for other in others:  # a former name that only one of the possible orders leaves behind is not used
+        s.model.names = {name: number for name, number in s.model.names.items() if other.names.get(name) == number}
+    return [not result.code for result in results]
 
 
 def preview(s, edit, *words):
