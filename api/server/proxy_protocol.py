@@ -1,6 +1,6 @@
 """Reads the header of HAProxy's PROXY protocol, versions 1 and 2, with which a proxy names its client before any other data.
 
-Only connections from ``trusted_proxies`` come here, and the header is optional. Neither HTTP, TLS nor SSH can begin like it.
+Only ``trusted_proxies`` may send the header, and they need not. Neither HTTP, TLS nor SSH can begin like it.
 """
 
 import asyncio
@@ -81,9 +81,9 @@ def _version_2(data: bytes) -> Header | None:
     return Header(size, str(parse_address(socket.inet_ntop(kind, data[V2_FIXED_BYTES : V2_FIXED_BYTES + length]))))
 
 
-def log_refusal(proxy: str, error: BadHeader) -> None:
+def log_refusal(proxy: str, reason: str) -> None:
     if _refusals.admits():
-        log.warning("proxy header refused", address=proxy, reason=str(error))
+        log.warning("proxy header refused", address=proxy, reason=reason)
 
 
 class HeaderLayer(asyncio.Protocol):
@@ -102,23 +102,29 @@ class HeaderLayer(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport
         self._inner.connection_made(transport)
-        if self._proxy() is None:
-            transport.set_protocol(self._inner)
 
     def data_received(self, data: bytes) -> None:
+        if (proxy := self._proxy()) is None:
+            if data.startswith((V1, V2)) and (peer := self._transport.get_extra_info("peername")):
+                log_refusal(str(parse_address(peer[0])), "the address is not in trusted_proxies")
+            self._hand_over(data)  # HTTP and TLS both refuse a header
+            return
         self._received += data
         try:
             header = parse(self._received)
         except BadHeader as error:
-            log_refusal(self._proxy() or "", error)
+            log_refusal(proxy, str(error))
             self._transport.close()
             return
         if header is None:
             return
         if header.client is not None:
             self._on_client(header.client)
+        self._hand_over(self._received[header.size :])
+
+    def _hand_over(self, rest: bytes) -> None:
         self._transport.set_protocol(self._inner)
-        if rest := self._received[header.size :]:
+        if rest:
             self._inner.data_received(rest)
 
     def eof_received(self) -> bool | None:

@@ -168,7 +168,7 @@ class SshListener:
             async with asyncio.timeout(HEADER_S):
                 address = await proxy_protocol.read_client(client, SILENT_S)
         except proxy_protocol.BadHeader as error:
-            proxy_protocol.log_refusal(proxy, error)
+            proxy_protocol.log_refusal(proxy, str(error))
         except OSError:
             return  # a health check has closed its connection, or the header has timed out
         else:

@@ -52,11 +52,12 @@ async def test_only_a_trusted_proxy_can_name_a_client(tmp_path, tls):
         assert await seen(PROXY, HEADER) == CLIENT, "a proxy that passes TLS through also passes the client's own headers"
         assert await seen(PROXY, b"", ASK.replace(b"X-Forwarded-For", b"X")) == PROXY
         assert await seen(STRANGER, b"") == STRANGER
-        assert await seen(STRANGER, HEADER) == ""
         assert await seen(PROXY, HEADER + HEADER) == ""
         with capture_logs() as lines:
             assert await seen(PROXY, b"PROXY nonsense\r\n") == ""
-        assert [(line["event"], line["address"]) for line in lines] == [("proxy header refused", PROXY)]
+            assert await seen(STRANGER, HEADER) == ""
+        reasons = {line["address"]: line["reason"] for line in lines if line["event"] == "proxy header refused"}
+        assert reasons == {PROXY: "the line does not name a TCP client", STRANGER: "the address is not in trusted_proxies"}
         unfinished = Client(*await asyncio.open_connection(sock=connected(server.port, PROXY, HEADER[:-1])))
         assert await unfinished.until_closed() == (0, b"")
 
