@@ -141,24 +141,21 @@ def archive(repository, is_archived):
     return Edit(("repo", "edit", repository, "--archived" if is_archived else "--no-archived"), effect)
 
 
-def protect(target, pattern, *, status=False, strict=False, **lists):
+def protect(target, pattern, *, status=False, strict=None, **lists):
     """``lists`` has the names for ``push``, ``force``, ``bypass`` and ``reporters``. What is not given stays as it is."""
 
     def effect(e):
         rules = e.administered(target).rules
-        changes = ({"statuses": frozenset({CONTEXT})} if status else {}) | ({"strict": True} if strict else {})
-        changes |= {
-            field: frozenset(each if is_literal(each) else e.find(each) for each in names) for field, names in lists.items()
-        }
+        changes = {field: frozenset(name if is_literal(name) else e.find(name) for name in lists[field]) for field in lists}
+        changes |= {"statuses": frozenset({CONTEXT})} if status else {}
+        changes |= {} if strict is None else {"strict": strict}
         rules[pattern] = rules.get(pattern, Rule())._replace(**changes)
 
-    options = [
-        word
-        for field, names in lists.items()
-        for name in names
-        for word in (f"--{'reporter' if field == 'reporters' else field}", name)
-    ]
-    return Edit(("repo", "protect", target, pattern, *options, *["--status", CONTEXT] * status, *["--strict"] * strict), effect)
+    options = ["--status", CONTEXT] * status + {None: [], True: ["--strict"], False: ["--no-strict"]}[strict]
+    for field, names in lists.items():
+        option = "reporter" if field == "reporters" else field
+        options += [word for name in names for word in (f"--{option}", name)] or [f"--no-{option}"]
+    return Edit(("repo", "protect", target, pattern, *options), effect)
 
 
 def unprotect(target, pattern):

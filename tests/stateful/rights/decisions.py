@@ -140,11 +140,12 @@ def _satisfies(model, caller, request, rule):
 
 
 def _has_passed(model, request, rule):
-    """The newest report of one of the rule's reporters counts."""
+    """The newest report of one of the rule's reporters counts. An account is a reporter with any of its credentials."""
 
     def counts(reporter):
-        is_named = reporter.holder in model.repositories and f"token:{reporter.token}" in rule.reporters
-        return "write" in rule.reporters or is_named or is_listed(model, reporter, request.repository, rule.reporters)
+        if reporter.holder in model.repositories:
+            return not rule.reporters.isdisjoint(("write", f"token:{reporter.token}"))
+        return "write" in rule.reporters or is_listed(model, Caller(reporter.holder, ADMIN), request.repository, rule.reporters)
 
     states = [state for reporter, state in model[request.repository].statuses.get(request.commit, ()) if counts(reporter)]
     return states[-1:] == ["success"]

@@ -6,6 +6,7 @@ from node.access.departure.survey import Survey
 from node.access.snapshot import Snapshot
 from node.catalog import repository_edits, wiki_edits
 from node.command.access import groups, records, transfer, users
+from node.command.access import protect as protect_command
 from node.command.audit import audit
 from node.command.backup.owners import Owners
 from node.command.repo import names as repository_names
@@ -61,6 +62,19 @@ _FIXES = (
         "change_a_repository_with_a_wiki",
         "A transfer lists the grants and tokens that it has removed.",
         replaced(repository_edits, "transfer_changes", lambda *_: ()),
+    ),
+    _fix(
+        "unnamed-settings",
+        "protect",
+        "The option --status keeps a rule's --strict and --bypass.",
+        rewritten(
+            protect_command,
+            "_change",
+            (
+                'return {"protect": {refs: rule}}',
+                'return {"protect": {refs: rule and {"strict": None, "bypass": None} | rule}}',
+            ),
+        ),
     ),
     _fix(
         "stale-edit",

@@ -13,15 +13,18 @@ PATTERNS = "HEAD", RELEASES, RELEASES, "refs/heads/*", "refs/tags/*"
 MARKER = "refs/gitquorum/incomplete/restore/x"
 
 
-@edit(7)
+@edit(9)
 def protect(s):
+    """Makes a rule, or changes one that requires a status."""
     repository = s.repository()
-    target = _owner_of(s, repository) if s.chance(0.35) else repository
+    target, pattern = _owner_of(s, repository) if s.chance(0.35) else repository, s.pick(PATTERNS)
+    existing = [each for each, found in s.model[target].rules.items() if found.statuses]
     options = {field: _names(s) for field in ("push", "force") if s.chance(0.5)}
-    if s.chance(0.4):
-        options |= {"status": True, "strict": s.chance(0.5)}
+    if s.chance(0.5):
+        options |= {"status": True, "strict": s.pick((None, None, True, True, False))}
         options |= {field: _names(s) for field in ("bypass", "reporters") if s.chance(0.4)}
-    return commands.protect(s.name(target), s.pick(PATTERNS), **options)
+        options |= {"bypass": []} if s.chance(0.1) else {}
+    return commands.protect(s.name(target), s.pick(existing) if existing and s.chance(0.6) else pattern, **options)
 
 
 @edit(3)
