@@ -205,6 +205,8 @@ class Run:
             report.left_out += (f"{name}: the backup could not read it" for name in unread)
         if report.restored:
             report.left_out.append("the push history and the reflog: a restored repository starts new ones")
+        for old, new in rights.follow_renames(rebuild.own):
+            self._output.warning(f"{old} was renamed to {new} during the restore, and the restored repositories have followed")
 
     def _compare_accounts(self, number: int, rights: Rights) -> None:
         """Reports the accounts and rights that this cluster has lost in a rollback."""

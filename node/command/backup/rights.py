@@ -12,7 +12,7 @@ Branch protection is restored on all three (``protection.py``).
 
 import json
 from collections import Counter, deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 
 from node.access.basis import with_bases
@@ -22,7 +22,7 @@ from node.access.records import ACCESS_REPOSITORY, name_of
 from node.access.ssh_keys import fingerprint_of_line
 from node.catalog.repositories import is_right
 from node.command.access import renames
-from node.command.access.records import Record, change, is_begun, records
+from node.command.access.records import Record, change, is_begun, records, renames_in
 from node.command.access.transfer import as_migrated, as_stored, difference, possible_of, steps_of
 from node.command.backup import hooks
 from node.command.backup.folder import Backup, Folder
@@ -150,6 +150,17 @@ class Rights:
             wikis=False,
             basis=basis,
         )
+
+    def follow_renames(self, restored: Iterable[str]) -> Iterator[tuple[str, str]]:
+        """Repeats the renames of owners that were made during the restore, because it has gone on using their former names.
+        Yields each former name with the present one."""
+        owners = {name.partition("/")[0] for name in restored}
+        owners = {name for name in owners if self._present.get(name, {}).get("kind") in ("user", "group")}
+        present = records(self._source.url, entries=False) if owners else {}
+        for old, new in sorted(renames_in(present).items()):
+            if old in owners and (kind := present.get(new, {}).get("kind")) in ("user", "group"):
+                deque(renames.steps(self._source.url, kind, old, new), maxlen=0)
+                yield old, new
 
     def relation(self, number: int) -> Relation:
         """Compares the cluster's accounts and rights with those of the backup, whose number is ``number``."""

@@ -223,7 +223,10 @@ def undelete(words, number, new):
 
 
 def restored(e, number, saved, name):
-    """Adds a copy of a saved repository to the model. It has the saved rules, but is private and has no grants or tokens."""
+    """Adds a copy of a saved repository to the model. It has the saved rules, but is private and has no grants or tokens.
+    A repository that has the name stays as it is."""
+    if e.model.is_taken(name):
+        return
     copy = deepcopy(saved)
     copy.visibility, copy.grants = "private", {}
     _name(e, number, copy, name)

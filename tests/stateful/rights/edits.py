@@ -63,12 +63,15 @@ class Editing:
 
 
 def perform(s, *edits):
-    """Runs the commands at once, each through another node. Returns whether each has succeeded."""
+    """Runs the commands at once, each through another node. Returns whether each has succeeded.
+
+    A command is repeated if the other one has got in its way, and it asks for that.
+    """
     edits = [edit._replace(by=edit.by or _caller_for(s, edit)) for edit in edits]
     calls = [partial(_run, s, edit, node) for edit, node in zip(edits, s.rng.sample(NODES, len(edits)), strict=True)]
     results = s.cluster.at_once(calls, s.rng) if len(calls) > 1 else [calls[0]()]
     for number, result in enumerate(results):
-        if len(calls) > 1 and result.code == Exit.UNAVAILABLE:
+        if len(calls) > 1 and (result.code == Exit.UNAVAILABLE or (result.code and edits[number].words[0] == "restore")):
             s.counts["(commands that had to be repeated)"] += 1
             results[number] = calls[number]()
     for edit, result in zip(edits, results, strict=True):

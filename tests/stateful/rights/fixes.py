@@ -9,6 +9,7 @@ from node.command.access import groups, records, transfer, users
 from node.command.access import protect as protect_command
 from node.command.audit import audit
 from node.command.backup.owners import Owners
+from node.command.backup.rights import Rights
 from node.command.repo import names as repository_names
 from node.service.admin import access_edits
 from node.service.departures.departures import Departures
@@ -172,6 +173,12 @@ _FIXES = (
         "restore_after_a_rename",
         "A repository is restored under its owner's present name.",
         replaced(Owners, "owner", lambda _, name: name),
+    ),
+    _fix(
+        "rename-during-restore",
+        "restore_during_a_rename",
+        "A restored repository follows a rename that its owner got meanwhile.",
+        replaced(Rights, "follow_renames", lambda *_: ()),
     ),
     _fix(
         "former-owner-url",

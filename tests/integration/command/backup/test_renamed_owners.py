@@ -2,6 +2,7 @@
 
 import pytest
 
+from node.service.repositories.names import NameService
 from tests.integration.command.backup.rollbacks import operator
 from tests.support.values.access import group, user
 
@@ -83,3 +84,21 @@ async def test_a_repository_is_restored_so_that_a_rename_can_be_repeated_after_a
         await op.follow(await op.run("restore", "--trust-names", code=1))
         assert (await op.shell.rest("GET", "/repos/acme/web")).body["repo_id"] == "corp/web"
         assert (await op.run("restore"))["failed"] == {}
+
+
+async def test_a_restored_repository_follows_a_rename_that_was_made_during_the_restore(tmp_path, capsys, monkeypatch):
+    create = NameService.create
+
+    async def rename_and_create(*arguments, **options):
+        assert (await op.shell.rest("POST", "/-/owners/acme/rename", {"to": "corp"})).body["finished"]
+        return await create(*arguments, **options)
+
+    async with operator(tmp_path, capsys) as op:
+        await op.site.edit({"acme": group()})
+        await op.site.create("acme/web", {"a": "1"})
+        await op.run("backup")
+        await op.shell.run("repo delete acme/web --permanent --yes")
+        monkeypatch.setattr(NameService, "create", rename_and_create)
+        await op.run("restore")
+        assert (await op.shell.rest("GET", "/repos/acme/web")).body["repo_id"] == "corp/web"
+        assert (await op.shell.rest("GET", "/-/renames")).body["renames"] == []

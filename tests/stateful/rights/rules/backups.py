@@ -57,6 +57,14 @@ def restore_after_a_rename(s):
 
 
 @rule(1)
+def restore_during_a_rename(s):
+    repository = s.writable_repository()
+    back_up(s)
+    _delete(s, repository)
+    perform(s, _restoring(s, len(s.backups) - 1, repository), owners.rename_owner(s, s.model[repository].owner))
+
+
+@rule(1)
 def restore_a_new_cluster(s):
     """Everything returns but the trash and the former names of repositories."""
     back_up(s)
