@@ -4,11 +4,12 @@ values, so concurrent edits never overwrite each other. The edit that loses a ra
 import asyncio
 import secrets
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from math import inf
+from typing import TypeVar
 from weakref import WeakValueDictionary
 
 import structlog
@@ -67,6 +68,7 @@ TOKEN_WRITES_MAX = 8
 FORGET_S = 2.0
 """How long the reply to a deletion waits for the repository's access record to be removed. The removal then continues."""
 
+_T = TypeVar("_T")
 Patch = Mapping[str, object]
 Check = Callable[[Snapshot], object]
 Wished = Callable[[Snapshot, Who], Changed]
@@ -157,6 +159,28 @@ class AccessEdits:
         """Like ``edit``, but also lists the changes. A ``dry_run`` takes every step except the write. Without ``wikis``,
         the wikis of the patched repositories do not follow (``catalog/wiki_edits.py``). If the client gives the ``basis`` of
         its patch, this may raise ``BasisChanged``."""
+
+        def attempt(names: Sequence[str]) -> Awaitable[Edited]:
+            return self._apply(by, dict(zip(names, patch.values(), strict=True)), expect, basis, dry_run, wikis)
+
+        return await self._under_present_names(by, list(patch), attempt)
+
+    async def _under_present_names(
+        self, by: Credential, names: Sequence[str], attempt: Callable[[Sequence[str]], Awaitable[_T]]
+    ) -> _T:
+        """Calls ``attempt`` with the present names, and again if one of the repositories is renamed before it has written."""
+        present = [await self.present_name(by, name) for name in names]
+        for _ in range(TRIES):
+            try:
+                return await attempt(present)
+            except RepositoryAbsent:
+                if present == (present := [await self.present_name(by, name) for name in present]):
+                    raise
+        raise Busy("other requests keep renaming the repository; try again")
+
+    async def _apply(
+        self, by: Credential, patch: Patch, expect: Check | None, basis: str, dry_run: bool, wikis: bool
+    ) -> Edited:
         result, notes = Edited(), list[str]()
 
         def wished(access: Snapshot, who: Who) -> Changed:
@@ -183,7 +207,6 @@ class AccessEdits:
             result.changes, result.basis = changes_of(access, changed), present_basis(access, now)
             return changed
 
-        patch = {await self.present_name(by, name): wish for name, wish in patch.items()}
         names = [check_name(name) for name in patch] or [CLUSTER]
         needed = dict.fromkeys(names, right_for(self._access.snapshot, by, patch))
         outcome = await self.change(by, needed, wished, dry_run=dry_run)
@@ -193,8 +216,10 @@ class AccessEdits:
     async def create_token(self, by: Credential, wish: TokenRequest) -> NewToken:
         """Creates a token. Waiting requests with the same credential and holder share one write, unless they rotate a token.
         Raises the same errors as ``edit``, and also ``TokenExists``."""
-        holder = check_name(await self.present_name(by, wish.holder))
-        wish = replace(wish, holder=holder)
+        return await self._under_present_names(by, [wish.holder], lambda names: self._create_token(by, names[0], wish))
+
+    async def _create_token(self, by: Credential, name: str, wish: TokenRequest) -> NewToken:
+        wish = replace(wish, holder=(holder := check_name(name)))
         if wish.rotate:
             (made,) = await self._create_tokens(by, holder, [wish])
             if isinstance(made, Exception):

@@ -11,7 +11,8 @@ from node.access.rules import Credential
 from node.access.tokens import sha256_of
 from node.config import Issuer
 from node.ports.errors import AccessRefused
-from node.service.admin.access_edits import AccessEdits
+from node.protocol.model.names import RepositoryName
+from node.service.admin.access_edits import AccessEdits, TokenRequest
 from tests.support.github import WEB, Api
 from tests.support.in_process.runtime import OPERATOR, A, B, InProcessCluster, simulated
 from tests.support.in_process.site import site
@@ -163,3 +164,21 @@ async def test_two_cluster_admins_cannot_lock_each_other_out_at_once(lockout):
         )
         results = await asyncio.gather(*edits, return_exceptions=True)
         assert sum(isinstance(each, AccessRefused) for each in results) == 1
+
+
+async def test_an_edit_follows_a_repository_that_is_renamed_before_the_write(here, monkeypatch):
+    change, new_names = AccessEdits.change, ["acme/one", "acme/two"]
+
+    async def overtaken(*arguments, **options):
+        monkeypatch.setattr(AccessEdits, "change", change)
+        name = await here.service.access.resolve(RepositoryName.parse(WEB), OPERATOR)
+        await here.service.names.rename(name, RepositoryName.parse(new_names.pop(0)), by=OPERATOR)
+        return await change(*arguments, **options)
+
+    monkeypatch.setattr(AccessEdits, "change", overtaken)
+    await here.service.edits.edit(OPERATOR, {WEB: {"grants": {"bob": "admin"}}})
+    assert (await now(here, "acme/one")).grants == {"bob": "admin"}
+
+    monkeypatch.setattr(AccessEdits, "change", overtaken)
+    made = await here.service.edits.create_token(OPERATOR, TokenRequest(WEB, "ci", "read", None, rotate=False))
+    assert made.name == "acme/two/ci"

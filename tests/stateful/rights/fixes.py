@@ -181,6 +181,12 @@ _FIXES = (
         replaced(Rights, "follow_renames", lambda *_: ()),
     ),
     _fix(
+        "rename-during-edit",
+        "edit_during_a_rename",
+        "An edit follows a repository that is renamed before the edit is written.",
+        rewritten(access_edits.AccessEdits, "_under_present_names", ("except RepositoryAbsent:", "except ():")),
+    ),
+    _fix(
         "former-owner-url",
         "restore_after_a_rename",
         "An owner's former name leads to all of its repositories.",

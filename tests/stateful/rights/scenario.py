@@ -119,6 +119,9 @@ class RightsScenario(Scenario):
         model = self.model
         return self.pick(each for each in model.having() if not model[each].archived and model.exists(model[each].owner))
 
+    def prefer(self, repository):
+        self._chosen["repository"] = repository
+
     def _choose(self, kind, choices):
         """Within a step, usually repeats its first choice, so that two commands at once meet."""
         first = self._chosen.setdefault(kind, self.pick(choices))

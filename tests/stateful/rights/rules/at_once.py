@@ -4,7 +4,7 @@ from tests.stateful.rights import commands
 from tests.stateful.rights.departures import depart
 from tests.stateful.rights.edits import perform
 from tests.stateful.rights.model import OPERATOR, Credential
-from tests.stateful.rights.rules import EDITS, owners, rule
+from tests.stateful.rights.rules import EDITS, credentials, owners, protection, repositories, rule
 from tests.stateful.rights.scenario import TEMPLATE, TEMPLATE_REFS
 
 
@@ -27,6 +27,14 @@ def rename_an_owner_that_gets_a_repository(s):
     name = f"{s.model.name_of(owner)}/arrived-{number}"
     moving = commands.rename_repository(s.name(s.repository()), name)
     perform(s, owners.rename_owner(s, owner), moving if s.chance(0.7) else commands.fork(TEMPLATE, name, number, TEMPLATE_REFS))
+
+
+@rule(1)
+def edit_during_a_rename(s):
+    repository = s.writable_repository()
+    name, choose = s.model.name_of(repository), s.pick((repositories.grant, protection.protect, credentials.create_token))
+    s.prefer(repository)
+    perform(s, commands.rename_repository(name, f"{name.partition('/')[0]}/moved-{next(s.numbers)}"), choose(s))
 
 
 @rule(1)
