@@ -40,7 +40,7 @@ from tests.support.waiting import wait
 VICTIM = 1
 CLIENTS = 16
 REPAIRED_S = 5.0
-OVERLOADED = "quorum not reached"
+OVERLOADED = "quorum not reach"
 """A push gets this error if the machine is so busy that the healthy nodes answer too late. These failures count separately."""
 
 LOOKED_S = 120.0
