@@ -138,7 +138,7 @@ def site(tmp_path_factory):
         config = re.sub(r".*(ssl_| server git).*\n", "", config).replace("https://", "http://")
         servers = "".join(f" server 127.0.0.1:{node.port};" for node in cluster.nodes)
         config = config.replace("upstream gitquorum {", "upstream gitquorum {" + servers)
-        config = config.replace("443 ssl", f"127.0.0.1:{port}").replace("/var/cache/nginx/bundles", f"{folder}/cache")
+        config = config.replace("443 ssl", f"127.0.0.1:{port}").replace("/var/cache/nginx-bundles", f"{folder}/cache")
         (folder / "nginx.conf").write_text(NGINX.format(user="user root;" * (os.geteuid() == 0), documented=config))
         with _running(folder, "nginx", "-p", str(folder), "-c", "nginx.conf", "-e", "stderr"):
             wait(lambda: connects("127.0.0.1", port), 30, "nginx listens")
