@@ -153,3 +153,10 @@ def test_bad_input_writes_nothing(words):
 
 def test_the_chart_deploys_the_current_release():
     assert yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"] == __version__
+
+
+def test_the_printed_commands_ask_for_the_image_at_first_and_keep_it_later(capsys):
+    init("dev/git")
+    assert "--set image.repository=" in capsys.readouterr().err
+    init("dev/git", "--nodes", "4")
+    assert "-f git-helm/values.json --reset-then-reuse-values\n" in capsys.readouterr().err
