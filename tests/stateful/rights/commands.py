@@ -234,7 +234,7 @@ def restored(e, number, saved, name):
 
 
 def _move(e, number, name, keep_access):
-    repository, owner = e.model[number], e.find(name.partition("/")[0])
+    repository, owner = e.model[number], _owner_in(e, name, e.model[number])
     e.require_admin(owner)
     if owner != repository.owner and not keep_access:
         repository.grants = {}
@@ -242,9 +242,14 @@ def _move(e, number, name, keep_access):
     _name(e, number, repository, name)
 
 
+def _owner_in(e, name, repository):
+    """A removed owner keeps its repositories, so they can still be renamed there."""
+    owner = name.partition("/")[0]
+    return repository.owner if owner == e.model.name_of(repository.owner) else e.find(owner)
+
+
 def _name(e, number, repository, name):
-    model, (owner, _, short) = e.model, name.partition("/")
-    owner = e.find(owner)
+    model, owner, short = e.model, _owner_in(e, name, repository), name.partition("/")[2]
     e.require(all(each == number or (model[each].owner, model[each].name) != (owner, short) for each in model.having()))
     repository.owner, repository.name, model.repositories[number] = owner, short, repository
     model.register(number)
