@@ -30,6 +30,7 @@ SUBJECTS = {"data": DataScenario, "rights": RightsScenario}
 """Each subject has its own model, rules and scenarios."""
 BONUS = 15
 """The additional weight of a rule that has not taken effect, or not reached its situation, in the earlier scenarios."""
+RETRIES = 2
 FIRST_NUMBER = 7_654_321_000_000
 """Hypothesis mixes constants from the imported source into its draws. None is in this range, so edits do not change a seed."""
 
@@ -80,10 +81,13 @@ def explore(seed, report, *, shrink=False):
     subject = report.subject
     missing = {subject.situations.get(name, name) for name in report.missing} - {None}
     first, overdue = (sorted(missing), ()) if subject.begins_with_missing else ((), missing if report.steps else ())
+    length = subject.length
+    if first and report.steps:  # a short scenario makes up for what is missing
+        length = len(first := first * RETRIES)
     weights = {name: each.weight + BONUS * (name in overdue) for name, each in sorted(subject.rules.items())}
     settings = hypothesis.settings(
         max_examples=2,
-        stateful_step_count=subject.length,
+        stateful_step_count=length,
         phases=[hypothesis.Phase.generate, *[hypothesis.Phase.shrink] * shrink],
         database=None,
         deadline=None,

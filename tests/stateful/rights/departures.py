@@ -51,6 +51,7 @@ def _hand_over(model, heir, changes):
     name = model.name_of(heir)
     gains = [each for each in changes if each["after"] and each["setting"] in ("members", "grants", "protect")]
     for change in gains:
+        require(change["record"] in model.names, f"the hand-over changes what does not exist: {change['text']}")
         target, setting = model.names[change["record"]], change["setting"]
         is_due = _lacks_pusher(model, target, change["name"]) if setting == "protect" else not _has_admin(model, target)
         is_due &= setting == "protect" or (change["name"], change["after"]) == (name, "admin")
