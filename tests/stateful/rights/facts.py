@@ -66,7 +66,7 @@ def changed(facts, changes):
     facts, gone = set(facts), {each["record"] for each in changes if (each["setting"], each["after"]) == ("kind", "removed")}
     for change in (each for each in changes if not each.get("trashed")):
         before, after = (set(_of_record(change["record"], _record(change, change[side]), list)) for side in ("before", "after"))
-        facts = facts - before | after
+        facts = facts - (before - after) | (after - before)  # both sides may still have a removed name
     return {fact for fact in facts if gone.isdisjoint(fact[1:])}
 
 
