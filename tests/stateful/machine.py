@@ -81,7 +81,7 @@ def explore(seed, report, *, shrink=False):
     subject = report.subject
     missing = {subject.situations.get(name, name) for name in report.missing} - {None}
     first, overdue = (sorted(missing), ()) if subject.begins_with_missing else ((), missing if report.steps else ())
-    length = subject.length
+    length = max(subject.length, len(first))
     if first and report.steps:  # a short scenario makes up for what is missing
         length = len(first := first * RETRIES)
     weights = {name: each.weight + BONUS * (name in overdue) for name, each in sorted(subject.rules.items())}
