@@ -27,7 +27,7 @@ def leave(s, leaver=None, successor=None):
 def leave_after_a_preview(s):
     if s.chance(0.5):
         perform(s, credentials.create_token(s))
-    _leave_as_previewed(s, leave(s))
+    _leave_as_previewed(s)
 
 
 @rule(2)
@@ -41,12 +41,16 @@ def hand_over_a_rule(s):
     successor = _successor(s, leaver)
     if s.chance(0.4):
         perform(s, owners.rename_owner(s, s.pick((leaver, successor))))
-    _leave_as_previewed(s, leave(s, leaver, successor))
+    _leave_as_previewed(s, leaver, successor)
     s.counts[JOINED] += successor in s.model[repository].rules[RELEASES].push
 
 
-def _leave_as_previewed(s, departure):
-    if (shown := preview(s, departure, *departure.words, "--dry-run")) is None:
+def _leave_as_previewed(s, *people):
+    for _ in range(3):  # a former name is refused
+        departure = leave(s, *people)
+        if shown := preview(s, departure, *departure.words, "--dry-run"):
+            break
+    else:
         raise NoEffect
     name = s.model.name_of(s.model.names[departure.words[2]])
     listed = {(each["kind"], each["record"]) for each in shown["effects"] if each["fate"] == "stops"}
