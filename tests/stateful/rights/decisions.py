@@ -133,8 +133,7 @@ def _satisfies(model, caller, request, rule):
         return False
     if not rule.statuses or is_among(rule.bypass):
         return True
-    old = model[request.repository].refs.get(request.ref)
-    if rule.strict and old and (request.commit is None or old not in request.commit.history):
+    if rule.strict and rewinds:  # as for ``force``, any move of a tag counts
         return False
     return request.commit is None or _has_passed(model, request, rule)
 
