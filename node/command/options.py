@@ -19,7 +19,6 @@ from node.command.remote import store, trust
 from node.command.remote.cluster import RemoteHome
 from node.command.remote.urls import node_url
 from node.common.text.printable import printable_lines
-from node.config import Config
 
 Json = Annotated[bool, typer.Option("--json", help="Print the result as JSON on stdout. Progress goes to stderr.")]
 NodeName = Annotated[str, typer.Argument(help="Id (node-2) or number (2) of a node.", metavar="NODE")]
@@ -91,6 +90,8 @@ def _url_for_clients(context: typer.Context, url: Annotated[str, From(url_of)]) 
     home = home_of(context)
     with suppress(OSError, ValueError):
         if home.config.is_file() and home.has_node(url):
+            from node.config import Config  # imported late, because it would slow down the start of every command
+
             return Config.from_file(home.config).public_url or url
     return url
 

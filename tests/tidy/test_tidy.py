@@ -75,3 +75,9 @@ def test_no_test_folder_shadows_a_package() -> None:
 def test_benchmarks_and_tests_share_only_the_support_package(folder: str, forbidden: str) -> None:
     statement = re.compile(rf"^ *(from|import) {forbidden}", re.MULTILINE)
     assert [str(path) for path in (ROOT / folder).rglob("*.py") if statement.search(path.read_text())] == []
+
+
+def test_the_everyday_commands_do_not_import_the_nodes_settings() -> None:
+    """They would start more slowly."""
+    commands = "node.command.repo.repositories, node.command.access.tokens, node.command.access.protect"
+    run(sys.executable, "-c", f"import sys, {commands}; assert 'node.config' not in sys.modules")
