@@ -81,6 +81,7 @@ def import_(
         allow_unrelated=allow_unrelated,
         skip_invalid_refs=skip_invalid_refs,
         missing_files=missing_files,
+        client_url=client_url,
     )
     if all_:
         return import_all(url, job, output, jobs=jobs or JOBS, exclude=exclude or ())

@@ -74,6 +74,8 @@ class Job:
     quiet: bool = False
     retry: Callable[[int], bool] = lambda failures: False
     """See ``Remote`` for ``quiet`` and ``retry``."""
+    client_url: str = ""
+    """The cluster's URL in advice, if clients use another one than this command."""
 
 
 class _FilesMissing(CommandError):
@@ -192,7 +194,7 @@ class _Import:
         left_out += (f"large file {line}: {reason}" for line in missing)
         if missing and not job.missing_files:
             problem = f"{self._name} lacks {counted(len(missing), 'large file')}; run the command again"
-        about, warnings = job.about, warnings_about(redirects, clone_url(self._url, self._name))
+        about, warnings = job.about, warnings_about(redirects, clone_url(job.client_url or self._url, self._name))
         most = ABOUT_MAX if Feature.LONG_DESCRIPTIONS.allowed_at(self._limits.get("level", LOWEST)) else SHORT_ABOUT_MAX
         if about and len(about) > most:
             about = f"{about[: most - 1]}…"
