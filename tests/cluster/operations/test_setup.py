@@ -19,6 +19,7 @@ from node.command.deploy import join
 from node.command.machine_node import as_owner_of
 from node.command.repo.importing.local import LocalRepository
 from node.command.setup import service, summary, waiting
+from node.common.platform.operator_files import SAVED
 from node.protocol.model.object_format import ObjectFormat
 from tests.support.cluster.harness import git, run
 from tests.support.cluster.service_machine import UID, ServiceMachine
@@ -115,6 +116,10 @@ def test_a_machine_is_rescued_renamed_backed_up_restored_and_uninstalled(machine
     assert first.run("repo", "mirror", saved["repo_id"], "saved.git").code == 0
     assert LocalRepository(first.home / "saved.git").refs() == {"refs/heads/main": commit}
     assert first.run("repo", "rescue", "--json").json["rescued"] == []
+    (rescued.path / SAVED).rename(aside := first.home / SAVED)
+    assert first.run("group", "add", "rescued").code == 0
+    assert first.run("repo", "rescue", "--yes").code == 2, "the group's members could read the pushes"
+    aside.rename(rescued.path / SAVED)
 
     (first.folder / "node.toml").write_text(f"metrics_port = {metrics_port}\n" + (first.folder / "node.toml").read_text())
     assert first.run("set-public-url", "https://git.example.org").code == 0
