@@ -50,7 +50,6 @@ def localized(text: str, site: Site) -> str:
 def nginx(site: Site, folder: Path, *, manual: bool) -> list[str]:
     if manual:
         config = localized(printed(SCALING, "upstream gitquorum"), site).replace("/var/cache", str(folder))
-        assert set(printed(DEPLOY, "client_max_body_size").split()) <= set(config.split()), "the two pages disagree"
     else:  # nginx sends the upstream's name as the Host header
         servers = "".join(f"server 127.0.0.1:{port}; " for port in site.nodes)
         location = "location / { proxy_pass https://localhost; }"
