@@ -21,7 +21,6 @@ WRITE_S = 60.0
 
 def rename(
     url: NodeUrl,
-    client_url: ClientUrl,
     name: RepoName,
     new: Annotated[str, typer.Argument(help="The new name. Another owner makes it a transfer.", metavar="OWNER/NEW")],
     output: Output,
@@ -29,13 +28,14 @@ def rename(
     keep_access: Annotated[
         bool, typer.Option("--keep-access", help="Keep grants, tokens, deploy keys and CI jobs in a transfer.")
     ] = False,
+    client_url: ClientUrl = "",
 ) -> None:
     """Rename a repository, or transfer it. The old name keeps working until another repository takes it."""
     old, wanted = repository_name(name), repository_name(new)
     asked, last = {"to": new, "keep_access": keep_access}, repository_name(present_name(url, name))
     answer = write(url, "POST", f"{path_of(old)}/rename", asked, check_with=f"gitquorum repo show {new}", timeout_s=WRITE_S)
     body = settled(answer, f"{name} was not renamed")
-    lines = [f"renamed {name} to {new}", f"update clones with: git remote set-url origin {clone_url(client_url, new)}"]
+    lines = [f"renamed {name} to {new}", f"update clones with: git remote set-url origin {clone_url(client_url or url, new)}"]
     if last.owner_id != wanted.owner_id and not keep_access:
         lines.insert(1, "any grants, tokens, deploy keys and CI jobs were removed, because the owner has changed")
     lines[-1:-1] = _changes(body)

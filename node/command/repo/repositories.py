@@ -30,7 +30,6 @@ Name = TypeVar("Name")
 
 def create(
     url: NodeUrl,
-    client_url: ClientUrl,
     name: RepoName,
     output: Output,
     home: Annotated[
@@ -39,6 +38,8 @@ def create(
     object_format: Annotated[
         ObjectFormat | None, typer.Option(help="The hash function that names its objects. Default: that of the first push.")
     ] = None,
+    *,
+    client_url: ClientUrl = "",
 ) -> dict[str, Any]:
     """Create an empty repository on a quorum of nodes."""
     repository = repository_name(name)
@@ -47,7 +48,7 @@ def create(
     if answer.status == 409:
         raise CommandError(f"{name} exists already")
     body = settled(answer, f"{name} was not created")
-    output.result(body, f"created {name}: {_where(body)}\nclone it with: git clone {clone_url(client_url, name)}")
+    output.result(body, f"created {name}: {_where(body)}\nclone it with: git clone {clone_url(client_url or url, name)}")
     return body
 
 

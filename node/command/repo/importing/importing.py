@@ -19,7 +19,6 @@ NOT_COPIED = ["releases", "topics", "wiki", "issues", "pull_requests"]
 
 def import_(
     url: NodeUrl,
-    client_url: ClientUrl,
     source: Annotated[str, typer.Argument(help="URL or folder, as for git clone. With --all, an owner's URL.", metavar="URL")],
     name: Annotated[
         str | None, typer.Argument(help="owner/name. With --all, only an owner, which is optional.", metavar="OWNER/REPO")
@@ -54,6 +53,7 @@ def import_(
         bool, typer.Option("--skip-invalid-refs", help="Leave out refs whose names are too long or not UTF-8.")
     ] = False,
     missing_files: Annotated[bool, typer.Option("--missing-files", help="Skip files that the source has lost.")] = False,
+    client_url: ClientUrl = "",
 ) -> dict[str, Any]:
     """Copy a repository from another Git server: branches, tags, notes, default branch and large files.
 
@@ -86,7 +86,7 @@ def import_(
     if all_:
         return import_all(url, job, output, jobs=jobs or JOBS, exclude=exclude or ())
     report = import_repository(url, job, output)
-    advice = [f"clone it with: git clone {clone_url(client_url, name)}"] if report.created else []
+    advice = [f"clone it with: git clone {clone_url(client_url or url, name)}"] if report.created else []
     if report.created and not os.path.exists(source):
         advice.insert(0, "only Git data was copied; --all with the owner's URL also copies releases, topics and wikis")
     result = report.as_json() | {"not_copied": NOT_COPIED}
