@@ -63,6 +63,12 @@ def renames_missing_from(present: Mapping[str, Record], saved: Mapping[str, Reco
     return [(kind, old, new) for kind, old, new in found if new not in present]
 
 
+def without_reversed(present: Mapping[str, Record], saved: Mapping[str, Record]) -> dict[str, Record]:
+    """Omits the former names to which their owners have returned in ``saved``, so that those renames count as missing."""
+    earlier = renames_in(saved)
+    return {name: record for name, record in present.items() if earlier.get(record.get("renamed_to", "")) != name}
+
+
 def in_present_names(saved: Mapping[str, Record], present: Mapping[str, Record]) -> dict[str, Record]:
     """Rewrites saved records to use the names that their accounts and groups have now. Repositories keep their names."""
     earlier, living = renames_in(saved), {name for name, record in saved.items() if record.get("kind") in ("user", "group")}

@@ -68,6 +68,8 @@ class Rights:
             )
         self._same = _is_same(source, backup)
         self._present = records(source.url) if closed else {}
+        if writes_back and not self._same:  # after a rollback, the backup has the later of two opposite renames
+            self._present = renames.without_reversed(self._present, self._saved)
         names = map(backup.key_of, backup.repositories)
         self.owners = Owners(self._saved, self._present, names, lambda: not writes_back and is_from(folder, backup, source))
         self._saved = renames.in_present_names(self.owners.records(self._saved), self._present)

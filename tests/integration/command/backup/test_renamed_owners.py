@@ -34,6 +34,25 @@ async def test_restored_rights_go_to_the_renamed_account(tmp_path, capsys):
         await check("bo")
 
 
+async def test_a_return_to_a_former_name_is_repeated_only_if_a_rollback_has_undone_it(tmp_path, capsys):
+    async def name():
+        return (await op.shell.rest("GET", "/whoami", token="bob-all")).body["account"]
+
+    async with operator(tmp_path, capsys) as op:
+        await op.site.edit({"bob": user("bob")})
+        await op.shell.run("user rename bob rob")
+        await op.copy_cold()
+        await op.shell.run("user rename rob bob")
+        await op.run("backup")
+        await op.shell.run("user rename bob rob")
+        await op.run("restore", "--accounts")
+        assert await name() == "rob"
+
+        await op.roll_back()
+        await op.run("restore", "--accounts")
+        assert await name() == "bob"
+
+
 async def test_a_repository_returns_under_the_present_name_of_its_owner(tmp_path, capsys):
     async def lose(name):
         await op.shell.run(f"repo delete {name} --permanent --yes")
