@@ -40,6 +40,7 @@ async def test_a_return_to_a_former_name_is_repeated_only_if_a_rollback_has_undo
 
     async with operator(tmp_path, capsys) as op:
         await op.site.edit({"bob": user("bob")})
+        await op.site.create("bob/notes", {"a": "1"})
         await op.shell.run("user rename bob rob")
         await op.copy_cold()
         await op.shell.run("user rename rob bob")
