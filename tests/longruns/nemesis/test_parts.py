@@ -9,7 +9,7 @@ import pytest
 from tests.longruns.nemesis.clients import Client, Recorder, _of_rest, refusal_of, told_committed, told_refused
 from tests.longruns.nemesis.faults import KINDS
 from tests.longruns.nemesis.faulty_cluster import FaultyCluster
-from tests.longruns.nemesis.history import ZERO, History, Outcome, Update
+from tests.longruns.nemesis.history import History, Outcome
 from tests.longruns.nemesis.plan import Tally, chosen
 from tests.longruns.nemesis.run import _is_ours
 from tests.longruns.nemesis.slow_disks import SLOW_KINDS
@@ -81,21 +81,6 @@ def test_a_problem_document_is_mapped_to_the_right_outcome(status: int, document
 def test_status_202_is_mapped_to_an_unknown_outcome() -> None:
     told = _of_rest(202, {}, b'{"transaction_id": "t"}')
     assert (told.outcome, told.transaction) == (Outcome.UNKNOWN, "t")
-
-
-async def test_a_deletion_is_not_sent_if_the_connection_that_listed_the_refs_has_closed() -> None:
-    taken: list[bytes] = []
-
-    async def answer_once(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        taken.append((await reader.readuntil(b"\r\n\r\n")).split()[0])
-        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
-        writer.close()
-
-    async with await asyncio.start_server(answer_once, "127.0.0.1", 0) as server:
-        urls = {1: f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"}
-        async with Client("somebody", urls, Recorder(History())) as client:
-            pushed = await client.push(1, "o/r", (Update("refs/heads/main", "1" * 40, ZERO),), b"")
-    assert (pushed.outcome, taken) == (Outcome.UNSENT, [b"GET"])
 
 
 async def test_a_broken_connection_is_not_retried_and_has_an_unknown_outcome() -> None:

@@ -155,9 +155,9 @@ async def test_a_concurrent_rename_leaves_no_setting_under_the_old_name():
     async with with_web(access="tokens") as (cluster, client):
         other = Client(cluster, B)
         overtake(other, client.rename(WEB, SITE))
-        with pytest.raises(RepositoryAbsent):
-            await other.service.edits.edit(OPERATOR, {WEB: {"archived": True}})
-        overtake(client, other.service.edits.edit(OPERATOR, {SITE: {"archived": True}}))
+        committed(await other.service.edits.edit(OPERATOR, {WEB: {"archived": True}}))
+        assert set(other.service.access.snapshot.records) == {SITE}
+        overtake(client, other.service.edits.edit(OPERATOR, {SITE: {"public": True}}))
         committed(await client.rename(SITE, WEB))
         assert set(client.service.access.snapshot.records) == {WEB}
 
