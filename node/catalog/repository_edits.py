@@ -225,7 +225,9 @@ def transfer_changes(access: Snapshot, who: Who, tags: Tags, repositories: Itera
         was, now = (access.present_owner(each.key.partition("/")[0]) for each in (old, new))
         yield SettingChange(new.key, "owner", "", was, now)
         settings = _settings(access, old) if old.state == "live" else old.settings and access.bound(old.settings)
-        yield from between(new.key, settings, after.record(new.key))
+        for each in between(new.key, settings, after.record(new.key)):  # the trash keeps the names that grantees had then
+            entry = access.present_owner(each.name) if each.setting == "grants" else each.name
+            yield SettingChange(each.record, each.setting, entry, each.before, each.after)
     for name in (name_of(tag) for tag in tags if moved and tag.startswith(tag_of(PREFIX))):
         if right_to_record(access, who, name) >= Right.ADMIN:
             yield from between(name, access.record(name), after.record(name))
