@@ -262,6 +262,13 @@ async def test_a_transfer_lists_the_rights_that_it_changes(world, capsys):
         }
 
 
+async def test_a_transfer_from_the_trash_lists_grantees_by_their_present_names(world, capsys):
+    async with terminal(world, capsys) as shell:
+        for line in "repo trash --days 7", "repo delete acme/web --yes", "user rename bob rob":
+            await shell.run(line)
+        assert ("ada/shop", "grants", "rob") in places((await ran(shell, "repo undelete acme/web --as ada/shop"))["changes"])
+
+
 async def test_a_transfer_lists_only_the_hooks_that_its_caller_may_see(world, capsys):
     await world.edit({"ada": {"tokens": tokens("ada", "all")}})
     await world.edit({"hook:wide": HOOK | {"repos": ["acme/web", "solo/tool"], "owned": True}})
