@@ -227,6 +227,13 @@ class Peers:
         named = ", ".join(f"{node} unreachable" for node in gone)
         return self.explain(f"quorum not reachable ({alive}/{quorum}): {named}; nothing was sent")
 
+    def take_recovered(self, skipped: set[NodeId]) -> NodeId | None:
+        """Removes and returns a peer that is no longer suspected. A peer is suspected for being slow only while others answer,
+        so it can take the place of one that has just failed."""
+        node = min(skipped - self.suspected, default=None)
+        skipped -= {node}
+        return node
+
     def explain(self, refusal: str) -> str:
         """If a refusal message calls a peer unreachable although the peer answers heartbeats, adds the real cause."""
         heartbeats = self.heartbeats

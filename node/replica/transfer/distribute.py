@@ -82,7 +82,15 @@ class Distributor:
             )
         size = sum(pack.size_bytes for pack in packs) / 1e6
         progress(f"gitquorum: staging {size:.1f} MB on {', '.join(peers) or 'no peer'}")
-        tasks = {asyncio.create_task(self._stage_on(peer, message, copied)): peer for peer in peers}
+        skipped = set(suspected)
+
+        async def stage_on(peer: NodeId) -> str:
+            problem = await self._stage_on(peer, message, copied)
+            if problem and (other := self._peers.take_recovered(skipped)):
+                return (second := await stage_on(other)) and f"{problem}, {second}"
+            return problem
+
+        tasks = {asyncio.create_task(stage_on(peer)): peer for peer in peers}
         staged = 0
         try:
             for done in asyncio.as_completed(list(tasks)):

@@ -39,6 +39,8 @@ class _Relay:
         self.sent = dict.fromkeys(peers, 0)
         """The number of bytes sent to each peer that has not failed."""
         self.staged: set[NodeId] = set()
+        self.skipped: set[NodeId] = set()
+        """The suspected voters, which have not been asked."""
         self.problems: list[str] = []
         self.broken = False
         self._moved = asyncio.Event()
@@ -81,6 +83,7 @@ class Relays:
             relay = self._relays[upload] = _Relay(
                 file, arriving, peers, me in voters.nodes, self._cluster.nodes.quorum(repository, voters)
             )
+            relay.skipped.update(set(voters.others(me)).difference(peers))
             try:
                 for peer in relay.sent:
                     asking.spawn(self._stage_on(relay, peer, StageFile(repository, file, upload)))
@@ -126,6 +129,9 @@ class Relays:
         if problem:
             del relay.sent[peer]
             relay.problems.append(problem)
+            if other := self._cluster.peers.take_recovered(relay.skipped):
+                relay.sent[other] = 0
+                await self._stage_on(relay, other, message)
         else:
             relay.sent[peer] = relay.file.size_bytes
             relay.staged.add(peer)

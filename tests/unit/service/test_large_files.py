@@ -128,6 +128,20 @@ async def test_an_upload_fails_if_no_peer_can_store_the_file() -> None:
 
 
 @simulated
+async def test_an_upload_turns_to_a_peer_that_has_recovered_if_the_other_one_fails() -> None:
+    async with one_repository() as cluster:
+        await cluster[C].crash()
+        await cluster.settle(10)
+        assert C in cluster[A].runtime.cluster.peers.suspected
+        cluster[B].store.files.failure = DiskFull("disk full")
+        cluster.network.rule = lambda sender, to, message: 5.0 if isinstance(message, StageFile) and to == B else 0.001
+        uploading = asyncio.create_task(upload(cluster, A, LOGO))
+        await asyncio.sleep(0.5)
+        await cluster[C].start()
+        assert (await uploading).kind is OutcomeKind.COMMITTED
+
+
+@simulated
 async def test_other_nodes_finish_an_upload_if_its_coordinator_dies() -> None:
     async with one_repository() as cluster:
         cluster[C].store.files.failure = DiskFull("disk full")
