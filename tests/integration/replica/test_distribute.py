@@ -3,6 +3,7 @@
 import asyncio
 from types import SimpleNamespace
 
+from node.peers.peers import Peers
 from node.protocol.messages import Stage, Staged
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, NodeId
@@ -14,6 +15,20 @@ from tests.support.values.git import NAME
 LARGE = PackRef("pack-" + "a" * 40, Digest("b" * 64), 324_000_000, Digest("c" * 64), 12_000_000)
 
 
+class FakePeers(SimpleNamespace):
+    take_recovered = Peers.take_recovered
+
+    def __init__(self, ask, *, suspected=frozenset(), silent=frozenset()) -> None:
+        super().__init__(request=ask, suspected=suspected, silent=silent, conditions={}, explain=str)
+
+
+async def distributed(peers: FakePeers) -> str:
+    env = SimpleNamespace(config=InProcessCluster().config(A), clock=SimpleNamespace(now=asyncio.get_running_loop().time))
+    return await Distributor(env, SimpleNamespace(peers=peers, nodes=SimpleNamespace(quorum=lambda *_: 2))).on_peers(
+        Register(NAME.key, env.config.voters), (LARGE,), lambda _: None, replaces=("pack-" + "d" * 40,)
+    )
+
+
 async def checked(takes_s: float, silent: frozenset[NodeId] = frozenset()) -> tuple[str, float]:
     """Distributes a large pack to peers whose check lasts ``takes_s``. Returns the error, if any, and the elapsed seconds."""
 
@@ -22,13 +37,20 @@ async def checked(takes_s: float, silent: frozenset[NodeId] = frozenset()) -> tu
         return Staged(message.repository, True)
 
     now = asyncio.get_running_loop().time
-    peers = SimpleNamespace(request=ask, suspected=frozenset(), silent=silent, conditions={})
-    env = SimpleNamespace(config=InProcessCluster().config(A), clock=SimpleNamespace(now=now))
     began_at = now()
-    problem = await Distributor(env, SimpleNamespace(peers=peers, nodes=SimpleNamespace(quorum=lambda *_: 2))).on_peers(
-        Register(NAME.key, env.config.voters), (LARGE,), lambda _: None, replaces=("pack-" + "d" * 40,)
-    )
-    return problem, now() - began_at
+    return await distributed(FakePeers(ask, silent=silent)), now() - began_at
+
+
+@simulated
+async def test_a_pack_goes_to_a_peer_that_has_recovered_if_the_chosen_one_fails() -> None:
+    async def ask(to: NodeId, message: Stage, *, timeout_s: float) -> Staged:
+        asked.append(to)
+        peers.suspected = frozenset()
+        return Staged(message.repository, to == C)
+
+    asked, peers = [], FakePeers(ask, suspected=frozenset({C}))
+    assert await distributed(peers) == ""
+    assert asked == [B, C]
 
 
 @simulated
