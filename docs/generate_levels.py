@@ -1,4 +1,4 @@
-"""Fills in the table of levels in ``run/upgrading.md`` from ``node/protocol/features.py``. A test runs it with ``--check``."""
+"""Fills in the levels in ``run/upgrading.md``, with the newest one's features. A test runs it with ``--check``."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -6,24 +6,34 @@ from pathlib import Path
 from broker.codec import VERSIONS
 from node.command.backup.folder import format_at
 from node.protocol.features import Feature
+from node.protocol.levels import HIGHEST
 from node.storage.journal.levels import FORMATS
 from tools.generated import filled, write_or_check
 
 PAGE = Path(__file__).parent / "run/upgrading.md"
-RELEASES = {1: "bc91165", 2: "0.3.0", 3: "0.4.0", 4: "0.5.0", 5: "0.6.0"}
+RELEASES = {
+    1: ("bc91165", ""),
+    2: ("0.3.0", "Adding nodes, regions, renames, the trash"),
+    3: ("0.4.0", "SHA-256, statuses, releases"),
+    4: ("0.5.0", "Any number of accounts and settings, owners' rules"),
+    5: ("0.6.0", "Tolerating slow disks"),
+}
+"""For each level, the release that introduced it and its main features."""
 
 
-def rows() -> Iterator[str]:
-    yield "| Level | Since | Journal format | Envelope | Backup format | Adds |"
+def lines() -> Iterator[str]:
+    yield "| Level | Since | Journal format | Envelope | Backup format | Main features |"
     yield "|---|---|---|---|---|---|"
     for level, envelope in VERSIONS.items():
         journal = max(number for number, step in FORMATS.items() if step.level == level)
-        adds = "; ".join(feature.description for feature in Feature if feature.level == level)
-        yield f"| {level} | {RELEASES[level]} | {journal} | {envelope} | {format_at(level)} | {adds[:1].upper()}{adds[1:]} |"
+        release, features = RELEASES[level]
+        yield f"| {level} | {release} | {journal} | {envelope} | {format_at(level)} | {features} |"
+    yield f"\nLevel {HIGHEST} adds:"
+    yield from (f"- {feature.description}" for feature in Feature if feature.level == HIGHEST)
 
 
 def main() -> int:
-    return write_or_check(PAGE, filled(PAGE, {"levels": "\n".join(rows()) + "\n"}))
+    return write_or_check(PAGE, filled(PAGE, {"levels": "\n".join(lines()) + "\n"}))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The cluster level that each feature needs. The table in ``docs/run/upgrading.md`` is generated from this one.
+"""The cluster level that each feature needs. ``docs/run/upgrading.md`` links here, and lists those of the highest level.
 
 A feature is listed if a node of an earlier release would misread it or lose it. ``levels.py`` describes how a level is reached.
 """

@@ -24,7 +24,7 @@ STAYS_OPEN = (
 )
 CHOICES = f"""\
 the data is from a release without accounts or TLS, and other machines may reach this node. Nothing was changed.
-Add these lines at the top of node.toml on every node (docs/run/upgrading.md, From c5eb477).
+Add these lines at the top of node.toml on every node (docs/run/older-releases.md, From c5eb477).
 Either keep the cluster open to anyone who can reach it:
     {OPEN}
     open_to_network = true
