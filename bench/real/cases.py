@@ -4,12 +4,14 @@ import random
 import shutil
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
+from itertools import cycle, islice
 from pathlib import Path
 from subprocess import CalledProcessError
+from typing import TypeVar
 
 from bench.real.history import History, edits
 from bench.real.meter import Meter
@@ -27,13 +29,16 @@ FIRST_PUSH, FIRST_CLONE = "first push", "first clone"
 PUSH, FETCH, SSH, PROTECTED = "push of the next commit", "fetch after a push", "push over SSH", "push to a protected branch"
 CROWD, SHALLOW = f"{PUSHERS} pushers, a branch each", "clone --depth 1"
 FARM, BLOBLESS = f"{CLONERS} clones of depth 1", f"{CLONERS} clones without blobs"
+OWN = "pushers, a repository each"
 CREATE = "create a repository"
 IN_BLOCKS = (PUSH, FETCH, SSH, PROTECTED, CREATE)
 """The rows in which a server's turn has ``BLOCK`` rounds. In the others, it has one."""
 
+Item = TypeVar("Item")
+
 
 class Cases:
-    def __init__(self, history: History, servers: Mapping[str, Server]) -> None:
+    def __init__(self, history: History, servers: Mapping[str, Server], meter: Meter) -> None:
         self._history = history
         self._servers = servers
         self._git = history.git
@@ -41,24 +46,37 @@ class Cases:
         self._main = history.base
         self.refused = Counter[str]()
         """The refused pushes of the concurrent pushers, by column."""
-        self.meter = Meter({column: server.pids for column, server in servers.items()})
+        self.meter = meter
 
-    def first(self) -> None:
+    def first(self, suffix: str = "") -> None:
         """Times the first push and clone: the history and its tags, without the commits that the other rows need."""
+        push_row, clone_row = FIRST_PUSH + suffix, FIRST_CLONE + suffix
         for column, server in self._in_turn():
-            self.meter.time(FIRST_PUSH, column, partial(self._push, next(server.http), self._history.base, "--follow-tags"))
-            self.meter.settle(FIRST_PUSH, column)
-            clone = partial(self._git, self._clones[column], "clone", "--quiet", "--bare", next(server.http), ".")
-            self.meter.time(FIRST_CLONE, column, clone)
+            self.meter.time(push_row, column, partial(self._push, next(server.url), self._history.base, "--follow-tags"))
+            self.meter.settle(push_row, column)
+            clone = partial(self._git, self._clones[column], "clone", "--quiet", "--bare", next(server.url), ".")
+            self.meter.time(clone_row, column, clone)
 
-    def push_and_fetch(self, count: int) -> None:
+    def clone_without_tags(self) -> None:
+        """Takes the place of ``first`` if the servers already have the history."""
+        for column, server in self._servers.items():
+            self._clone(next(server.url), self._clones[column], "--bare", "--no-tags")
+        self.meter.wait_idle()
+
+    def catch_up(self) -> None:
+        """Gives every server and clone the commits that were taken from the history for some servers only."""
+        for column, server in self._servers.items():
+            self._push(next(server.url), self._history.tip)
+            self._fetch(column)
+        self.meter.wait_idle()
+
+    def push_and_fetch(self, count: int, suffix: str = "", *fetch_options: str) -> None:
         for commits in self._blocks(count):
             for column, server in self._in_turn():
                 for commit in commits:
-                    self.meter.time(PUSH, column, partial(self._push, next(server.http), commit))
-                    fetch = partial(self._git, self._clones[column], "fetch", "--quiet", next(server.http), "main:main")
-                    self.meter.time(FETCH, column, fetch)
-                self.meter.settle(PUSH, column)
+                    self.meter.time(PUSH + suffix, column, partial(self._push, next(server.url), commit))
+                    self.meter.time(FETCH + suffix, column, partial(self._fetch, column, *fetch_options))
+                self.meter.settle(PUSH + suffix, column)
 
     def create(self, count: int) -> None:
         for first in range(0, count, BLOCK):
@@ -73,7 +91,7 @@ class Cases:
     def protected(self, count: int) -> None:
         for server in self._servers.values():
             server.protect()
-        self._pushes(PROTECTED, count, lambda server: next(server.http))
+        self._pushes(PROTECTED, count, lambda server: next(server.url))
 
     def shallow(self, rounds: int) -> None:
         self._clones_of_new_commits(SHALLOW, rounds, 1, DEPTH_1)
@@ -84,7 +102,7 @@ class Cases:
     def blobless(self, rounds: int) -> None:
         """Times clones that get all commits and trees, and then only the blobs that they check out."""
         for column, server in self._servers.items():
-            self._check_filter(column, next(server.http))
+            self._check_filter(column, next(server.url))
         self._clones_of_new_commits(BLOBLESS, rounds, CLONERS, NO_BLOBS)
 
     def pushers(self, rounds: int) -> None:
@@ -107,9 +125,33 @@ class Cases:
             own = {client: history.recommit(client, tip, originals) for client, tip in tips.items()}
             tips = {client: commits[-1] for client, commits in own.items()}
             for column, server in self._in_turn():
-                works = [partial(push, column, client, next(server.http), commits) for client, commits in own.items()]
+                works = [partial(push, column, client, next(server.url), commits) for client, commits in own.items()]
                 self.meter.time(CROWD, column, partial(_at_once, works))
                 self.meter.settle(CROWD, column)
+
+    def own_repositories(self, clients: int, rounds: int) -> None:
+        """Times concurrent pushers, each with a new repository of its own that has one commit.
+
+        Each server has all its rounds in a row, and this checkout is the last. Nodes defer some of their writes, which
+        would otherwise slow down the next server."""
+        history, row = self._history, f"{clients} {OWN}"
+        files, folders = history.text_files(self._main), [history.borrower() for _ in range(clients)]
+        for number, folder in enumerate(folders):
+            history.output(folder, "fast-import", "--quiet", given=edits(files, "", f"own/{number}", PUSHES_EACH + 1))
+
+        def push(folder: Path, urls: Iterator[str], backs: Iterable[int]) -> None:
+            for back in backs:
+                self._git(folder, "push", "--quiet", next(urls), f"work~{back}:refs/heads/main")
+
+        for column, server in self._servers.items():
+            for turn in range(rounds):
+                urls = [islice(cycle(server.create(f"own-{turn}-{number}")), number, None) for number in range(clients)]
+                pushers = [partial(push, folder, own) for folder, own in zip(folders, urls, strict=True)]
+                _at_once([partial(pusher, [PUSHES_EACH]) for pusher in pushers])
+                self.meter.wait_idle()
+                works = [partial(pusher, reversed(range(PUSHES_EACH))) for pusher in pushers]
+                self.meter.time(row, column, partial(_at_once, works))
+                self.meter.settle(row, column)
 
     def fleet(self, clients: int, columns: Sequence[str]) -> dict[str, dict[str, float]]:
         """Each client clones shallowly, then pushes its commits one by one to a new branch. Returns extra figures by column."""
@@ -131,7 +173,7 @@ class Cases:
         for column, server in self._in_turn():
             if column in columns:
                 seconds: list[float] = []
-                works = [partial(work, next(server.http), stream, seconds) for stream in streams]
+                works = [partial(work, next(server.url), stream, seconds) for stream in streams]
                 self.meter.time(row, column, partial(_at_once, works))
                 self.meter.settle(row, column)
                 found[column] = {
@@ -146,11 +188,11 @@ class Cases:
         """Times simultaneous clones with their checkouts. Each round follows a push, so no server has the response cached."""
         for commit in self._history.take(rounds):
             for server in self._servers.values():
-                self._push(next(server.http), commit)
+                self._push(next(server.url), commit)
             self.meter.wait_idle()
             for column, server in self._in_turn():
                 folders = [self._history.new_folder() for _ in range(clients)]
-                works = [partial(self._clone, next(server.http), folder, option) for folder in folders]
+                works = [partial(self._clone, next(server.url), folder, option) for folder in folders]
                 self.meter.time(row, column, partial(_at_once, works))
                 self.meter.settle(row, column)
                 for folder in folders:
@@ -177,6 +219,9 @@ class Cases:
         self._main = commit
         self._git(self._history.source, "push", "--quiet", *options, url, f"{commit}:refs/heads/main")
 
+    def _fetch(self, column: str, *options: str) -> None:
+        self._git(self._clones[column], "fetch", "--quiet", *options, next(self._servers[column].url), "main:main")
+
     def _clone(self, url: str, into: Path, *options: str) -> None:
         self._git(into, "clone", "--quiet", *options, url, ".")
 
@@ -184,7 +229,11 @@ class Cases:
         return (self._history.take(min(BLOCK, count - done)) for done in range(0, count, BLOCK))
 
     def _in_turn(self) -> list[tuple[str, Server]]:
-        return random.sample(list(self._servers.items()), len(self._servers))
+        return in_turn(self._servers)
+
+
+def in_turn(servers: Mapping[str, Item]) -> list[tuple[str, Item]]:
+    return random.sample(list(servers.items()), len(servers))
 
 
 def _at_once(works: Sequence[Callable[[], object]]) -> None:

@@ -4,6 +4,7 @@ import os
 import subprocess
 import tempfile
 from collections.abc import Sequence
+from itertools import cycle
 from pathlib import Path
 from random import Random
 
@@ -19,11 +20,13 @@ FILE_BYTES_MAX = 200_000
 class History:
     """``base`` is pushed first. ``take`` hands out the first-parent commits that follow it."""
 
-    def __init__(self, folder: Path, repository: Path, commits: int) -> None:
-        self.folder, self.source = folder, folder / "source"
+    def __init__(self, folder: Path, repository: Path, commits: int, authority: Path | None = None) -> None:
+        """The clients use the key ``id`` in ``folder``, and trust the certificate ``authority``."""
+        self.folder, self.source = folder, Path(tempfile.mkdtemp(dir=folder))
         ssh = f"{ssh_command(folder)} -o StrictHostKeyChecking=accept-new"
         self._environment = git_environment(folder) | {"GIT_SSH_COMMAND": ssh}
-        self.git(folder, "clone", "--quiet", "--bare", "--single-branch", str(repository), "source")
+        self._environment |= {"GIT_SSL_CAINFO": str(authority)} if authority else {}
+        self.git(self.source, "clone", "--quiet", "--bare", "--single-branch", str(repository), ".")
         line = self.output(self.source, "rev-list", "--first-parent", f"--max-count={commits + 1}", "HEAD").decode().split()
         if len(line) <= commits:
             raise SystemExit(f"{repository} has {len(line)} first-parent commits, and this run needs {commits + 1}")
@@ -51,6 +54,16 @@ class History:
         (made / "objects/info/alternates").write_text(f"{self.source}/objects\n")
         return made
 
+    def tagged(self, tags: int) -> Path:
+        """Returns a packed repository with ``base`` as its main branch, and this many tags on the commits of that branch."""
+        made, commits = self.new_folder(), self.output(self.source, "rev-list", self.base).decode().split()
+        self.git(made, "init", "--quiet", "--bare", "--initial-branch=main")
+        self.git(self.source, "push", "--quiet", str(made), f"{self.base}:refs/heads/main")
+        lines = (f"{commit} refs/tags/build-{number:07}\n" for number, commit in zip(range(tags), cycle(commits)))
+        (made / "packed-refs").write_text("".join(lines))
+        self.git(made, "gc", "--quiet")
+        return made
+
     def recommit(self, client: Path, parent: str, originals: Sequence[str]) -> list[str]:
         """Recreates the same changes as new commits, which no other client has."""
         made = [parent]
@@ -69,11 +82,12 @@ class History:
 
 
 def edits(files: dict[bytes, bytes], parent: str, seed: str, commits: int) -> bytes:
-    """Builds ``git fast-import`` input with commits on the branch ``work``, each of which adds a line to 1 to 10 files."""
+    """Builds ``git fast-import`` input with commits on the branch ``work``, each of which adds a line to 1 to 10 files.
+    An empty ``parent`` starts a new history."""
     random, files, stream = Random(seed), dict(files), []
     for number in range(commits):
         stream.append(b"commit refs/heads/work\ncommitter bench <bench@example.org> 1700000000 +0000\ndata 5\nWork\n")
-        stream += [] if number else [f"from {parent}\n".encode()]
+        stream += [] if number or not parent else [f"from {parent}\n".encode()]
         for path in random.sample(sorted(files), min(random.randint(1, 10), len(files))):
             files[path] += f"# {random.randbytes(16).hex()}\n".encode()
             stream.append(b"M 644 inline %b\ndata %d\n%b\n" % (path, len(files[path]), files[path]))

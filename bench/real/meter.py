@@ -44,7 +44,7 @@ class Meter:
 
     def time(self, row: str, column: str, work: Callable[[], object]) -> None:
         if (row, column) not in self._round_began:
-            self._round_began[row, column] = [_tree_s(pid) for pid in self._nodes[column]]
+            self._round_began[row, column] = [tree_s(pid) for pid in self._nodes[column]]
         with self._counting(self.cells[row][column]) as cell:
             began = time.perf_counter()
             work()
@@ -57,7 +57,7 @@ class Meter:
         with self._counting(self.cells[row][column]) as cell:
             self.wait_idle()
         before = zip(self._nodes[column], self._round_began.pop((row, column)), strict=True)
-        cell.busiest_cpu_s += max((_tree_s(pid) - seconds for pid, seconds in before), default=0.0)
+        cell.busiest_cpu_s += max((tree_s(pid) - seconds for pid, seconds in before), default=0.0)
 
     def wait_idle(self) -> None:
         give_up_at = time.monotonic() + SETTLE_S_MAX
@@ -86,7 +86,7 @@ def _machine_s() -> float:
     return time.monotonic() * (os.cpu_count() or 1) - float(times.idle + times.iowait + times.steal)
 
 
-def _tree_s(pid: int) -> float:
+def tree_s(pid: int) -> float:
     """Returns the CPU time of a process and its descendants, running or ended."""
     root, seconds = psutil.Process(pid), 0.0
     for process in (root, *root.children(recursive=True)):

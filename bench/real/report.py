@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping
 from statistics import median
 
 from bench.real.cases import BLOCK, CREATE, IN_BLOCKS
+from bench.real.lone import Costs
 from bench.real.meter import Cell
 from bench.real.ratios import TURNS_MIN, Comparison, compare, ratio
 
@@ -11,7 +12,8 @@ PLAIN, PASSWORD, GITEA, ONE_NODE, IN_TURN = "http-backend", "password", "gitea",
 
 LEGEND = f"""{PLAIN}: git http-backend without a password; {PASSWORD}: with one; {ONE_NODE}, {IN_TURN}: gitquorum, through
 one node or all three; before:…, before-2:…: the same, from other checkouts. In the SSH row, {PLAIN} and {PASSWORD}
-use HTTP, and `git init` creates their repositories."""
+use HTTP, and `git init` creates their repositories. In the rows with TLS, {PLAIN} is behind nginx with TLS. In those
+with sshd, OpenSSH takes its place. For a large file, its time is that of a download from nginx."""
 
 Cells = Mapping[str, Mapping[str, Cell]]
 Fleets = Mapping[int, Mapping[str, Mapping[str, float]]]
@@ -23,12 +25,12 @@ def changes(cells: Cells) -> dict[str, dict[str, Comparison]]:
     for name, row in cells.items():
         for column, before in row.items():
             if after := column.partition(":")[2]:
-                rounds_per_turn = BLOCK if name in IN_BLOCKS else 1
+                rounds_per_turn = BLOCK if name.startswith(IN_BLOCKS) else 1
                 found.setdefault(name, {})[column] = compare(row[after].seconds, before.seconds, rounds_per_turn)
     return found
 
 
-def report(cells: Cells, fleets: Fleets, columns: Iterable[str]) -> str:
+def report(cells: Cells, fleets: Fleets, costs: Costs, columns: Iterable[str]) -> str:
     def table(title: str, rows: Mapping[str, Mapping[str, object]]) -> str:
         return _table(title, rows, columns)
 
@@ -44,6 +46,7 @@ def report(cells: Cells, fleets: Fleets, columns: Iterable[str]) -> str:
         table(f"Time of this checkout, divided by that before (95% interval, from {TURNS_MIN} turns on)", changes(cells)),
         table("Processor time of clients + servers (mean, ms)", processor),
         table(f"Processor time of the busiest node, divided by that of {PLAIN}", busiest),
+        table("Costs on all nodes together, including deferred work (the CPU time of a push is above idle)", costs),
         table("Pushes a second, including the clones", _of_fleets(fleets, "pushes_per_s")),
         table("p99 of a push, s", _of_fleets(fleets, "p99_s")),
         table("Refused pushes", _of_fleets(fleets, "refused")),

@@ -1,11 +1,12 @@
 """The columns of the table. Each has one private repository, and takes a token as the password."""
 
 import os
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import cycle
 from pathlib import Path
+from typing import NoReturn
 from unittest.mock import patch
 
 import urllib3
@@ -23,31 +24,40 @@ from tests.support.waiting import wait
 FAR_ROUND_TRIP_S, FAR_BITS_PER_S = 0.08, 100_000_000
 
 
+def _unsupported(*_: object) -> NoReturn:
+    raise NotImplementedError("this column only takes pushes and fetches")
+
+
 @dataclass(frozen=True, slots=True)
 class Server:
-    http: Iterator[str]
+    url: Iterator[str]
     """The repository's URL for the next command."""
-    ssh: Iterator[str]
-    protect: Callable[[], object]
+    ssh: Iterator[str] = field(default_factory=lambda: iter(()))
+    protect: Callable[[], object] = _unsupported
     """Forbids force pushes to ``main``."""
-    create: Callable[[str], object]
-    """Creates another repository with this name."""
+    create: Callable[[str], Sequence[str]] = _unsupported
+    """Creates another repository with this name, and returns its URL on each node that clients use."""
     pids: Sequence[int] = ()
     """The process IDs of its nodes."""
+    folders: Sequence[Path] = ()
+    """The folders of its nodes."""
 
 
 def of_backend(backend: Backend, *, password: bool) -> Server:
     """Returns the column for ``git http-backend``. It has no SSH server, so it uses HTTP in the SSH row. It has no API
     either, so ``git init`` creates its repositories."""
     name = "bench/password" if password else "bench/plain"
-    url = backend.create(name)
-    url = _with_password(url.replace(backend.url, backend.password_url), PASSWORD) if password else url
-    bare = backend.root / f"{name}.git"
+
+    def create(name: str) -> str:
+        url = backend.create(name)
+        return with_password(url.replace(backend.url, backend.password_url), PASSWORD) if password else url
+
+    url, bare = create(name), backend.root / f"{name}.git"
     return Server(
         cycle([url]),
         cycle([url]),
         lambda: git(backend.root, bare, "config", "receive.denyNonFastForwards", "true"),
-        lambda suffix: backend.create(f"{name}-{suffix}"),
+        lambda suffix: [create(f"{name}-{suffix}")],
     )
 
 
@@ -57,25 +67,27 @@ def of_gitea(gitea: Gitea, public_key: str) -> Server:
         answer = urllib3.request("POST", f"{gitea.url}/api/v1{path}", json=body, headers=headers, timeout=60)
         assert answer.status == 201, answer.data
 
-    post("/user/repos", {"name": "real", "private": True})
+    def create(name: str) -> list[str]:
+        post("/user/repos", {"name": name, "private": True})
+        return [with_password(f"{gitea.url}/bench/{name}.git", gitea.token)]
+
     post("/user/keys", {"title": "bench", "key": public_key})
     return Server(
-        cycle([_with_password(f"{gitea.url}/bench/real.git", gitea.token)]),
+        cycle(create("real")),
         cycle([f"ssh://git@127.0.0.1:{gitea.ssh_port}/bench/real.git"]),
         lambda: post("/repos/bench/real/branch_protections", {"rule_name": "main", "enable_push": True}),
-        lambda name: post("/user/repos", {"name": name, "private": True}),
+        create,
     )
 
 
 @contextmanager
-def cluster(broker: str, public_key: str, checkout: Path | None = None, *, far: bool) -> Iterator[Callable[[int], Server]]:
-    """Runs three nodes, from ``checkout`` if given. Yields a function that builds the column for clients that use N nodes."""
+def cluster(broker: str, public_key: str, environment: Mapping[str, str], *, far: bool) -> Iterator[Callable[[int], Server]]:
+    """Runs three nodes with these extra variables. Yields a function that builds the column for clients that use N nodes."""
     with ExitStack() as stack:
-        stack.enter_context(patch.dict(os.environ, {"PYTHONPATH": str(checkout)} if checkout else {}))
-        made = stack.enter_context(lab(broker, access="tokens"))
-        if far:
-            stack.enter_context(apart(made, FAR_BITS_PER_S)).round_trip_s = FAR_ROUND_TRIP_S
-        os.environ.pop("PYTHONPATH", None)
+        with patch.dict(os.environ, environment):
+            made = stack.enter_context(lab(broker, access="tokens"))
+            if far:
+                stack.enter_context(apart(made, FAR_BITS_PER_S)).round_trip_s = FAR_ROUND_TRIP_S
         url, record = made.node(1).url, {"kind": "user", "keys": {"desk": {"key": public_key}}}
         assert request(url, "PATCH", "/access", body={"bench": record}).ok
         token = request(url, "POST", "/tokens", body={"for": "bench", "name": "bench", "may": "all"}).body["token"]
@@ -92,15 +104,19 @@ def _of_cluster(made: Lab, token: str, count: int) -> Server:
         answer = request(next(urls), method, path, body=body, headers=headers, unknown=True)
         assert answer.ok, answer
 
-    call("POST", "/repos", {"repo_id": name})
+    def create(name: str) -> list[str]:
+        call("POST", "/repos", {"repo_id": name})
+        return [with_password(f"{node.url}/{name}.git", token) for node in nodes]
+
     return Server(
-        cycle([_with_password(f"{node.url}/{name}.git", token) for node in nodes]),
+        cycle(create(name)),
         cycle([f"ssh://git@127.0.0.1:{node.port + SSH_ABOVE}/{name}.git" for node in nodes]),
         lambda: call("PATCH", "/access", {name: {"protect": {"refs/heads/main": {"force": []}}}}),
-        lambda suffix: call("POST", "/repos", {"repo_id": f"{name}-{suffix}"}),
+        lambda suffix: create(f"{name}-{suffix}"),
         [process.pid for node in made.nodes if (process := processes.running(node))],
+        [node.folder for node in made.nodes],
     )
 
 
-def _with_password(url: str, password: str) -> str:
+def with_password(url: str, password: str) -> str:
     return url.replace("://", f"://bench:{password}@")

@@ -99,3 +99,18 @@ def test_real_repository_benchmark_compares_each_column_with_the_same_column_of_
         assert change["ratio"] == median(ratios)
         assert min(ratios) <= change["interval"][0] < change["ratio"] < change["interval"][1] <= max(ratios)
     assert seen["changes"]["first push"]["before:in-turn"]["interval"] is None
+
+
+def test_real_repository_benchmark_counts_syncs_and_measures_the_transports_of_production(tmp_path: Path) -> None:
+    if compiler() is None:
+        pytest.skip("needs a C compiler")
+    work = Work.init(tmp_path / "work")
+    for _ in range(6):
+        work.commit()
+    small = ("--pushes", "1", "--rounds", "1", "--owners", "2", "--tags", "20", "--large-mib", "1", "--linger", "1")
+    parts = ("--only", "lone", "own", "tags", "large", "--broker", "direct", "--servers", "in-turn")
+    seen = bench("real", "--repository", str(work.path), *parts, *small)
+    wanted = {"2 pushers, a repository each", "fetch after a push, TLS, 20 tags", "upload of 1 MiB, TLS"}
+    assert wanted < set(seen["rows"])
+    assert all(set(row) == {"http-backend", "in-turn"} for row in seen["rows"].values())
+    assert seen["costs"]["syncs of a single push"]["in-turn"] >= 2, "a quorum syncs every push"

@@ -12,6 +12,7 @@ from pathlib import Path
 from node.command.cluster.selfcheck import git_environment
 from node.command.local.sockets import connects, free_ports
 from tests.support.cluster.stock_git import git
+from tests.support.values.ssh import new_key
 from tests.support.waiting import wait
 
 PASSWORD = "bench"
@@ -26,11 +27,13 @@ http {{
   client_body_temp_path tmp; fastcgi_temp_path tmp; proxy_temp_path tmp; scgi_temp_path tmp; uwsgi_temp_path tmp;
   map $server_port $realm {{ default off; {password_port} git; }}
   server {{
-    listen 127.0.0.1:{port};
-    listen 127.0.0.1:{password_port};
+    listen 127.0.0.1:{port} {ssl};
+    listen 127.0.0.1:{password_port} {ssl};
+    {certificate}
     auth_basic $realm;
     auth_basic_user_file {root}/passwords;
     client_max_body_size 0;
+    location /static/ {{ root {root}; }}
     location / {{
       fastcgi_pass unix:{root}/socket;
       fastcgi_read_timeout 900;
@@ -49,11 +52,28 @@ http {{
   }}
 }}
 """
+CERTIFICATE = "ssl_protocols TLSv1.3; ssl_certificate {0}/cert.pem; ssl_certificate_key {0}/tls.pem;"
+
+SSHD = """
+ListenAddress 127.0.0.1:{port}
+HostKey {root}/host_key
+AuthorizedKeysFile {root}/authorized_keys
+AuthenticationMethods publickey
+# The clients would otherwise choose a post-quantum exchange, which takes much longer than the one that the nodes offer.
+KexAlgorithms curve25519-sha256
+AcceptEnv GIT_PROTOCOL
+SetEnv HOME={root}
+StrictModes no
+PidFile none
+LogLevel FATAL
+"""
+PACKAGES = {"nginx": "nginx-light", "fcgiwrap": "fcgiwrap", "sshd": "openssh-server"}
 
 
 @dataclass(frozen=True, slots=True)
 class Backend:
     root: Path
+    """Holds the repositories. The files in its folder ``static`` are served as they are."""
     url: str
     """The server's URL for anonymous access."""
     password_url: str
@@ -66,14 +86,18 @@ class Backend:
 
 
 @contextmanager
-def http_backend(root: Path, workers: int) -> Iterator[Backend]:
-    """Creates ``root`` and runs the server, which handles ``workers`` requests at once."""
+def http_backend(root: Path, workers: int, tls: Path | None = None) -> Iterator[Backend]:
+    """Creates ``root`` and runs the server, which handles ``workers`` requests at once. With ``tls``, it serves HTTPS with
+    that folder's ``cert.pem`` and ``tls.pem``."""
     root.mkdir()
     port, password_port = free_ports(2)
     programs = subprocess.run(["git", "--exec-path"], check=True, capture_output=True, text=True).stdout.strip()
     user = "user root;" if os.geteuid() == 0 else ""
+    scheme, ssl, certificate = ("https", "ssl", CERTIFICATE.format(tls)) if tls else ("http", "", "")
     (root / "nginx.conf").write_text(
-        NGINX.format(user=user, port=port, password_port=password_port, root=root, programs=programs)
+        NGINX.format(
+            user=user, port=port, password_port=password_port, root=root, programs=programs, ssl=ssl, certificate=certificate
+        )
     )
     (root / "passwords").write_text(f"bench:{{PLAIN}}{PASSWORD}\n")
     (root / ".gitconfig").write_text("[uploadpack]\n\tallowFilter = true\n")
@@ -82,7 +106,21 @@ def http_backend(root: Path, workers: int) -> Iterator[Backend]:
         _running(root, "nginx", "-p", str(root), "-c", "nginx.conf", "-e", "stderr"),
     ):
         wait(lambda: (root / "socket").exists() and connects("127.0.0.1", port), 10, "nginx and fcgiwrap listen")
-        yield Backend(root, f"http://127.0.0.1:{port}", f"http://127.0.0.1:{password_port}")
+        yield Backend(root, f"{scheme}://127.0.0.1:{port}", f"{scheme}://127.0.0.1:{password_port}")
+
+
+@contextmanager
+def sshd(backend: Backend, public_key: str) -> Iterator[str]:
+    """Runs OpenSSH's server on loopback, for the current user and this key. Yields the URL of the backend's root."""
+    root, (port,) = backend.root, free_ports(1)
+    new_key(root / "host_key")
+    (root / "authorized_keys").write_text(f"{public_key}\n")
+    (root / "sshd.conf").write_text(SSHD.format(port=port, root=root))
+    if os.geteuid() == 0:
+        Path("/run/sshd").mkdir(exist_ok=True)  # sshd needs it to drop its privileges
+    with _running(root, "sshd", "-D", "-e", "-f", f"{root}/sshd.conf"):
+        wait(lambda: connects("127.0.0.1", port), 10, "sshd listens")
+        yield f"ssh://127.0.0.1:{port}{root}"
 
 
 @contextmanager
@@ -90,7 +128,7 @@ def _running(home: Path, name: str, *arguments: str) -> Iterator[None]:
     """Runs a program in a new process session, because nodes also run that way."""
     binary = shutil.which(name, path=f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin")
     if binary is None:
-        raise SystemExit(f"{name} is missing; on Debian or Ubuntu run: sudo apt-get install nginx-light fcgiwrap")
+        raise SystemExit(f"{name} is missing; on Debian or Ubuntu run: sudo apt-get install {PACKAGES[name]}")
     with subprocess.Popen([binary, *arguments], env=git_environment(home), start_new_session=True) as process:
         try:
             yield

@@ -1,8 +1,10 @@
-/* Delays fsync and fdatasync (LD_PRELOAD). slow_syncs.py writes the files that control it.
+/* Delays and logs fsync, fdatasync and syncfs (LD_PRELOAD). slow_syncs.py writes the files that control it.
  *
  * A sync waits for as many milliseconds as the file "sync-delay" says, in the nearest folder above the synced file that has
  * one. The file is read again while the sync waits, so a stall ends as soon as the file is removed. Each delayed sync appends
  * one byte to "sync-count" in that folder.
+ *
+ * If the variable SYNC_LOG names a file, every sync appends a line with the synced path to it.
  */
 #define _GNU_SOURCE
 #include <fcntl.h>
@@ -37,10 +39,20 @@ static long now_ms(void) {
     return now.tv_sec * 1000 + now.tv_nsec / 1000000;
 }
 
+static void log_sync(const char *path) {
+    const char *name = getenv("SYNC_LOG");
+    int log = name ? open(name, O_WRONLY | O_APPEND | O_CLOEXEC) : -1;
+    if (log < 0) return;
+    char line[PATH_MAX + 1];
+    (void)!write(log, line, snprintf(line, sizeof line, "%s\n", path));
+    close(log);
+}
+
 static void delay(int synced) {
     char link[32], folder[PATH_MAX] = "";
     snprintf(link, sizeof link, "/proc/self/fd/%d", synced);
     if (readlink(link, folder, sizeof folder - 1) <= 0) return;
+    log_sync(folder);
     while (!delay_ms(folder)) {
         char *slash = strrchr(folder, '/');
         if (!slash || slash == folder) return;
@@ -63,4 +75,9 @@ int fsync(int file) {
 int fdatasync(int file) {
     delay(file);
     return (int)syscall(SYS_fdatasync, file);
+}
+
+int syncfs(int file) {
+    delay(file);
+    return (int)syscall(SYS_syncfs, file);
 }

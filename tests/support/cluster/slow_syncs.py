@@ -1,6 +1,7 @@
 """Makes the disks of running nodes slow, with an ``LD_PRELOAD`` library that delays each sync (``slow_syncs.c``).
 
-The syncs of one node wait side by side, as on a volume with a high latency and a deep queue.
+The syncs of one node wait side by side, as on a volume with a high latency and a deep queue. The library can also log
+every sync, so that syncs can be counted.
 """
 
 import subprocess
@@ -19,6 +20,20 @@ def build(folder: Path) -> Path:
     library, source = folder / "slow_syncs.so", Path(__file__).with_suffix(".c")
     subprocess.run([compiler() or "cc", "-O2", "-shared", "-fPIC", "-o", library, source], check=True, capture_output=True)
     return library
+
+
+class SyncLog:
+    """Records the syncs of the processes that are started with ``environment``, and of their children."""
+
+    def __init__(self, folder: Path) -> None:
+        self._path = folder / "syncs.log"
+        self._path.touch()
+        self.environment = {"LD_PRELOAD": str(build(folder)), "SYNC_LOG": str(self._path)}
+
+    def count(self, folders: Iterable[Path]) -> int:
+        """Counts the syncs below these folders so far."""
+        prefixes = tuple(f"{folder.resolve()}/" for folder in folders)
+        return sum(line.startswith(prefixes) for line in self._path.read_text(errors="replace").splitlines())
 
 
 def set_delay(folder: Path, delay_s: float) -> None:
