@@ -8,6 +8,8 @@ ID and a tag for each entry. The record then names the part:
 
 An entry changes only together with its record, so a rename, a removal or another edit of the record conflicts with the write.
 Renaming or trashing a record moves no entry. An entry grants a right only through the record that names its part.
+
+A longer list that an earlier release has stored in the record moves to a part when it next grows.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -241,7 +241,10 @@ def full_pattern(pattern: str) -> str:
 
 
 def _shadow_of(pattern: str) -> str:
-    """Returns a pattern for refs that could shadow protected refs. For example, ``refs/release/1`` shadows ``release/1``."""
+    """Returns a pattern for refs that could shadow protected refs. For example, ``refs/release/1`` shadows ``release/1``.
+
+    A rule for all branches or all tags has no such pattern, because it would cover every other namespace, such as ``refs/ci/``.
+    """
     namespace, _, short = pattern.removeprefix("refs/").partition("/")
     return f"refs/{short}" if namespace in ("heads", "tags") and "/" in short else ""
 

@@ -1,6 +1,7 @@
 """The OpenAPI document matches the code and is complete, and its examples are valid against its schemas."""
 
 import json
+import re
 from typing import Any
 
 import jsonschema_rs
@@ -125,3 +126,9 @@ def test_the_document_is_valid_json_for_openapi_3_1() -> None:
 def test_a_request_example_keeps_the_null_that_deletes_a_file() -> None:
     body = openapi.document(bare_app())["paths"]["/repos/{owner}/{repo}/commits"]["post"]["requestBody"]
     assert body["content"]["application/json"]["schema"]["example"]["files"][-1]["content"] is None
+
+
+def test_the_manual_names_every_route() -> None:
+    page = (ROOT / "docs/reference/rest.md").read_text()
+    shortened = (path.replace("/repos/{owner}/{repo}/", "…/") for path in DOCUMENT["paths"])
+    assert [path for path in shortened if not re.search(f"[` ]{re.escape(path)}[`?]", page)] == []
