@@ -120,7 +120,7 @@ def backup(url: str, path: Path, keep: int | None, output: Output, keys: Welcome
     output.result(result, "\n".join(lines))
     if lost := [each for each in only_copies if each.reason in LOST]:
         raise CommandError(
-            f"backup {number} is made, but backup {lost[0].number} has a version of {lost[0].name} that this cluster has lost; "
+            f"saved backup {number}, but this cluster has lost changes to {lost[0].name} that are in backup {lost[0].number}; "
             f"run: gitquorum restore {folder.quoted}",
             Exit.USAGE,
         )
