@@ -63,8 +63,9 @@ class HttpPeer:
     async def download(self, word: str, body: bytes, stall_s: float) -> AsyncGenerator[bytes, None]:
         try:
             async with await self._start_download(word, body, stall_s) as response:
-                async for chunk in response.content.iter_chunked(CHUNK_BYTES):
-                    yield chunk
+                async for chunk, _ in response.content.iter_chunks():  # the other iterators copy to join and split chunks
+                    if chunk:
+                        yield chunk
         except (TimeoutError, aiohttp.ClientError) as error:
             raise self._mapped(error) from error
 

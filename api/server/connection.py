@@ -280,6 +280,13 @@ class Connection(HttpToolsProtocol):
     def on_body(self, body: bytes) -> None:
         self._body_bytes += len(body)
         self._window_bytes += len(body)
+        # uvicorn copies the body into a bytearray and out again. Adding to empty ``bytes`` avoids both copies, but adding
+        # to any other ``bytes`` would take quadratic time.
+        cycle: Any = self.cycle
+        if not cycle.body:
+            cycle.body = b""
+        elif isinstance(cycle.body, bytes):
+            cycle.body = bytearray(cycle.body)
         super().on_body(body)
 
     def on_message_complete(self) -> None:

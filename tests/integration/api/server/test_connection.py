@@ -241,6 +241,13 @@ async def test_a_request_sent_byte_by_byte_is_parsed(server: Server) -> None:
     client.writer.close()
 
 
+async def test_chunks_that_arrive_together_form_one_body(server: Server) -> None:
+    client = await server.connect()
+    await client.send(post(b"".join(b"1\r\n%c\r\n" % byte for byte in BODY) + b"0\r\n\r\n", CHUNKED))
+    assert (await client.answer())[0] == 201
+    client.writer.close()
+
+
 async def test_only_the_first_pipelined_request_is_answered(server: Server) -> None:
     one = b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n"
     status, received = await server.say(one * 10_000)
