@@ -38,10 +38,14 @@ async def download(call: Call, sha256: str) -> None:
     etag = f'"{sha256}"'
     part = part_of(exchange.headers, file.size_bytes, etag)
     headers = [*NO_CACHE, *UNTRUSTED, (b"etag", etag.encode()), *part.headers]
-    async with aclosing(part.cut(call.service.files.download(file, part.first), part.first)) as pieces:
-        piece = b"" if exchange.method == "HEAD" else await anext(pieces, b"")  # read first, so a failure can set the status
-        await exchange.start(part.status, b"application/octet-stream", headers)
-        while piece:
-            await exchange.write(piece)
-            piece = await anext(pieces, b"")
-    await exchange.end()
+
+    async def answer() -> None:
+        async with aclosing(part.cut(call.service.files.download(file, part.first), part.first)) as pieces:
+            piece = b"" if exchange.method == "HEAD" else await anext(pieces, b"")  # read first, so failure can set the status
+            await exchange.start(part.status, b"application/octet-stream", headers)
+            while piece:
+                await exchange.write(piece)
+                piece = await anext(pieces, b"")
+        await exchange.end()
+
+    await exchange.until_gone(answer())

@@ -18,7 +18,7 @@ from node.access.records import SYSTEM
 from node.maintenance.repair.read_repair import HEAL_S
 from node.outposts.decisions import Push
 from node.ports.errors import ReadUnavailable
-from node.ports.objects import EMPTY_PACK, ObjectStore, Quarantine
+from node.ports.objects import EMPTY_PACK, ObjectStore, Quarantine, as_bytes
 from node.protocol import repack
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
@@ -184,7 +184,7 @@ class Carrier:
 
     async def _stage(self, file: LargeFile, target: Register) -> None:
         if target.voters.others(self._env.config.me) or await self._store.files.lacking([file], durably=True):
-            async with aclosing(self._files.read(file, 0)) as pieces:
+            async with aclosing(as_bytes(self._files.read(file, 0))) as pieces:
                 await self._relays.on_quorum(target, file, self._env.entropy.txn_id(), pieces)
 
     async def create(self, name: RepositoryName, object_format: ObjectFormat | None) -> None:

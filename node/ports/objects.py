@@ -1,6 +1,9 @@
 """Object storage: the quarantines of pushes, the staging area for packs, and the bare repositories that git reads."""
 
+import asyncio
+import os
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass
 from pathlib import Path
 from types import TracebackType
@@ -297,6 +300,10 @@ class ObjectStore(Protocol):
         ...
 
 
+COPIED_BYTES = 256 * 1024
+"""How much of a ``Stored`` piece is copied into memory at a time."""
+
+
 @dataclass(frozen=True, slots=True)
 class Stored:
     """A byte range of a file in the page cache. The range is sent directly, without being read into this process."""
@@ -308,6 +315,18 @@ class Stored:
 
     def __len__(self) -> int:
         return self.size
+
+
+async def as_bytes(pieces: AsyncGenerator[bytes | Stored, None]) -> AsyncGenerator[bytes, None]:
+    """Copies ``Stored`` pieces into memory, for a reader that needs their content. Closes ``pieces``."""
+    async with aclosing(pieces):
+        async for piece in pieces:
+            if isinstance(piece, Stored):
+                for at in range(piece.at, end := piece.at + piece.size, COPIED_BYTES):
+                    await asyncio.sleep(0)  # nothing else may make a fast reader yield to other tasks
+                    yield os.pread(piece.file.fileno(), min(COPIED_BYTES, end - at), at)
+            else:
+                yield piece
 
 
 class Spool(Protocol):

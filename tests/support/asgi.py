@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -65,6 +66,8 @@ async def ask(
         if event["type"] == "http.response.start":
             answer.status = event["status"]
             answer.headers = {name.decode().lower(): value.decode("latin-1") for name, value in event["headers"]}
+        elif event["type"] == "http.response.zerocopysend":
+            answer.body += os.pread(event["file"].fileno(), event["count"], event["offset"])
         else:
             answer.body += event.get("body", b"")
             answer.complete = not event.get("more_body", False)

@@ -19,6 +19,7 @@ from api.rest.parameters import HistoryLimit, Name, Since, only
 from api.streams import ByteStream
 from node.facade import Service
 from node.ports.large_files import truncated_on_error
+from node.ports.objects import as_bytes
 from node.protocol.model.ids import Digest, NodeId
 from node.protocol.model.refs import RefTable
 from node.protocol.recovery.snapshot import REFS_PER_PAGE, Snapshot
@@ -104,7 +105,7 @@ class SnapshotRoutes:
         listed = (await self._service.snapshots.present(name.key, local=local)).files.get(Digest(sha256))
         if listed is None:
             raise problem("no-such-path", "The file no longer exists in the repository: take a newer snapshot.")
-        return _stream(truncated_on_error(self._service.files.download(listed.file, 0)), "application/octet-stream")
+        return _stream(truncated_on_error(as_bytes(self._service.files.download(listed.file, 0))), "application/octet-stream")
 
 
 async def _pages(snapshot: Snapshot) -> AsyncIterator[bytes]:

@@ -15,6 +15,7 @@ from node.config import Config
 from node.peers.peers import Peers
 from node.ports.errors import FileRefused, NoAnswer, ReadUnavailable, StorageError, TransportError
 from node.ports.large_files import FileStore, IncomingFile
+from node.ports.objects import Stored
 from node.protocol.messages import DownloadFile, StageFile
 from node.protocol.model.change import Change, Request
 from node.protocol.model.ids import NodeId
@@ -27,8 +28,8 @@ STAGED_S = 600.0
 """How long a copy of an uploaded file is kept while the upload is uncommitted."""
 FETCHES_MAX = 16
 WANTED_MAX = 50_000
-WRITE_BYTES, WRITE_S = 1024**2, 0.5
-"""Received bytes are written once ``WRITE_BYTES`` have accumulated, or after ``WRITE_S`` seconds."""
+WRITE_BYTES, WRITE_PIECES, WRITE_S = 1024**2, 1024, 0.5
+"""Received bytes are written once this many bytes or chunks have accumulated, or after this many seconds."""
 
 log = structlog.get_logger()
 
@@ -193,11 +194,11 @@ class FileCopies:
 
     # ------------------------------------------------------------ serving
 
-    async def own(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None] | None:
+    async def own(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored, None] | None:
         """Stream this node's copy of the file, or return ``None`` if there is none. The iterator raises ``NodeError``."""
         return None if await self._store.lacking([file]) else self._watched(file, offset)
 
-    async def _watched(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
+    async def _watched(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored, None]:
         try:
             async with aclosing(self._store.read(file, offset)) as pieces:
                 async for piece in pieces:
@@ -207,7 +208,7 @@ class FileCopies:
             self.want([file])
             raise
 
-    async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
+    async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored, None]:
         """Stream a file to a client, from this node's copy if possible and otherwise from a peer. Raises ``NodeError``."""
         if (own := await self.own(file, offset)) is not None:
             try:
@@ -238,12 +239,19 @@ def _upload_of(request: Request) -> str:
 
 async def gathered(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
     """Combine chunks into fewer, larger ones, because each chunk costs a call into a worker thread."""
-    clock, held = asyncio.get_running_loop().time, bytearray()
+    clock, held, size = asyncio.get_running_loop().time, list[bytes](), 0
     due_at = clock() + WRITE_S
+
+    def taken() -> bytes:
+        whole = b"".join(held)
+        held.clear()
+        return whole
+
     async for piece in pieces:
-        held += piece
-        if len(held) >= WRITE_BYTES or clock() >= due_at:
-            yield bytes(held)
-            held, due_at = bytearray(), clock() + WRITE_S
-    if held:
-        yield bytes(held)
+        held.append(piece)
+        size += len(piece)
+        if size >= WRITE_BYTES or len(held) >= WRITE_PIECES or clock() >= due_at:
+            yield taken()
+            size, due_at = 0, clock() + WRITE_S
+    if size:
+        yield taken()

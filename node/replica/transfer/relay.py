@@ -12,7 +12,7 @@ from node.common.tasks import Tasks
 from node.config import Config
 from node.ports.errors import NodeError, TransportError
 from node.ports.large_files import SYNC_BYTES, IncomingFile
-from node.ports.objects import ObjectStore
+from node.ports.objects import ObjectStore, as_bytes
 from node.protocol.messages import DownloadFile, StageFile
 from node.protocol.model.ids import NodeId, TxnId
 from node.protocol.model.lfs import LargeFile
@@ -141,7 +141,8 @@ class Relays:
         """Stream an upload to a peer as it arrives. If there is no such upload, stream the stored file, or return ``None``."""
         relay = self._relays.get(question.upload)
         if relay is None or relay.file != question.file:
-            return await self._files.own(question.file, question.offset)
+            own = await self._files.own(question.file, question.offset)
+            return None if own is None else as_bytes(own)
         return _following(relay, peer, question.offset)
 
 

@@ -13,7 +13,7 @@ from tarfile import BLOCKSIZE, XGLTYPE, XHDTYPE, HeaderError, TarInfo
 from node.access.rules import Credential
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.ports.errors import ArchiveRefused, FetchFailed, TooSlow
-from node.ports.objects import Stored
+from node.ports.objects import Stored, as_bytes
 from node.protocol.model.ids import Digest, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.lfs_pointers import SIZES, file_named_by
@@ -92,7 +92,7 @@ class LargeFileArchives:
             name = file_named_by(start) if size in SIZES else None
             if name and (file := await find(name)):
                 yield _resized(member, file.size_bytes)
-                async with aclosing(self._files.download(file, 0)) as pieces:
+                async with aclosing(as_bytes(self._files.download(file, 0))) as pieces:
                     async for piece in pieces:
                         yield piece
             else:

@@ -1,6 +1,5 @@
 """Serves large files. An upload is a change, like a push: its bytes go to a quorum or a bucket before the vote."""
 
-import os
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -11,7 +10,7 @@ from node.access.rules import Credential, Right
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.ports.errors import DiskFailed, DiskFull, FileTooLarge, NodeError, QuotaExceeded
 from node.ports.large_files import Bucket
-from node.ports.objects import Spool, Stored
+from node.ports.objects import Spool, Stored, as_bytes
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import Digest, RepoId
@@ -191,14 +190,13 @@ class LargeFileService:
                     checksum.update(piece)
                     await spool.append(piece)
                 file = LargeFile(Digest(checksum.hexdigest()), size_bytes)
-                return await self.upload(register, file, _spooled(spool, size_bytes), by=by), file
+                return await self.upload(register, file, as_bytes(_spooled(spool, size_bytes)), by=by), file
 
-    def download(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
+    def download(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored, None]:
         """Streams a file. It must be listed in a repository readable by the client (L3). The iterator raises ``NodeError``."""
         return in_bucket.read(self._bucket, file, offset) if file.upload else self._files.read(file, offset)
 
 
-async def _spooled(spool: Spool, size_bytes: int) -> AsyncIterator[bytes]:
+async def _spooled(spool: Spool, size_bytes: int) -> AsyncGenerator[bytes | Stored, None]:
     for at in range(0, size_bytes, PIECE_BYTES):
-        piece = await spool.read(at, min(PIECE_BYTES, size_bytes - at))
-        yield os.pread(piece.file.fileno(), piece.size, piece.at) if isinstance(piece, Stored) else piece
+        yield await spool.read(at, min(PIECE_BYTES, size_bytes - at))

@@ -8,7 +8,6 @@
 Only the journal records which files belong to each repository. The event loop owns the in-memory state; threads do the I/O.
 """
 
-import errno
 import os
 import re
 import secrets
@@ -17,19 +16,18 @@ import time
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from hashlib import sha256
 from itertools import count
 from pathlib import Path
-from typing import IO
 
-from node.ports.errors import DiskFull, FileRefused
+from node.ports.errors import DiskFull
+from node.ports.objects import Stored
 from node.protocol.model.lfs import LargeFile
 from node.storage.files import fsync
-from node.storage.lfs.incoming import PIECE_BYTES, DiskIncomingFile
+from node.storage.lfs.incoming import DiskIncomingFile
+from node.storage.lfs.outgoing import DAMAGED, OutgoingFile
 from node.storage.threads import Threads
 
 FOLDER = ".lfs"
-DAMAGED = ".damaged"
 THREADS = 16
 """Large files have their own threads, so that no push waits for a large file's I/O."""
 
@@ -83,13 +81,8 @@ class DiskFiles:
         part = self._folder / "arriving" / f"{self._run}-{next(self._numbers)}"
         return DiskIncomingFile(file, part, self._path(file.sha256), self._threads, self._spare_bytes)
 
-    async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
-        reading = _Reading(self._path(file.sha256), file, offset)
-        try:
-            while reading.left:
-                yield await self._threads.finish(reading.piece)
-        finally:
-            reading.close()
+    def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored, None]:
+        return OutgoingFile(self._path(file.sha256), file, offset, self._threads).pieces()
 
     # ------------------------------------------------------------ removing
 
@@ -149,40 +142,6 @@ class DiskFiles:
 
     def close(self) -> None:
         self._threads.close()
-
-
-class _Reading:
-    """Reads one file. The content is verified only if the read starts at offset 0. ``piece`` runs in a worker thread."""
-
-    def __init__(self, path: Path, file: LargeFile, offset: int) -> None:
-        self.left = file.size_bytes - offset
-        self._path = path
-        self._file = file
-        self._hash = None if offset else sha256()
-        self._opened: IO[bytes] | None = None
-
-    def piece(self) -> bytes:
-        if self._opened is None:
-            self._opened = self._path.open("rb", buffering=0)
-            self._opened.seek(self._file.size_bytes - self.left)
-        try:
-            piece = self._opened.read(min(PIECE_BYTES, self.left))
-        except OSError as error:
-            if error.errno != errno.EIO:
-                raise
-            piece = b""  # an unreadable file counts as damaged, just like a file with the wrong content
-        self.left -= len(piece)
-        if self._hash is not None:
-            self._hash.update(piece)
-        if piece and (self.left or self._hash is None or self._hash.hexdigest() == self._file.sha256):
-            return piece
-        if os.path.samestat(os.fstat(self._opened.fileno()), self._path.stat()):  # skip if a good copy has just arrived
-            self._path.replace(f"{self._path}{DAMAGED}")
-        raise FileRefused("this node's copy of the file is damaged")
-
-    def close(self) -> None:
-        if self._opened is not None:
-            self._opened.close()
 
 
 def _size(path: Path) -> int:

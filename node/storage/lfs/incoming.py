@@ -1,5 +1,6 @@
 """Writes an incoming large file to disk. Each transfer has its own temporary file, so transfers cannot corrupt each other."""
 
+import asyncio
 import os
 from collections.abc import Callable
 from contextlib import suppress
@@ -10,13 +11,16 @@ from node.ports.errors import DiskFull, FileRefused
 from node.ports.large_files import SYNC_BYTES
 from node.protocol.model.lfs import LargeFile
 from node.storage.files import fsync, write_all
+from node.storage.page_cache import is_cached, start_write_back
 from node.storage.threads import Threads
 
 PIECE_BYTES = 256 * 1024
+RELAYED_BYTES = 512 * 1024
+"""How much of an arriving file is read at a time, to be sent to a peer."""
 
 
 class DiskIncomingFile:
-    """Implements ``ports.IncomingFile``. Only one task may write, but any task may read. Each read reopens the file."""
+    """Implements ``ports.IncomingFile``. Only one task may write, but any task may read."""
 
     def __init__(self, file: LargeFile, part: Path, target: Path, threads: Threads, spare_bytes: Callable[[], int]) -> None:
         self.size_bytes = 0
@@ -39,6 +43,7 @@ class DiskIncomingFile:
 
     def _append(self, piece: bytes) -> None:
         write_all(descriptor := self._opened(), piece)
+        start_write_back(descriptor, self.size_bytes, self.size_bytes + len(piece))
         self._hash.update(piece)
         if (self.size_bytes + len(piece)) // SYNC_BYTES > self.size_bytes // SYNC_BYTES:  # keeps the final sync short (L2)
             os.fsync(descriptor)
@@ -47,13 +52,20 @@ class DiskIncomingFile:
         if self._descriptor is None:
             for folder in (self._part.parent.parent, self._part.parent):  # never create the data directory itself
                 folder.mkdir(exist_ok=True)
-            self._descriptor = os.open(self._part, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o444)
+            self._descriptor = os.open(self._part, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o444)
         return self._descriptor
 
     async def read(self, at: int) -> bytes:
-        return await self._threads.run(self._read, at, min(PIECE_BYTES, self.size_bytes - at))
+        """Bytes that were just written are normally in the page cache, and copying them costs less than using a thread."""
+        size = min(RELAYED_BYTES, self.size_bytes - at)
+        await asyncio.sleep(0)  # a reader that is far behind must not keep other tasks waiting
+        if self._descriptor is not None and is_cached(self._descriptor, at, size):
+            with suppress(OSError):  # the thread reports the error
+                return os.pread(self._descriptor, size, at)
+        return await self._threads.run(self._read, at, size)
 
     def _read(self, at: int, size: int) -> bytes:
+        """Reopens the file, because ``close`` may be called at any time."""
         try:
             descriptor = os.open(self._part, os.O_RDONLY | os.O_CLOEXEC)
         except FileNotFoundError:

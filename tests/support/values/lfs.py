@@ -4,6 +4,7 @@ from hashlib import sha256
 from typing import Any
 
 from node.access.rules import Credential
+from node.ports.objects import as_bytes
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.ids import Digest, NodeId
 from node.protocol.model.lfs import LargeFile
@@ -42,4 +43,4 @@ async def download(
     cluster: InProcessCluster, node: NodeId, content: bytes, name: RepositoryName = NAME, offset: int = 0
 ) -> bytes:
     listed = (await cluster.read(node, name)).files[file_of(content).sha256]
-    return await chunks_of(cluster[node].service.files.download(listed.file, offset))
+    return await chunks_of(as_bytes(cluster[node].service.files.download(listed.file, offset)))

@@ -40,6 +40,7 @@ from node.protocol.repack import size_of
 from node.storage.files import fsync, write_all
 from node.storage.git.packs.pack_files import holds
 from node.storage.git.packs.packfile import verify_files, verify_small
+from node.storage.page_cache import start_write_back
 from node.storage.threads import Threads, wait_shielded
 
 MEMORY_BYTES_MAX = 64 * 1024**2
@@ -474,5 +475,7 @@ def _append(part: Path, piece: bytes) -> None:
     descriptor = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC, 0o644)
     try:
         write_all(descriptor, piece)
+        size = os.fstat(descriptor).st_size
+        start_write_back(descriptor, size - len(piece), size)
     finally:
         os.close(descriptor)

@@ -10,6 +10,7 @@ from typing import IO
 
 from node.ports.objects import Stored
 from node.storage.files import write_all
+from node.storage.page_cache import is_cached
 from node.storage.threads import Threads
 
 
@@ -32,7 +33,7 @@ class DiskSpool:
     async def read(self, at: int, size: int) -> bytes | Stored:
         """Reads bytes. If a thread does the read, cancellation waits for it, so that the file is not closed too early."""
         assert self._file is not None, "nothing was appended"
-        if _in_memory(self._file.fileno(), at, at + size // 2, at + size - 1):
+        if is_cached(self._file.fileno(), at, size):
             return Stored(self._file, at, size)
         return await self._threads.finish(os.pread, self._file.fileno(), size, at)
 
@@ -40,13 +41,3 @@ class DiskSpool:
         if self._file is not None:
             self._file.close()
             self._file = None
-
-
-def _in_memory(descriptor: int, *places: int) -> bool:
-    """Whether the bytes at these offsets are in the page cache. Returns false if the system does not support the check."""
-    if not hasattr(os, "RWF_NOWAIT"):  # conda-forge's Python is built without preadv2
-        return False
-    try:
-        return all(os.preadv(descriptor, [bytearray(1)], at, os.RWF_NOWAIT) == 1 for at in places)
-    except OSError:
-        return False

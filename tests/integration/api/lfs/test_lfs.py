@@ -1,6 +1,7 @@
 """Tests Git LFS and forks over HTTP with a real node. Covers permissions and bad requests."""
 
 import json
+import os
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,6 +15,7 @@ from api.lfs.app import ROUTES
 from node.access import tickets
 from node.access.rules import Credential
 from node.service.admin.access_edits import TokenRequest
+from node.storage.lfs import outgoing
 from tests.support.asgi import Answer, ask
 from tests.support.in_process.git_node import git_node
 from tests.support.in_process.runtime import OPERATOR, A
@@ -146,6 +148,21 @@ async def test_ranges_are_served(site: LfsNode) -> None:
         answer = await site.ask("bob", "GET", f"objects/{OID}", Range=f"bytes={asked}")
         assert (answer.status, answer.body, answer.complete) == (status, body or answer.body, True)
         assert int(answer.headers["content-length"]) == len(answer.body)
+
+
+async def test_a_long_file_is_served_in_ranges_and_not_read_for_a_client_that_has_left(
+    site: LfsNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(outgoing, "STEP_BYTES", 300_000)
+    content = os.urandom(3_000_000)
+    path = f"objects/{file_of(content).sha256}"
+    assert (await site.ask("ada", "PUT", path, content)).status == 200
+    for first, last in ((0, 2_999_999), (0, 0), (0, 299_999), (299_999, 300_000), (7, 1_000_000), (2_999_999, 2_999_999)):
+        answer = await site.ask("bob", "GET", path, Range=f"bytes={first}-{last}")
+        assert (answer.body == content[first : last + 1], answer.complete) == (True, True)
+    headers = {"Host": "localhost:7", "Authorization": f"Bearer {site.tokens['bob']}"}
+    left = await ask(site.app, "GET", f"/acme/web.git/info/lfs/{path}", b"", headers, then="hang up")
+    assert (len(left.body) < len(content), left.complete) == (True, False)
 
 
 async def test_bad_requests_get_a_status_and_a_message(site: LfsNode) -> None:

@@ -1,14 +1,18 @@
 """Tests how large files are stored on a real disk."""
 
+import errno
 import os
 from collections.abc import Collection, Iterator
-from contextlib import closing
+from contextlib import aclosing, closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-from node.ports.errors import DiskFailed, FileRefused
-from node.storage.lfs import incoming
+from node.ports.errors import DiskFailed, DiskFull, FileRefused
+from node.ports.objects import as_bytes
+from node.storage import page_cache
+from node.storage.lfs import incoming, outgoing
 from node.storage.lfs.disk import DiskFiles
 from tests.support.in_process.runtime import chunks_of
 from tests.support.values.lfs import file_of
@@ -23,11 +27,33 @@ def files(tmp_path: Path) -> Iterator[DiskFiles]:
         yield made
 
 
+@pytest.fixture(params=["cached", "evicted"])
+def small_steps(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The file is read in three steps of several pieces, which are in the page cache or are not."""
+    for name, size in (("STEP_BYTES", 250_000), ("STORED_BYTES", 70_000), ("PIECE_BYTES", 30_000)):
+        monkeypatch.setattr(outgoing, name, size)
+    for module in (incoming, outgoing):
+        monkeypatch.setattr(module, "is_cached", lambda *_: request.param == "cached")
+
+
 async def put(files: DiskFiles, content: bytes = LOGO) -> None:
     with closing(await files.begin(FILE)) as coming:
         for at in range(0, len(content), 100_000):
             await coming.append(content[at : at + 100_000])
         await coming.finish()
+
+
+async def read(files: DiskFiles, offset: int = 0) -> bytes:
+    return await chunks_of(as_bytes(files.read(FILE, offset)))
+
+
+def damage(folder: Path, content: bytes) -> None:
+    (path := next(folder.glob(".lfs/??/*"))).chmod(0o644)
+    path.write_bytes(content)
+
+
+def open_files(folder: Path) -> list[Path]:
+    return [link for link in Path("/proc/self/fd").iterdir() if link.resolve().is_relative_to(folder)]
 
 
 async def nothing() -> Collection[str]:
@@ -63,10 +89,9 @@ async def test_wrong_content_or_a_failed_sync_leaves_no_file_behind(
 
 async def test_a_damaged_file_is_never_served_in_full(files: DiskFiles, tmp_path: Path) -> None:
     await put(files)
-    (path := next(tmp_path.glob(".lfs/??/*"))).chmod(0o644)
-    path.write_bytes(LOGO[::-1])
+    damage(tmp_path, LOGO[::-1])
     with pytest.raises(FileRefused):
-        await chunks_of(files.read(FILE, 0))
+        await read(files)
     assert await files.lacking([FILE]) == [FILE]
 
     async def named() -> Collection[str]:
@@ -75,7 +100,7 @@ async def test_a_damaged_file_is_never_served_in_full(files: DiskFiles, tmp_path
     assert await files.remove_others(FILE.sha256[:2], named, 0, rescue=False) == (0, 0)
     await put(files)
     assert await files.remove_others(FILE.sha256[:2], named, 0, rescue=False) == (1, 0)
-    assert await chunks_of(files.read(FILE, 5)) == LOGO[5:]
+    assert await read(files, 5) == LOGO[5:]
 
 
 async def test_a_file_is_not_deleted_if_a_concurrent_vote_uses_it(files: DiskFiles) -> None:
@@ -90,3 +115,76 @@ async def test_a_file_is_not_deleted_if_a_concurrent_vote_uses_it(files: DiskFil
     assert await files.remove_others(FILE.sha256[:2], overtaken, 0, rescue=False) == (0, 1)
     assert await files.remove_others(FILE.sha256[:2], nothing, 60, rescue=False) == (0, 1)
     assert await files.remove_others(FILE.sha256[:2], nothing, 0, rescue=False) == (1, 0)
+
+
+@pytest.mark.usefixtures("small_steps")
+async def test_a_file_can_be_read_from_any_offset(files: DiskFiles) -> None:
+    await put(files)
+    for offset in (0, 1, 99_999, 100_000, 350_000, len(LOGO) - 1, len(LOGO)):
+        assert await read(files, offset) == LOGO[offset:]
+
+
+@pytest.mark.usefixtures("small_steps")
+@pytest.mark.parametrize("content", [bytes(8) + LOGO[8:], LOGO[:-8] + bytes(8), LOGO[:-1]], ids=["start", "end", "short"])
+async def test_the_last_step_of_a_damaged_file_is_withheld(files: DiskFiles, tmp_path: Path, content: bytes) -> None:
+    await put(files)
+    damage(tmp_path, content)
+    pieces, sent = files.read(FILE, 0), 0
+    while sent < 500_000:
+        sent += len(await anext(pieces))
+    with pytest.raises(FileRefused):
+        await anext(pieces)
+    assert [path.name for path in tmp_path.glob(".lfs/??/*")] == [f"{FILE.sha256}.damaged"]
+
+
+@pytest.mark.usefixtures("small_steps")
+async def test_a_reader_that_stalls_and_leaves_costs_two_steps_and_keeps_no_file_open(
+    files: DiskFiles, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await put(files)
+    ends, pread = [], os.pread
+    monkeypatch.setattr(os, "pread", lambda descriptor, size, at: ends.append(at + size) or pread(descriptor, size, at))
+    async with aclosing(files.read(FILE, 0)) as pieces:
+        await anext(pieces)
+    files.close()
+    assert (max(ends), open_files(tmp_path)) == (500_000, [])
+
+
+@pytest.mark.usefixtures("small_steps")
+async def test_an_arriving_file_can_be_read_before_and_after_it_is_closed(files: DiskFiles) -> None:
+    with closing(await files.begin(FILE)) as coming:
+        await coming.append(LOGO[:1000])
+        assert await coming.read(10) == LOGO[10:1000]
+        await coming.append(LOGO[1000:])
+        await coming.finish()
+        assert await coming.read(500_000) == LOGO[500_000:]
+    assert await coming.read(500_000) == LOGO[500_000:]
+
+
+async def test_write_back_starts_once_for_each_range_while_a_file_arrives(
+    files: DiskFiles, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    started, real = [], page_cache._sync_file_range
+
+    def start(descriptor: int, at: Any, size: Any, flags: int) -> None:
+        started.append((at.value, size.value, real(descriptor, at, size, flags)))
+
+    monkeypatch.setattr(page_cache, "WRITE_BACK_BYTES", 250_000)
+    monkeypatch.setattr(page_cache, "_sync_file_range", start)
+    await put(files)
+    assert started == [(0, 250_000, 0), (250_000, 250_000, 0)]
+
+
+async def test_a_disk_that_fills_up_during_an_upload_keeps_no_part_of_it(
+    files: DiskFiles, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def full(descriptor: int, content: bytes) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    with closing(await files.begin(FILE)) as coming:
+        await coming.append(LOGO[:1000])
+        monkeypatch.setattr(incoming, "write_all", full)
+        with pytest.raises(DiskFull):
+            await coming.append(LOGO[1000:])
+    files.close()
+    assert not [path for path in tmp_path.rglob("*") if path.is_file()]
