@@ -11,7 +11,7 @@ import copy
 import functools
 import inspect
 import selectors
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -58,8 +58,11 @@ class _Jumping(selectors.DefaultSelector):
     """A selector that advances the time instead of waiting."""
 
     jumped_s = 0.0
+    stops = 0
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        if self.stops and timeout != 0:
+            return super().select()
         ready = super().select(0)
         if not ready:
             if timeout is None:
@@ -86,6 +89,15 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
         """Blocks until the threads have ended. Awaiting them would look like a deadlock, because no timer is pending."""
         if self._default_executor is not None:
             self._default_executor.shutdown()
+
+    @contextlib.contextmanager
+    def stopped(self) -> Iterator[None]:
+        """Stops the time during the block, which must wait only for something real, such as a child process."""
+        self._jumping.stops += 1
+        try:
+            yield
+        finally:
+            self._jumping.stops -= 1
 
     def jump(self, seconds: float) -> None:
         """Advances the time without running anything, as if the process had been stopped."""
