@@ -7,15 +7,12 @@ from contextlib import contextmanager
 from functools import lru_cache
 from unittest.mock import patch
 
-from nacl.signing import VerifyKey
-from pydantic import BaseModel
-
 from node.command.doctor import ssh
 from node.common.text.files import read_toml
 from node.config import PATHS, Config
+from tests.support.in_process.runtime import config_of, sharing_verifications
 
 _loads = lru_cache(64)(tomllib.loads)
-_verify = lru_cache(4096)(VerifyKey.verify)
 
 
 @contextmanager
@@ -27,8 +24,7 @@ def shortcuts(settings):
         for name in PATHS:
             if value := values.get(name, Config.model_fields[name].default):
                 values[name] = path.parent / value
-        BaseModel.__init__(config := Config.__new__(Config), **values)
-        return config
+        return config_of(**values)
 
     gc.disable()
     try:
@@ -36,7 +32,7 @@ def shortcuts(settings):
             patch.object(ssh, "_probe", lambda _: None),
             patch.object(Config, "from_file", from_file),
             patch.object(tomllib, "loads", lambda text, **options: copy.deepcopy(_loads(text, **options))),
-            patch.object(VerifyKey, "verify", lambda *arguments: _verify(*arguments)),
+            sharing_verifications(),
         ):
             yield
     finally:

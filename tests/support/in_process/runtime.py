@@ -10,12 +10,16 @@ import contextlib
 import copy
 import functools
 import inspect
+import os
 import selectors
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from nacl.signing import VerifyKey
+from pydantic import BaseModel
 
 from node.access.rules import Credential
 from node.catalog.nodes import NodeRecord
@@ -109,7 +113,7 @@ def simulated(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., N
 
     @functools.wraps(test)
     def run(*args: Any, **kwargs: Any) -> None:
-        with asyncio.Runner(loop_factory=SimulatedLoop) as runner:
+        with sharing_verifications(), asyncio.Runner(loop_factory=SimulatedLoop) as runner:
             runner.run(test(*args, **kwargs))
             loop = runner.get_loop()
             assert isinstance(loop, SimulatedLoop)
@@ -120,6 +124,23 @@ def simulated(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., N
     del run.__wrapped__  # type: ignore[attr-defined]
     run.__signature__ = inspect.signature(test)  # type: ignore[attr-defined]
     return run
+
+
+def sharing_verifications() -> contextlib.AbstractContextManager[object]:
+    """Verifies a valid signature once, instead of once for each node in this process. A failure is not cached."""
+    verify = functools.lru_cache(4096)(VerifyKey.verify)
+    return patch.object(VerifyKey, "verify", lambda key, message, signature: verify(key, bytes(message), bytes(signature)))
+
+
+def config_of(**settings: Any) -> Config:
+    """Validates the settings, and ignores the environment. Searching it for every setting takes most of ``Config()``'s time."""
+    BaseModel.__init__(config := Config.__new__(Config), **settings)
+    return config
+
+
+def _is_setting(variable: str) -> bool:
+    name = variable.lower().partition("__")[0]
+    return name.startswith("gitquorum_") and name.removeprefix("gitquorum_") in Config.model_fields
 
 
 class MemoryStamp:
@@ -282,7 +303,8 @@ class InProcessCluster:
         members = self.members
         if node in self.added:
             members, settings["existing_cluster"] = (*members, *self.added.values()), True
-        return Config(node_id=node, members=members, data_dir=nowhere, private_key=nowhere, **settings)
+        build = Config if any(map(_is_setting, os.environ)) else config_of
+        return build(node_id=node, members=members, data_dir=nowhere, private_key=nowhere, **settings)
 
     def __getitem__(self, node: NodeId) -> Box:
         return self.boxes[node]
