@@ -57,6 +57,12 @@ def monkeypatch(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> pytest.Monke
     return monkeypatch
 
 
+@pytest.fixture
+def unpaced_queries(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Removes the pause between a node's queries of the access records. On a real clock, each edit or refusal waits for it."""
+    monkeypatch.setattr("node.service.access.authorizer.PAUSE_S", 0.001)
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Iterator[None]:
     """Exempts modules and tests from garbage collection. They are never freed, and scanning them costs 10 % of CPU time."""
@@ -83,6 +89,14 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Iterator[None]:
     if not isinstance(collector, pytest.Module):
         return (yield)
     with collector.path.open() as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        return (yield)
+
+
+@pytest.hookimpl(wrapper=True, specname="pytest_collection_modifyitems")
+def pytest_scan_constants_in_turn() -> Iterator[None]:
+    """Hypothesis scans the source for constants in this hook. One process does so at a time, and the others reuse its cache."""
+    with Path(__file__).with_name("__init__.py").open() as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         return (yield)
 

@@ -24,6 +24,8 @@ from tests.support.in_process.terminal import terminal
 from tests.support.values.access import group, user
 from tests.support.values.ssh import public_line
 
+pytestmark = pytest.mark.usefixtures("unpaced_queries")
+
 FORMER = {"user": "bob", "group": "acme", "team": "qa", "repo": "acme/web", "gone": "acme/gone"}
 PRESENT = {"user": "rob", "group": "corp", "team": "testers", "repo": "corp/site", "gone": "corp/gone"}
 

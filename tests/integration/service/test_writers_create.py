@@ -2,11 +2,15 @@
 
 import json
 
+import pytest
+
 from tests.support.github import Api
 from tests.support.in_process.runtime import OPERATOR
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
 from tests.support.values.access import group, tokens, user
+
+pytestmark = pytest.mark.usefixtures("unpaced_queries")
 
 PEOPLE = {name: user(name) for name in ("ada", "bob", "carol", "dave")}
 ACME = group(ada="admin", bob="write", carol="write", dave="read")

@@ -25,6 +25,8 @@ from tests.support.values.ssh import public_line
 from tests.support.waiting import until
 from tests.unit.hooks.hook_cluster import TARGET, URL
 
+pytestmark = pytest.mark.usefixtures("unpaced_queries")
+
 REPOSITORY = f"/api/v3/repos/{WEB}"
 TEAMS = "/api/v3/orgs/acme/teams"
 RULE = "branches/main/protection"

@@ -17,6 +17,8 @@ from tests.support.asgi import Answer
 from tests.support.in_process.runtime import OPERATOR
 from tests.support.in_process.site import Visitor, WebSite, site, words
 
+pytestmark = pytest.mark.usefixtures("unpaced_queries")
+
 ACCOUNTS, GROUPS, HOOKS, SETTINGS = "/-/admin/accounts", "/-/admin/groups", "/-/admin/webhooks", "/ada/web/settings"
 BOB, ACME, TARGET = f"{ACCOUNTS}/bob", f"{GROUPS}/acme", "https://ci.example.org"
 HOOK = {"do": "add", "name": "ci", "url": f"{TARGET}/secret-path", "repos": "ada/web, ada/*", "format": "slack"}
