@@ -58,20 +58,25 @@ def strings(node, constants):
 
 def decisions(sources):
     """Yields the file and line of each test that searches a message, or that compares anything with a sentence."""
-    trees = {name: ast.parse(text) for name, text in sources.items()}
-    nodes = [(name, node) for name, tree in trees.items() for node in ast.walk(tree)]
-    literals = (node.slice for _, node in nodes if isinstance(node, ast.Subscript) and ast.unparse(node.value) == "Literal")
-    codes = {text for each in literals for text in strings(each, {})}
-    own = {
-        name: {ast.unparse(each.targets[0]): strings(each.value, {}) for each in tree.body if isinstance(each, ast.Assign)}
-        for name, tree in trees.items()
-    }
+    nodes, codes, own = [], set(), {}
+    for name, source in sources.items():  # keeping the trees of all files would double the time
+        tree = ast.parse(source)
+        assignments = (each for each in tree.body if isinstance(each, ast.Assign))
+        own[name] = {ast.unparse(each.targets[0]): strings(each.value, {}) for each in assignments}
+        for node in ast.walk(tree):
+            match node:
+                case ast.Subscript(ast.Name("Literal")):
+                    codes.update(strings(node.slice, {}))
+                case ast.Compare() | ast.Match():
+                    nodes.append((name, node))
+                case ast.Call(ast.Attribute(attr=method)) if method in SEARCHES:
+                    nodes.append((name, node))
     shared = {name: texts for each in own.values() for name, texts in each.items() if texts}
     for name, node in nodes:
         match node:
             case ast.Compare(left, [ast.In() | ast.NotIn() | ast.Eq() | ast.NotEq() as test], [right]):
                 operands, searched = [left, right], [right] if isinstance(test, ast.In | ast.NotIn) else []
-            case ast.Call(ast.Attribute(text, method), arguments) if method in SEARCHES:
+            case ast.Call(ast.Attribute(text), arguments):
                 operands = searched = [text, *arguments]
             case ast.Match(subject, cases):
                 operands, searched = [subject, *(case.pattern for case in cases)], []

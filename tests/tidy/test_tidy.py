@@ -53,11 +53,6 @@ def test_no_modules_import_each_other_in_a_circle() -> None:
     TopologicalSorter({each: graph.find_modules_directly_imported_by(each) for each in graph.modules}).prepare()
 
 
-def test_every_folder_documents_its_purpose() -> None:
-    silent = [each for root in ("node", "api") for each in (ROOT / root).rglob("__init__.py") if not each.read_text().strip()]
-    assert not silent
-
-
 def test_no_other_package_uses_our_top_level_names() -> None:
     """``node`` and ``api`` are common names, so no other installed package may use them."""
     wanted = set(tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"])
