@@ -11,6 +11,7 @@ from node.ports.errors import Busy, DiskRefused, StorageError
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Download, Message, Prepare, Promise, Stage
 from node.protocol.model.ids import ZERO_OID, NodeId, RefName
+from node.protocol.model.reasons import Reason
 from node.service.read.upload_pack import UploadPackRequest
 from node.service.write.command import Command
 from node.storage.git.packs import stage as stage_module
@@ -105,7 +106,7 @@ async def test_a_large_push_sends_nothing_if_no_quorum_is_reachable() -> None:
         cluster.network.sent.clear()
         outcome = await cluster.push(A, 1, content=BIG)
         assert (outcome.kind, outcome.sent) == (ABORTED, False)
-        assert "nothing was sent" in outcome.reason
+        assert outcome.code is Reason.NO_QUORUM
         assert not cluster.network.sent[A, "Stage"]
 
 
@@ -116,7 +117,7 @@ async def test_a_stale_large_push_is_neither_sent_nor_kept() -> None:
         cluster.network.sent.clear()
         outcome = await cluster.push(A, 2, content=BIG + b"2")
         assert (outcome.kind, outcome.sent) == (OutcomeKind.REJECTED, False)
-        assert "fetch first" in dict(outcome.rejections)[MAIN]
+        assert outcome.code_of(MAIN) is Reason.REF_EXISTS
         assert not cluster.network.sent[A, "Stage"]
         assert pack_of(BIG + b"2")[0].sha256 not in cluster[A].store.staged, "not even here"
 
@@ -139,7 +140,7 @@ async def test_a_large_push_that_looks_stale_is_aborted_without_a_quorum() -> No
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C)), frozenset((B, C))}
         outcome = await cluster.push(A, 2, content=BIG)
         assert outcome.kind is ABORTED
-        assert "quorum" in outcome.reason
+        assert outcome.code is Reason.NO_QUORUM
 
 
 @simulated
