@@ -2,8 +2,8 @@
 
 from typing import Annotated
 
+import msgspec
 from fastapi import Query, Request, Response
-from pydantic import BaseModel, Field
 
 from api.authorization import client_of
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER
@@ -13,10 +13,10 @@ from api.rest.answers import answer, read_headers
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
 from api.rest.parameters import Fresh, Limit, Name
 from api.rest.router import RestRouter
-from api.rest.schemas.common import example
 from api.rest.tagged import TaggedRoute
 from api.web.contents import QUERY_LENGTH_MAX
 from api.web.revisions import rev_of
+from node.answers.repositories import SearchResult
 from node.facade import Service
 from node.ports.errors import FetchFailed
 from node.workers.links import PATH_LENGTH_MAX
@@ -30,26 +30,6 @@ Revision = Annotated[str, Query(max_length=1024, description="A branch, tag or c
 Below = Annotated[str, Query(max_length=PATH_LENGTH_MAX, pattern=_ONE_LINE, description="Only this file or directory.")]
 Regex = Annotated[bool, Query(description="q is a POSIX extended regular expression.")]
 IgnoreCase = Annotated[bool, Query(description="Match upper and lower case alike.")]
-
-_MATCH = {"path": "src/pkt.py", "line": 12, "text": "def pkt(payload):"}
-
-
-class SearchMatch(BaseModel):
-    """A matching line."""
-
-    model_config = example(_MATCH)
-    path: str
-    line: int = Field(description="Counted from 1.")
-    text: str = Field(description="The line, or its first 500 characters.")
-
-
-class SearchResult(BaseModel):
-    """Matching lines of text files, by path."""
-
-    model_config = example({"commit": "9f3c" * 10, "matches": [_MATCH], "complete": True})
-    commit: str = Field(description="The commit that was searched.")
-    matches: list[SearchMatch]
-    complete: bool = Field(description="False if a limit on matches, bytes or time ended the search early.")
 
 
 class SearchRoutes:
@@ -99,4 +79,4 @@ class SearchRoutes:
             raise FetchFailed(result.unreadable)
         if result.problem:
             raise problem(result.problem, result.detail)
-        return answer(SearchResult.model_validate_json(result.body), headers=read_headers(register, fresh.consistency))
+        return answer(msgspec.json.decode(result.body, type=SearchResult), headers=read_headers(register, fresh.consistency))

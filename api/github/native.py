@@ -13,6 +13,7 @@ from fastapi import Request, Response
 from api.freshness import DIGEST_HEADER, VERSION_HEADER, position_headers
 from api.github.pushes import branch_ref, update_ref
 from api.github.request import NO_REV, ApiRequest, Backend
+from api.outpost_routing import region_of
 from api.problems import problem
 from api.rest.answers import answer
 from api.rest.bodies import check_media_type
@@ -20,14 +21,21 @@ from api.rest.openapi import BODY_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.outcomes import committed, note, unconfirmed
 from api.rest.parameters import KeyHeader, Name, key_of
 from api.rest.router import RestRouter
-from api.rest.schemas.outcomes import FILES_EXAMPLE, FilesCommitted, Unsettled
 from api.web.revisions import Rev
+from node.answers.outcomes import PARENT, FilesCommitted, Unsettled
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import RefName
 from node.workers.objects.calls import CallResult, CommitFiles, CommitTarget
 
 _PROBLEMS = ("bad-name", "repository-absent", "content-absent", "conflict", "push-refused", "read-unavailable", "not-ready")
+
+FILES_EXAMPLE = {
+    "branch": "main",
+    "expected_head": PARENT,
+    "message": "Release 1.1",
+    "files": [{"path": "VERSION", "content": "1.1\n"}, {"path": "VERSION.old", "content": None}],
+}
 
 
 class CommitRoutes:
@@ -56,8 +64,19 @@ class CommitRoutes:
         note(request, outcome)
         if outcome.kind in (OutcomeKind.UNKNOWN, OutcomeKind.ABORTED):
             return unconfirmed(name, outcome)
-        fields = committed(name, outcome, req.config.me) | msgspec.json.decode(result.body)
-        return answer(FilesCommitted(**fields, ref=_update(outcome).ref), 201, position_headers(outcome.position))
+        made, region = msgspec.json.decode(result.body), region_of(name)
+        shown = FilesCommitted(
+            **committed(name, outcome, req.config.me),
+            ref=_update(outcome).ref,
+            commit=made["commit"],
+            tree=made["tree"],
+            parent=made["parent"],
+            outcome="outpost" if region else "committed",
+            outpost=region,
+        )
+        if not region:
+            del shown["outpost"]
+        return answer(shown, 201, position_headers(outcome.position))
 
 
 class _Commit:

@@ -13,13 +13,22 @@ from api.access_log import visible_changes
 from api.authorization import by, is_admin, visitor
 from api.problems import problem
 from api.rest.access_pages import ENTRIES_MAX, records_page
-from api.rest.answers import answer, link_next
+from api.rest.answers import answer, at, link_next, time_text
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
-from api.rest.outcomes import committed_on, note, unconfirmed
+from api.rest.outcomes import committed_on, note, noted, unconfirmed
 from api.rest.parameters import PAGE_MAX, Cursor, Fresh, HistoryLimit, Limit, Name, Since, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from api.rest.schemas.access import (
+from api.rest.tagged import TaggedRoute
+from node.access import changes
+from node.access.editable import editable
+from node.access.log import RecordChange, concerns
+from node.access.records import ACCESS_REPOSITORY, check_name, for_logs
+from node.access.ref_patterns import LIMIT_PATTERNS_MAX
+from node.access.roles import role_of_account, roles_of, visible_to
+from node.access.rules import CLUSTER, Right, right_of, right_to_record
+from node.access.tokens import MINUTES_MAX
+from node.answers.access import (
     AccessChange,
     AccessChanged,
     AccessLog,
@@ -30,24 +39,13 @@ from api.rest.schemas.access import (
     TokenMade,
     WhoAmI,
 )
-from api.rest.schemas.common import at
-from api.rest.schemas.outcomes import Unsettled
-from api.rest.tagged import TaggedRoute
-from node.access import changes
-from node.access.editable import editable
-from node.access.log import RecordChange, concerns
-from node.access.records import ACCESS_REPOSITORY, check_name, for_logs
-from node.access.ref_patterns import LIMIT_PATTERNS_MAX
-from node.access.roles import role_of_account, roles_of, visible_to
-from node.access.rules import CLUSTER, Right, right_of, right_to_record
-from node.access.tokens import MINUTES_MAX
+from node.answers.outcomes import Unsettled
 from node.common.text.access_records import shown_change
 from node.config import Config
 from node.facade import Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import check_owner
 from node.service.admin.access_edits import TokenRequest
-from node.service.admin.notes import notes_of
 from node.service.read.reads import Consistency
 
 Account = Annotated[str | None, Query(max_length=64, description="Show only changes made by or to this account.")]
@@ -167,8 +165,8 @@ class AccessRoutes:
             account="" if who.holder == CLUSTER else who.holder,
             may=str(who.may),
             cluster_admin=right_of(access.snapshot, who, CLUSTER) >= Right.ADMIN,
-            ends=who.ends,
-            expires_at=who.expires_at,
+            ends=time_text(who.ends),
+            expires_at=time_text(who.expires_at),
             refs=list(who.refs),
         )
         return answer(shown)
@@ -196,8 +194,8 @@ class AccessRoutes:
 
         async with self._listing:
             shown = await asyncio.to_thread(page)
-        link = link_next(request, cursor=shown.next, limit=limit, name=name, entries=entries)
-        return answer(shown, headers=link if shown.next else None)
+        link = link_next(request, cursor=shown["next"], limit=limit, name=name, entries=entries)
+        return answer(shown, headers=link if shown["next"] else None)
 
     async def log(
         self, request: Request, fresh: Fresh, account: Account = None, since: Since = 0, limit: HistoryLimit = 100
@@ -245,7 +243,7 @@ class AccessRoutes:
         patch = await read_json(request, dict[str, Any], self._config)
         done = await self._service.edits.apply(by(request), patch, basis=_basis(if_match), dry_run=dry_run, wikis=wikis)
         note(request, done.outcome)
-        return changed_answer(done.outcome, changes=shown_changes(done.changes), basis=done.basis)
+        return changed_answer(done.outcome, done.changes, done.basis)
 
     async def create_token(self, request: Request, if_match: IfMatch = "") -> Response:
         """Create a token. Its secret is shown only in this response."""
@@ -266,8 +264,8 @@ class AccessRoutes:
             token=made.secret,
             name=made.name,
             may=token.may,
-            ends=token.ends,
-            expires_at=token.expires_at,
+            ends=time_text(token.ends),
+            expires_at=time_text(token.expires_at),
             refs=list(token.refs),
         )
         return answer(shown, 201)
@@ -278,13 +276,23 @@ def _basis(if_match: str) -> str:
 
 
 def shown_changes(found: Iterable[changes.SettingChange]) -> list[SettingChange]:
-    return [SettingChange(**shown_change(each)) for each in found]
+    return [shown_change(each) for each in found]
 
 
-def changed_answer(outcome: Outcome | None, **more: Any) -> Response:
+def changed_answer(outcome: Outcome | None, found: Iterable[changes.SettingChange] = (), basis: str = "") -> Response:
     """Builds the response to a change of records. ``outcome`` is ``None`` if nothing needed to change."""
     if outcome is None:
-        return answer(AccessChanged(changed=False, version=0, transaction_id="", committed_on=[], quorum=0, **more))
+        return answer(
+            AccessChanged(
+                changed=False,
+                version=0,
+                transaction_id="",
+                committed_on=[],
+                quorum=0,
+                changes=shown_changes(found),
+                basis=basis,
+            )
+        )
     if refused := not_committed(outcome):
         return refused
     shown = AccessChanged(
@@ -293,8 +301,9 @@ def changed_answer(outcome: Outcome | None, **more: Any) -> Response:
         transaction_id=outcome.txn,
         committed_on=[*committed_on(outcome)],
         quorum=outcome.quorum,
-        notes=notes_of(outcome),
-        **more,
+        changes=shown_changes(found),
+        **noted(outcome),
+        basis=basis,
     )
     return answer(shown)
 

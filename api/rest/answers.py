@@ -2,32 +2,46 @@
 
 import json
 from collections.abc import Mapping
-from typing import Any
+from datetime import UTC, date, datetime
+from typing import overload
 from urllib.parse import urlencode
 
 from fastapi import Request, Response
-from pydantic import BaseModel
+from pydantic_core import to_json
 
 from api.freshness import consistency_headers, position_headers
+from node.answers.common import Time
 from node.protocol.model.register import Register
 from node.service.read.reads import ReadConsistency
 
 
-def answer(
-    model: BaseModel, status: int = 200, headers: Mapping[str, str] | None = None, *, given_only: bool = False
-) -> Response:
-    """Builds a JSON response. With ``given_only``, fields that were not set explicitly are omitted."""
+def answer(body: Mapping[str, object], status: int = 200, headers: Mapping[str, str] | None = None) -> Response:
+    """Builds a JSON response from one of the types in ``node.answers``. The fields keep their order, and none is added."""
     return Response(
-        model.model_dump_json(exclude_unset=given_only).encode(),
+        to_json(body, inf_nan_mode="null"),
         status_code=status,
         headers={"Cache-Control": "no-store", **(headers or {})},
         media_type="application/json",
     )
 
 
-def plain_answer(body: Mapping[str, Any], status: int = 200) -> Response:
-    """Builds a JSON response for a route that has no model."""
+def plain_answer(body: Mapping[str, object], status: int = 200) -> Response:
+    """Like ``answer``, in ASCII. A report of damage may quote names that are not valid Unicode."""
     return Response(json.dumps(body).encode(), status, {"Cache-Control": "no-store"}, "application/json")
+
+
+def at(ms: int) -> Time:
+    """Formats milliseconds since 1970 as a UTC time."""
+    return time_text(datetime.fromtimestamp(ms / 1000, UTC))
+
+
+@overload
+def time_text(time: date) -> str: ...
+@overload
+def time_text(time: None) -> None: ...
+def time_text(time: date | None) -> str | None:
+    """Formats a day or a time as in RFC 3339."""
+    return time.isoformat().replace("+00:00", "Z") if time else None
 
 
 def read_headers(register: Register | None, consistency: ReadConsistency) -> dict[str, str]:

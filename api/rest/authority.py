@@ -10,7 +10,7 @@ from fastapi import Response
 from api.rest.answers import answer
 from api.rest.openapi import COMMON_PROBLEMS, documented
 from api.rest.router import RestRouter
-from api.rest.schemas.nodes import Authorities
+from node.answers.nodes import Authorities
 from node.config import Config
 from node.crypto.authority import CA, read_certificates
 from node.crypto.certificates import issued_by_cluster

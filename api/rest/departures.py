@@ -5,7 +5,6 @@ from typing import Annotated, Literal
 
 import msgspec
 from fastapi import Path, Query, Request, Response
-from pydantic import BaseModel, Field
 
 from api.authorization import by
 from api.rest.access import shown_changes
@@ -14,79 +13,16 @@ from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.parameters import CURSOR_LENGTH_MAX, Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from api.rest.schemas.access import CHANGE, SettingChange
-from api.rest.schemas.common import example
 from api.rest.tagged import TaggedRoute
 from node.access.departure import effects
+from node.answers.departures import LEFTOVERS_SHOWN, DeparturePage, Effect, Leftover, LeftoverPage
 from node.config import Config
 from node.facade import Service
 from node.protocol.model.names import check_owner
 from node.service.departures.departures import Departure, EffectPage, remedy_of
 
-LEFTOVERS_SHOWN = 10
-
 Owner = Annotated[str, Path(description="An account or a group. It may already be disabled or removed.", examples=["bob"])]
 Action = Literal["disable", "remove"]
-
-_EFFECT = {
-    "fate": "survives",
-    "kind": "token",
-    "record": "alice/project",
-    "name": "ci",
-    "text": "the token ci of alice/project, which bob created",
-    "command": "gitquorum token revoke ci --repo alice/project",
-    "revocable": True,
-    "transferable": True,
-    "done": "",
-}
-
-
-class Effect(BaseModel):
-    """Something that stops, survives or becomes unusable."""
-
-    model_config = example(_EFFECT)
-    fate: effects.Fate = Field(description="unknown marks something that could not be checked.")
-    kind: effects.Kind
-    record: str = Field(description="The account, group, repository or hook. Empty for the whole cluster.")
-    name: str = Field(description="The credential, the rule's pattern or the locked path. Empty for the record itself.")
-    text: str
-    command: str = Field(description="The command that revokes only this item, if there is one.")
-    revocable: bool
-    transferable: bool
-    done: str = Field(description="What this request did: revoked, handed over, or nothing.")
-
-
-class DeparturePage(BaseModel):
-    """A page of effects. It may be empty although more follow."""
-
-    model_config = example({"name": "bob", "kind": "user", "effects": [_EFFECT], "changes": [CHANGE], "next": "MSBjaQ"})
-    name: str
-    kind: str = Field(description="user, group, removed, or unreadable.")
-    effects: list[Effect]
-    changes: list[SettingChange] = Field(
-        description="What POST has changed. For GET, what it would change, and on the first page the disabling or removal."
-    )
-    next: str | None = Field(description="Cursor of the next page.")
-
-
-class Leftover(BaseModel):
-    """What a removed account or group has left to revoke or hand over."""
-
-    model_config = example({"name": "bob", "count": 1, "cluster_admin": "alice", "effects": [_EFFECT]})
-    name: str
-    count: int = Field(description="There are at least this many effects.")
-    cluster_admin: str = Field(description="An account that could take over: the caller or another cluster admin, if any.")
-    effects: list[Effect] = Field(description=f"The first {LEFTOVERS_SHOWN}.")
-
-
-class LeftoverPage(BaseModel):
-    """Removed names that have left something behind. A page may be empty although more follow."""
-
-    model_config = example(
-        {"removed": [{"name": "bob", "count": 1, "cluster_admin": "alice", "effects": [_EFFECT]}], "next": "Ym9i"}
-    )
-    removed: list[Leftover]
-    next: str | None = Field(description="Cursor of the next page; the Link header has it too.")
 
 
 class _Settle(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
@@ -137,7 +73,9 @@ class DepartureRoutes:
         departure = Departure(check_owner(owner), action == "remove", revoke, hand_over and check_owner(hand_over))
         shown = _shown(owner, await self._service.departures.page(by(request), departure, read_cursor(cursor), limit))
         choices = {"action": action, "revoke": "true" if revoke else None, "hand_over": hand_over or None}
-        return answer(shown, headers=link_next(request, **choices, cursor=shown.next, limit=limit) if shown.next else None)
+        return answer(
+            shown, headers=link_next(request, **choices, cursor=shown["next"], limit=limit) if shown["next"] else None
+        )
 
     async def settle(self, request: Request, owner: Owner) -> Response:
         """Revoke or hand over one page of effects, and list those. Repeat with the cursor until there is none. This neither

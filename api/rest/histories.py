@@ -3,13 +3,23 @@
 from base64 import b64encode
 from collections.abc import Sequence
 
-from api.rest.schemas.common import at
-from api.rest.schemas.history import CertificateState, Entry, HandoverState, HistoryAnswer, SignatureBy, Submission, Update
+from api.rest.answers import at
+from node.answers.history import (
+    CertificateState,
+    Entry,
+    HandoverState,
+    HistoryAnswer,
+    SignatureBy,
+    Submission,
+    Update,
+    VoterSetState,
+)
 from node.common.text.import_source import source_in
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.certificate import Certificate, SignedVote
 from node.protocol.model.change import Request
 from node.protocol.model.metadata_refs import shown_count, shown_updates
+from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 
 UPDATES_PER_REQUEST_SHOWN = 1_000
@@ -23,21 +33,21 @@ def history_page(register: Register, entries: Sequence[HistoryEntry]) -> History
     updates = 0
     for entry in entries:
         shown.append(entry_of(entry))
-        updates += sum(len(submission.updates) for submission in shown[-1].requests)
+        updates += sum(len(submission["updates"]) for submission in shown[-1]["requests"])
         if updates >= UPDATES_PER_PAGE_SHOWN:
             break
-    more = bool(shown) and shown[-1].version < register.position.version
+    more = bool(shown) and shown[-1]["version"] < register.position.version
     return HistoryAnswer(
         repo_id=register.name,
         version=register.position.version,
         changes=shown,
-        next=shown[-1].version if more else None,
+        next=shown[-1]["version"] if more else None,
     )
 
 
 def entry_of(entry: HistoryEntry) -> Entry:
     change = entry.change
-    position = change.position
+    position, handover = change.position, change.handover
     return Entry(
         version=position.version,
         digest=position.digest,
@@ -46,8 +56,12 @@ def entry_of(entry: HistoryEntry) -> Entry:
         committed_at=at(entry.committed_at_ms),
         requests=[_submission(request) for request in change.requests],
         certificate=None if entry.certificate is None else _certificate(entry.certificate),
-        handover=HandoverState.model_validate(change.handover, from_attributes=True) if change.handover else None,
+        handover=HandoverState(old=_voters(handover.old), new=_voters(handover.new)) if handover else None,
     )
+
+
+def _voters(voters: VoterSet) -> VoterSetState:
+    return VoterSetState(nodes=list(voters.nodes), number=voters.number, listed=voters.nodes_version)
 
 
 def _submission(request: Request) -> Submission:

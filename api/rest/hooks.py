@@ -7,18 +7,17 @@ from fastapi import Path, Query, Request, Response
 
 from api.authorization import by
 from api.rest.access import changed_answer, not_committed
-from api.rest.answers import answer, link_next
+from api.rest.answers import answer, at, link_next
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from api.rest.schemas.access import AccessChanged
-from api.rest.schemas.common import at
-from api.rest.schemas.hooks import HookList, HookMade, HookShown, HookTested
-from api.rest.schemas.outcomes import Unsettled
 from api.rest.tagged import TaggedRoute
 from node.access.hooks import PATTERNS_MAX, URL_LENGTH_MAX
 from node.access.ref_patterns import LIMIT_PATTERNS_MAX
+from node.answers.access import AccessChanged
+from node.answers.hooks import HookList, HookMade, HookShown, HookTested
+from node.answers.outcomes import Unsettled
 from node.config import Config
 from node.facade import Service
 from node.protocol.model.reasons import code_of

@@ -1,50 +1,28 @@
 """``/-/last-use``: when the tokens and keys of an account or a repository were last used."""
 
-from datetime import date
-from typing import Annotated, Literal
+from typing import Annotated
 
 from fastapi import Query, Request, Response
-from pydantic import BaseModel, Field
 
 from api.authorization import by
 from api.problems import problem
-from api.rest.answers import answer, link_next
+from api.rest.answers import answer, link_next, time_text
 from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from api.rest.schemas.common import example
 from api.rest.tagged import TaggedRoute
 from node.access import parts
 from node.access.records import keys_of, tokens_of
 from node.access.rules import Credential, Right
 from node.access.ssh_keys import Key
 from node.access.tokens import Token
+from node.answers.access import CredentialUse, LastUsePage
 from node.facade import Service
 from node.protocol.model.names import RepositoryName, check_owner
 
 Holder = Annotated[
     str, Query(alias="for", max_length=129, description="An account, or a repository: owner/name.", examples=["alice/project"])
 ]
-
-_EXAMPLE = {"name": "ci", "kind": "token", "last_used": "2027-03-17", "unused_after": "2027-03-17"}
-
-
-class CredentialUse(BaseModel):
-    """The last use of a token or key. If both days are equal, its day is known exactly. Days are in UTC."""
-
-    model_config = example(_EXAMPLE)
-    name: str
-    kind: Literal["token", "key"]
-    last_used: date | None = Field(description="The last day with a recorded use. Null does not mean that it was never used.")
-    unused_after: date | None = Field(description="It was not used on any later day. Null if a node's record is unavailable.")
-
-
-class LastUsePage(BaseModel):
-    """Tokens and keys, in the order of their names."""
-
-    model_config = example({"credentials": [_EXAMPLE], "next": "Y2k"})
-    credentials: list[CredentialUse]
-    next: str | None = Field(description="Cursor of the next page; the Link header has it too.")
 
 
 class LastUseRoutes:
@@ -66,12 +44,12 @@ class LastUseRoutes:
             CredentialUse(
                 name=label,
                 kind="token" if isinstance(held[label], Token) else "key",
-                last_used=use.day,
-                unused_after=use.unused_after,
+                last_used=time_text(use.day),
+                unused_after=time_text(use.unused_after),
             )
             for label, use in uses.items()
         ]
-        following = write_cursor(shown[-1].name) if len(labels) > limit else None
+        following = write_cursor(shown[-1]["name"]) if len(labels) > limit else None
         headers = link_next(request, cursor=following, limit=limit, **{"for": holder}) if following else None
         return answer(LastUsePage(credentials=shown, next=following), headers=headers)
 

@@ -3,45 +3,19 @@
 from bisect import bisect_right
 
 from fastapi import Request, Response
-from pydantic import BaseModel, Field
 
 from api.authorization import client_of
 from api.rest.answers import answer, link_next
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
 from api.rest.parameters import Cursor, Fresh, Limit, Name, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from api.rest.schemas.common import DIGEST, example
 from api.rest.tagged import TaggedRoute
+from node.answers.repositories import MissingFilePage
 from node.facade import Service
 from node.service.read.reads import Consistency
 
 SEARCH_WAIT_S = 1.5
 """How long a request waits for the search. The search continues after the timeout, so a later request can use the result."""
-
-
-class MissingFilePage(BaseModel):
-    """Large files that are referenced in a repository but were never uploaded."""
-
-    model_config = example(
-        {
-            "repo_id": "alice/project",
-            "complete": True,
-            "count": 2,
-            "accepted": 0,
-            "files": [DIGEST],
-            "next": write_cursor(DIGEST),
-            "lost_files": [DIGEST[:16]],
-            "obstacle": "",
-        }
-    )
-    repo_id: str
-    complete: bool = Field(description="False while the node is still searching the repository. Ask again.")
-    count: int = Field(description="The number of missing files whose loss no admin has accepted.")
-    accepted: int = Field(description="The number of missing files whose loss an admin has accepted.")
-    files: list[str] = Field(description="The SHA-256 of the files in count, sorted.")
-    next: str | None = Field(description="Cursor of the next page; the Link header has it too.")
-    lost_files: list[str] = Field(description="To accept the loss, set the repository's lost_files to this with PATCH /access.")
-    obstacle: str = Field(description="Why this cluster cannot record an accepted loss, or empty.")
 
 
 class MissingFileRoutes:

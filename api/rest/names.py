@@ -7,21 +7,20 @@ from fastapi import Request, Response
 
 from api.authorization import by
 from api.rest.access import shown_changes
-from api.rest.answers import answer, link_next
+from api.rest.answers import answer, at, link_next
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
-from api.rest.outcomes import note, unconfirmed
+from api.rest.outcomes import note, noted, unconfirmed
 from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, Cursor, Limit, Name, Owner, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from api.rest.schemas.common import at
-from api.rest.schemas.names import Named, Trashed, TrashPage, TrashSettings
-from api.rest.schemas.outcomes import Unsettled
 from api.rest.tagged import TaggedRoute
+from node.answers.names import Named, Trashed, TrashPage, TrashSettings
+from node.answers.outcomes import Unsettled
 from node.config import Config
 from node.facade import Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import RepositoryName
-from node.service.admin.notes import changes_in, notes_of
+from node.service.admin.notes import changes_in
 from node.service.repositories.names import TRASH_DAYS_MAX
 
 TRASH = "/-/trash"
@@ -84,7 +83,7 @@ class NameRoutes:
             for key, each in found[:limit]
             if (last := each.last)
         ]
-        following = write_cursor(shown[-1].id) if len(found) > limit else None
+        following = write_cursor(shown[-1]["id"]) if len(found) > limit else None
         page = TrashPage(days=self._service.access.snapshot.lists.trash_days, repositories=shown, next=following)
         return answer(page, headers=link_next(request, cursor=following, limit=limit, owner=owner) if following else None)
 
@@ -109,7 +108,9 @@ class NameRoutes:
         if outcome and outcome.kind is not OutcomeKind.COMMITTED:
             return unconfirmed(name, outcome)
         shown, txn = self._service.access.snapshot.lists.name_of(name.key), outcome.txn if outcome else ""
-        notes, changes = notes_of(outcome), shown_changes(changes_in(outcome))
+        changes = shown_changes(changes_in(outcome))
         return answer(
-            Named(repo_id=shown, id=name.key, changed=outcome is not None, transaction_id=txn, notes=notes, changes=changes)
+            Named(
+                repo_id=shown, id=name.key, changed=outcome is not None, transaction_id=txn, **noted(outcome), changes=changes
+            )
         )

@@ -5,20 +5,22 @@
 
 import json
 from collections.abc import Iterable, Mapping
-from functools import cache
+from functools import cache, reduce
 from itertools import product
-from typing import Any
+from operator import or_
+from types import UnionType
+from typing import Annotated, Any, NotRequired, Union, get_args, get_origin, is_typeddict
 
 from fastapi import FastAPI
 from fastapi.openapi.utils import get_openapi
 from fastapi.routing import iter_route_contexts
-from pydantic import BaseModel
+from pydantic import BaseModel, ConfigDict, Field, create_model
 
 from api.etags import REVALIDATE
 from api.problems import CONTENT_TYPE, KINDS
-from api.rest.schemas.common import DIGEST, TXN
-from api.rest.schemas.outcomes import CommittedChange, NodeVote, Unsettled
-from api.rest.schemas.problems import ProblemDocument
+from node.answers.common import DIGEST, EXAMPLES, TXN, Default
+from node.answers.outcomes import Unsettled
+from node.answers.problems import Problem
 
 COMMON_PROBLEMS: tuple[str, ...] = ("bad-framing", "not-acceptable", "request-timeout", "target-too-long", "invalid-request")
 COMMON_PROBLEMS += ("wrong-host", "headers-too-large", "internal-error", "busy")
@@ -59,7 +61,7 @@ Responses = dict[int | str, dict[str, Any]]
 
 
 def documented(
-    models: Mapping[int, type[BaseModel]],
+    models: Mapping[int, type],
     slugs: Iterable[str],
     *,
     headers: Mapping[int, tuple[str, ...]] | None = None,
@@ -70,9 +72,9 @@ def documented(
     for status, model in models.items():
         named = ("X-Request-Id", *(headers or {}).get(status, ()), *(["Location"] if model is Unsettled else []))
         found[status] = {
-            "model": model,
+            "model": model_of(model),
             "description": (model.__doc__ or "").strip(),
-            "content": {"application/json": {"example": example_of(model)}},
+            "content": {"application/json": {"example": EXAMPLES[model.__name__]}},
             "headers": {name: _header(name) for name in named},
         }
     return found | _problem_responses(tuple(slugs))
@@ -107,11 +109,35 @@ def with_etag(responses: Responses) -> Responses:
     return {**responses, 200: {**responses[200], "headers": headers}, 304: unchanged}
 
 
-def example_of(model: type[BaseModel]) -> Any:
-    extra = model.model_config.get("json_schema_extra")
-    if not isinstance(extra, dict):
-        raise TypeError(f"{model.__name__} has no example")
-    return extra["example"]
+@cache
+def model_of(shape: type) -> type[BaseModel]:
+    """Describes an answer as a pydantic model, from which FastAPI makes its schema. No response passes through the model."""
+    fields: dict[str, Any] = {name: _annotation(hint) for name, hint in shape.__annotations__.items()}
+    config = ConfigDict(extra="forbid", json_schema_extra={"example": EXAMPLES[shape.__name__]})
+    return create_model(shape.__name__, __config__=config, __doc__=shape.__doc__, **fields)
+
+
+def _annotation(hint: Any) -> Any:
+    """Translates the type of an answer's field, with its markers, for pydantic."""
+    origin, arguments = get_origin(hint), get_args(hint)
+    if origin is NotRequired:
+        return _annotation(arguments[0])
+    if origin is Annotated:
+        shown, *markers = arguments
+        field: dict[str, Any] = {}
+        for marker in markers:
+            if isinstance(marker, str):
+                field["description"] = marker
+            elif isinstance(marker, Default):
+                field["default"] = marker.value
+            else:
+                shown = marker
+        return Annotated[_annotation(shown), Field(**field)]
+    if origin in (Union, UnionType):
+        return reduce(or_, map(_annotation, arguments))
+    if origin in (list, dict):
+        return origin[tuple(map(_annotation, arguments))]
+    return model_of(hint) if is_typeddict(hint) else hint
 
 
 def document(app: FastAPI) -> dict[str, Any]:
@@ -121,7 +147,7 @@ def document(app: FastAPI) -> dict[str, Any]:
             title=app.title, version=app.version, description=app.description, routes=app.routes, tags=app.openapi_tags
         )
         schemas = made["components"]["schemas"]
-        schemas["Problem"] = ProblemDocument.model_json_schema()
+        schemas["Problem"] = model_of(Problem).model_json_schema() | {"additionalProperties": True}
         for unused in ("HTTPValidationError", "ValidationError"):
             schemas.pop(unused, None)
         _restore_examples(made)
@@ -132,21 +158,16 @@ def document(app: FastAPI) -> dict[str, Any]:
 
 def _restore_examples(made: dict[str, Any]) -> None:
     """Restores the null values that FastAPI drops from examples, because a null is meaningful in an example."""
-    models: list[type[BaseModel]] = [ProblemDocument, *BaseModel.__subclasses__(), *CommittedChange.__subclasses__()]
-    examples = {
-        model.__name__: model.model_config.get("json_schema_extra")
-        for model in models
-        if model.__module__.startswith("api.rest.schemas.")
-    }
     for name, schema in made["components"]["schemas"].items():
-        schema |= examples.get(name) or {}
+        if name in EXAMPLES:
+            schema["example"] = EXAMPLES[name]
     for methods in made["paths"].values():
         for operation in methods.values():
             for response in operation["responses"].values():
                 for content in response.get("content", {}).values():
-                    extra = examples.get(content["schema"].get("$ref", "").rpartition("/")[2])
-                    if "example" in content and isinstance(extra, dict):
-                        content["example"] = extra["example"]
+                    name = content["schema"].get("$ref", "").rpartition("/")[2]
+                    if "example" in content and name in EXAMPLES:
+                        content["example"] = EXAMPLES[name]
 
 
 def _restore_request_examples(made: dict[str, Any], app: FastAPI) -> None:
@@ -186,6 +207,6 @@ def _problem_example(slug: str) -> dict[str, Any]:
             "voters": 3,
             "confirmed": 1,
             "sent": True,
-            "votes": [example_of(NodeVote)],
+            "votes": [EXAMPLES["NodeVote"]],
         }
     return shown

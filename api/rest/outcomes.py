@@ -1,18 +1,19 @@
 """Translates outcomes into HTTP: 201 or 200 for committed, 503 for aborted, 202 for unknown."""
 
-from typing import Any, NoReturn
+from typing import NoReturn
 
 from fastapi import Request, Response
 
 from api.addresses import transaction_path
-from api.outpost_routing import region_of
 from api.problems import code_field, problem
 from api.request_log import log_entry_of
 from api.rest.answers import answer
-from api.rest.schemas.outcomes import NodeVote, Unsettled
+from node.answers.common import Noted
+from node.answers.outcomes import CommittedChange, NodeVote, Unsettled
 from node.protocol.consensus.outcome import Outcome, OutcomeKind, VoterReport
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import RepositoryName
+from node.service.admin.notes import notes_of
 
 
 def note(request: Request, outcome: Outcome | None) -> None:
@@ -21,8 +22,7 @@ def note(request: Request, outcome: Outcome | None) -> None:
         log_entry_of(request.scope).transaction = outcome.txn
 
 
-def committed(name: RepositoryName, outcome: Outcome, me: NodeId) -> dict[str, Any]:
-    """Returns the fields of a ``CommittedChange``."""
+def committed(name: RepositoryName, outcome: Outcome, me: NodeId) -> CommittedChange:
     nodes = committed_on(outcome)
     took = origin(outcome, me)
     return {
@@ -32,9 +32,12 @@ def committed(name: RepositoryName, outcome: Outcome, me: NodeId) -> dict[str, A
         "quorum": outcome.quorum,
         "version": outcome.position.version if outcome.position else 0,
         "transaction_id": outcome.txn,
-        "committed_on": nodes,
-        **({"outcome": "outpost", "outpost": region} if (region := region_of(name)) else {}),
+        "committed_on": [*nodes],
     }
+
+
+def noted(outcome: Outcome | None) -> Noted:
+    return Noted(notes=notes) if (notes := notes_of(outcome)) else Noted()
 
 
 def committed_on(outcome: Outcome) -> list[NodeId]:
@@ -65,7 +68,9 @@ def unconfirmed(name: RepositoryName, outcome: Outcome) -> Response:
 
 def unsettled(name: RepositoryName, outcome: Outcome) -> Response:
     """Builds the 202 response for an unknown outcome. The change may have happened, so it is never reported as failed."""
-    shown = Unsettled(repo_id=str(name), transaction_id=outcome.txn, detail=outcome.reason, votes=votes_of(outcome.votes))
+    shown = Unsettled(
+        repo_id=str(name), outcome="unknown", transaction_id=outcome.txn, detail=outcome.reason, votes=votes_of(outcome.votes)
+    )
     return answer(shown, 202, {"Location": transaction_path(outcome), "Retry-After": "1"})
 
 
@@ -81,5 +86,5 @@ def raise_aborted(outcome: Outcome) -> NoReturn:
         confirmed=outcome.confirmed,
         sent=outcome.sent,
         **code_field(outcome.reason_code),
-        votes=[vote.model_dump() for vote in votes_of(outcome.votes)],
+        votes=votes_of(outcome.votes),
     )

@@ -16,8 +16,8 @@ from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.parameters import Cursor, Fresh, Limit, Name, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from api.rest.schemas.outposts import Conflict, ConflictPage, OutpostInfo, OutpostPage
 from api.rest.tagged import TaggedRoute
+from node.answers.outposts import Conflict, ConflictPage, OutpostInfo, OutpostPage
 from node.catalog.node_edits import REGION_PATTERN
 from node.catalog.repositories import Writes, requested_name
 from node.config import Config
@@ -127,7 +127,11 @@ def _shown(states: Sequence[OutpostState]) -> list[OutpostInfo]:
     return [
         OutpostInfo(
             repo_id=each.repository,
-            **msgspec.structs.asdict(each.outpost),
+            region=each.outpost.region,
+            id=each.outpost.id,
+            writes=each.outpost.writes,
+            policy=each.outpost.policy,
+            state=each.outpost.state,
             reachable=each.report is not None,
             in_use=each.in_use,
             unsent_refs=report.unsent,

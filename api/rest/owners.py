@@ -4,7 +4,6 @@ from typing import Annotated
 
 import msgspec
 from fastapi import Path, Request, Response
-from pydantic import BaseModel, Field
 
 from api.authorization import by
 from api.rest.answers import answer, link_next
@@ -12,8 +11,8 @@ from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from api.rest.schemas.common import example
 from api.rest.tagged import TaggedRoute
+from node.answers.names import OwnerRenamed, RenamePage, UnfinishedRename
 from node.config import Config
 from node.facade import Service
 from node.protocol.model.names import check_owner
@@ -32,34 +31,6 @@ RENAME_BODY = {
 
 class _Rename(msgspec.Struct, forbid_unknown_fields=True):
     to: str
-
-
-class OwnerRenamed(BaseModel):
-    """The progress of a rename. The new name has all rights of the old one, even before the rename is finished."""
-
-    model_config = example({"name": "alicia", "changed": True, "repositories": 3, "finished": True, "issuers": []})
-    name: str
-    changed: bool = Field(description="Whether this request changed anything.")
-    repositories: int = Field(description="How many repositories this request moved.")
-    finished: bool = Field(description="If false, repeat the request.")
-    issuers: list[str] = Field(description="The issuers in node.toml that map to the old name. They follow the rename.")
-
-
-class UnfinishedRename(BaseModel):
-    """A former name that repositories or records still use."""
-
-    model_config = example({"kind": "user", "former": "alice", "name": "alicia"})
-    kind: str = Field(description="user or group.")
-    former: str
-    name: str
-
-
-class RenamePage(BaseModel):
-    """A page of unfinished renames. It may be empty although more follow."""
-
-    model_config = example({"renames": [{"kind": "user", "former": "alice", "name": "alicia"}], "next": "YWxpY2U"})
-    renames: list[UnfinishedRename]
-    next: str | None
 
 
 class OwnerRoutes:

@@ -3,30 +3,20 @@
 from typing import Annotated
 
 from fastapi import Path, Request, Response
-from pydantic import BaseModel, Field
 
 from api.authorization import by
 from api.rest.answers import answer
 from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Name
 from api.rest.router import RestRouter
-from api.rest.schemas.common import example
 from api.rest.tagged import TaggedRoute
 from node.access.rules import Right
+from node.answers.access import Quota
 from node.facade import Service
 from node.protocol.model.names import check_owner
 from node.service.read.reads import Consistency
 
 Owner = Annotated[str, Path(description="An account or a group.", examples=["alice"])]
-
-
-class Quota(BaseModel):
-    """The storage used and the storage allowed, for one repository or for all repositories of an owner."""
-
-    model_config = example({"name": "alice/project", "used_bytes": 48_211, "quota_bytes": 1_073_741_824})
-    name: str
-    used_bytes: int = Field(description="The size of one copy of the packs, their indexes and the large files.")
-    quota_bytes: int | None = Field(description="Null if there is no quota.")
 
 
 class QuotaRoutes:

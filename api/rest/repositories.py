@@ -8,14 +8,14 @@ import asyncio
 from dataclasses import replace
 from typing import Annotated, Literal
 
+import msgspec
 from fastapi import Query, Request, Response
-from pydantic import BaseModel
 
 from api.authorization import by, client_of, is_admin, visitor
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, Freshness, position_headers
 from api.incomplete import Incomplete, require_complete
 from api.problems import problem
-from api.rest.answers import answer, link_next, read_headers
+from api.rest.answers import answer, at, link_next, read_headers
 from api.rest.bodies import read_json
 from api.rest.histories import history_page
 from api.rest.idempotency import Content, KeyMemory, check_outcome
@@ -27,7 +27,7 @@ from api.rest.openapi import (
     Responses,
     documented,
 )
-from api.rest.outcomes import committed, note, unconfirmed
+from api.rest.outcomes import committed, note, noted, unconfirmed
 from api.rest.parameters import (
     REPO_ID_NOT,
     REPO_ID_PATTERN,
@@ -45,12 +45,12 @@ from api.rest.parameters import (
 )
 from api.rest.ref_pages import RefPages
 from api.rest.router import RestRouter
-from api.rest.schemas.common import at
-from api.rest.schemas.history import HistoryAnswer
-from api.rest.schemas.outcomes import Created, Deleted, Edited, Marked, Parent, Unsettled
-from api.rest.schemas.repositories import (
-    CreateRepository,
-    EditRepository,
+from api.rest.tagged import TaggedRoute
+from node.access.records import ACCESS_REPOSITORY, RecordRefused
+from node.access.rules import Right, Who, right_of
+from node.answers.history import HistoryAnswer
+from node.answers.outcomes import Created, Deleted, Edited, Marked, Parent, Unsettled
+from node.answers.repositories import (
     Listed,
     PushLimits,
     RefPage,
@@ -59,12 +59,8 @@ from api.rest.schemas.repositories import (
     ReplicaState,
     Repository,
     RepositoryPage,
-    SweepRepository,
     SweepState,
 )
-from api.rest.tagged import TaggedRoute
-from node.access.records import ACCESS_REPOSITORY, RecordRefused
-from node.access.rules import Right, Who, right_of
 from node.catalog.repositories import requested_name
 from node.config import Config
 from node.facade import Service
@@ -75,7 +71,6 @@ from node.protocol.model.names import RESTORE_KEY_PREFIX, RepositoryName, check_
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
-from node.service.admin.notes import notes_of
 from node.service.read.incomplete import unfinished_command
 from node.service.read.reads import Consistency
 from node.service.repositories.fork import Forked
@@ -85,6 +80,23 @@ LISTS_MAX = 4
 
 
 Permanent = Annotated[Literal["true", "false"], Query(description="Bypass the trash.")]
+
+
+class CreateRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    repo_id: str
+    head: str | None = None
+    parent: str | None = msgspec.field(default=None, name="from")
+    home: str | None = None
+    object_format: str | None = None
+
+
+class EditRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    head: str
+
+
+class SweepRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    now: bool = False
+
 
 CREATE_BODY = {
     "title": "CreateRepository",
@@ -157,10 +169,10 @@ class RepositoryRoutes:
         add, one = self.router.add, "/repos/{owner}/{repo}"
         absent, position = ("bad-name", "repository-absent"), (VERSION_HEADER, DIGEST_HEADER)
 
-        def write(model: type[BaseModel], *problems: str, status: int = 200) -> Responses:
+        def write(model: type, *problems: str, status: int = 200) -> Responses:
             return documented({status: model, 202: Unsettled}, (*problems, *WRITE_PROBLEMS), headers={status: position})
 
-        def read(model: type[BaseModel], *problems: str) -> Responses:
+        def read(model: type, *problems: str) -> Responses:
             headers = {200: (*position, CONSISTENCY_HEADER, "Link")}
             return documented({200: model}, (*absent, *problems, *FRESHNESS_PROBLEMS), headers=headers)
 
@@ -220,14 +232,11 @@ class RepositoryRoutes:
         check_outcome(None if forked else key, content, outcome)
         match outcome.kind:
             case OutcomeKind.COMMITTED:
-                return answer(
-                    Created(
-                        **committed(name, outcome, self._config.me),
-                        parent=_parent(forked, self._shown(forked.parent)) if forked else None,
-                    ),
-                    201,
-                    _version(outcome),
-                )
+                parent = _parent(forked, self._shown(forked.parent)) if forked else None
+                shown = Created(**committed(name, outcome, self._config.me), created=True, parent=parent)
+                if parent is None:
+                    del shown["parent"]
+                return answer(shown, 201, _version(outcome))
             case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
                 return unconfirmed(name, outcome)
             case OutcomeKind.REJECTED:
@@ -251,7 +260,9 @@ class RepositoryRoutes:
             case OutcomeKind.COMMITTED:
                 listing = self._service.access.snapshot.lists.get(name.key)
                 until = at(listing.until_ms) if listing and listing.state == "trash" else None
-                shown = Deleted(**committed(name, outcome, self._config.me), expires_at=until, notes=notes_of(outcome))
+                shown = Deleted(**committed(name, outcome, self._config.me), deleted=True, expires_at=until, **noted(outcome))
+                if until is None:
+                    del shown["expires_at"]
                 return answer(shown, 200, _version(outcome))
             case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
                 return unconfirmed(name, outcome)
@@ -340,6 +351,7 @@ class RepositoryRoutes:
         path = self._config.data_dir / f"{register.name}.git"
         shown = Repository(
             repo_id=self._shown(register),
+            exists=True,
             head=register.head,
             version=register.position.version,
             digest=register.position.digest,
@@ -349,7 +361,7 @@ class RepositoryRoutes:
             large_files_size=register.files.size_bytes,
             about=self._service.access.snapshot.repository(name.key).about,
             unfinished=unfinished_command(register),
-            object_format=register.object_format,
+            object_format=register.object_format.value,
             object_format_fixed=not register.takes_any_format,
             limits=PushLimits(
                 level=self._service.status.state().levels.active,
@@ -436,8 +448,8 @@ class RepositoryRoutes:
         ]
         shown = await asyncio.to_thread(history_page, replace(register, name=self._shown(register)), entries)
         headers = read_headers(register, fresh.consistency)
-        if shown.next is not None:
-            headers |= link_next(request, since=shown.next, limit=limit)
+        if shown["next"] is not None:
+            headers |= link_next(request, since=shown["next"], limit=limit)
         return answer(shown, headers=headers)
 
 

@@ -7,8 +7,8 @@ from fastapi import Request, Response
 from api.rest.answers import answer
 from api.rest.openapi import COMMON_PROBLEMS, documented
 from api.rest.router import RestRouter
-from api.rest.schemas.nodes import Ssh
 from node.access.ssh_keys import fingerprint_of_line
+from node.answers.nodes import Ssh
 from node.common.text.hosts import canonical_host
 from node.config import Config
 from node.facade import Service

@@ -8,15 +8,14 @@ from fastapi import Path, Query, Request, Response
 from api.authorization import by, is_admin
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, VERSION_MAX, position_headers
 from api.problems import problem, shown_code
-from api.rest.answers import answer
+from api.rest.answers import answer, at
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
 from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, TXN_PATTERN
 from api.rest.router import RestRouter
-from api.rest.schemas.common import at
-from api.rest.schemas.history import Rejection, TransactionState
-from api.rest.schemas.outcomes import TimedVote
 from api.rest.tagged import TaggedRoute
 from node.access.rules import Credential, Right, Ruling, right_of
+from node.answers.history import Rejection, TransactionState
+from node.answers.outcomes import TimedVote
 from node.facade import Service
 from node.ports.errors import AccessRefused
 from node.ports.journal import TransactionRecord
@@ -66,11 +65,11 @@ class TransactionRoutes:
             raise problem("transaction-absent")
         shown, access = state_of(record), self._service.access.snapshot
         if right_of(access, request.state.who, record.repository) >= Right.FETCH:
-            shown.name = access.lists.name_of(access.lists.home_id(record.repository))
+            shown["name"] = access.lists.name_of(access.lists.home_id(record.repository))
         headers = {CONSISTENCY_HEADER: Consistency.LOCAL.value, **position_headers(record.position)}
         if record.outcome is OutcomeKind.COMMITTED and is_at_outpost(self._service.access, record):
             headers = {CONSISTENCY_HEADER: Consistency.LOCAL.value}
-            return answer(shown.model_copy(update={"outcome": "outpost"}), headers=headers)
+            shown["outcome"] = "outpost"
         return answer(shown, headers=headers)
 
 
@@ -141,6 +140,7 @@ def state_of(record: TransactionRecord) -> TransactionState:
     return TransactionState(
         transaction_id=record.txn,
         repo_id=record.repository,
+        name=None,
         kind=record.kind,
         node_id=record.node,
         actor=record.actor,

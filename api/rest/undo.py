@@ -3,6 +3,7 @@
 import asyncio
 from typing import Annotated
 
+import msgspec
 from fastapi import Query, Request, Response
 
 from api.authorization import by, client_of
@@ -15,20 +16,46 @@ from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, WRITE_PROBLEMS, 
 from api.rest.outcomes import committed, note, unconfirmed
 from api.rest.parameters import Fresh, Limit, Name
 from api.rest.router import RestRouter
-from api.rest.schemas.outcomes import Unsettled
-from api.rest.schemas.undo import RESTORE_BODY, RefChange, Reflog, RefRestored, RestoreRef
 from api.rest.tagged import TaggedRoute
+from node.answers.common import SHA1
+from node.answers.outcomes import Unsettled
+from node.answers.undo import RefChange, Reflog, RefRestored
 from node.config import Config
 from node.facade import Service
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, RefName
-from node.protocol.model.object_format import from_spelling
+from node.protocol.model.object_format import OID_PATTERN, from_spelling
 from node.service.read.reads import Consistency
 from node.service.write.undo import NotRestored, ReflogEntry, reflog, restore_ref
 
 RefFilter = Annotated[str, Query(max_length=1024, description="Only this ref. A short name matches a branch and a tag.")]
 Until = Annotated[int, Query(ge=0, le=VERSION_MAX, description="The newest version to show.")]
+
+_OID = f"^{OID_PATTERN}$"
+
+RESTORE_BODY = {
+    "title": "RestoreRef",
+    "type": "object",
+    "additionalProperties": False,
+    "required": ["ref", "to"],
+    "properties": {
+        "ref": {"type": "string", "pattern": "^refs/.", "maxLength": 1024, "description": "The ref's full name."},
+        "to": {"type": "string", "pattern": _OID, "description": "A former value, from the reflog."},
+        "expected": {
+            "type": ["string", "null"],
+            "pattern": _OID,
+            "description": "The ref's current value. If omitted, the ref must not exist.",
+        },
+    },
+    "example": {"ref": "refs/heads/topic", "to": SHA1},
+}
+
+
+class RestoreRef(msgspec.Struct, forbid_unknown_fields=True):
+    ref: str
+    to: str
+    expected: str | None = None
 
 
 class UndoRoutes:

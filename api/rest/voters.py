@@ -1,40 +1,14 @@
 """``GET /repos/{owner}/{repo}/voters``: which nodes store a repository. Any node can answer without forwarding."""
 
 from fastapi import Response
-from pydantic import BaseModel, Field
 
 from api.rest.answers import answer
 from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Name
 from api.rest.router import RestRouter
-from api.rest.schemas.common import example
 from api.rest.tagged import TaggedRoute
+from node.answers.repositories import Voters
 from node.facade import Service
-
-
-class Voters(BaseModel):
-    """Where a repository is stored."""
-
-    model_config = example(
-        {
-            "repo_id": "alice/project",
-            "id": "alice/project",
-            "voters": ["node-1", "node-2", "node-3"],
-            "target": ["node-1", "node-3", "node-4"],
-            "read_replicas": [],
-            "unreachable": [],
-            "handovers": 0,
-            "version": 42,
-        }
-    )
-    repo_id: str = Field(description="Its present name.")
-    id: str = Field(description="Its permanent ID, as in logs and certificates.")
-    voters: list[str]
-    target: list[str] = Field(description="The voters that placement wants. They differ while the repository is moving.")
-    read_replicas: list[str] = Field(description="The nodes of other regions that should keep a copy without a vote.")
-    unreachable: list[str] = Field(description="The voters that this node suspects to be down.")
-    handovers: int = Field(description="How often its voters have changed.")
-    version: int
 
 
 class VoterRoutes:

@@ -102,7 +102,7 @@ async def one(req: PageRequest) -> Page:
     record = await find(req.service, req.by, txn, base, admin=admin)
     if record is None:
         raise NotFound
-    body = state_of(record).model_dump()
+    body = state_of(record)
     steps = list(timeline.steps(body))
     return req.page(
         "push.html",

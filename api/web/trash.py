@@ -1,8 +1,9 @@
 """Deleted repositories that the viewer may undelete. The web UI cannot erase them; the command line can."""
 
+from datetime import UTC, datetime
+
 from starlette.responses import Response
 
-from api.rest.schemas.common import at
 from api.web import forms
 from api.web.forms import ROWS_MAX, UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
@@ -20,7 +21,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         rows=rows[:ROWS_MAX],
         more=len(rows) > ROWS_MAX,
         days=req.service.access.snapshot.lists.trash_days,
-        at=at,
+        at=lambda ms: datetime.fromtimestamp(ms / 1000, UTC),
     )
 
 

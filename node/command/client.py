@@ -19,9 +19,11 @@ from functools import partial
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection, IncompleteRead
 from socket import socket
 from ssl import SSLCertVerificationError, SSLError
-from typing import Any, Protocol, TypeVar, cast
+from typing import Any, Protocol, TypeVar, cast, overload
 from urllib.parse import quote, urlsplit
 
+from node.answers.common import Page
+from node.answers.problems import Problem
 from node.command.output import CommandError, Exit
 from node.command.patient_response import PatientResponse
 from node.command.remote import trust
@@ -46,6 +48,8 @@ LOCAL = {"X-Gitquorum-Consistency": "local"}
 
 WHERE_TOKENS_ARE = "(sign in with: gitquorum login URL, or set GITQUORUM_TOKEN)"
 
+Body = TypeVar("Body", bound=Mapping[str, object])
+Paged = TypeVar("Paged", bound=Page)
 Item = TypeVar("Item")
 Result = TypeVar("Result")
 
@@ -99,10 +103,10 @@ class NodeSilent(Exception):
 
 @dataclass(frozen=True, slots=True)
 class NodeAnswer:
-    """Status and decoded JSON body (``{}`` if there is none)."""
+    """Status and decoded JSON body (``{}`` if there is none). ``body_as`` and ``require`` give the body its type."""
 
     status: int
-    body: Any
+    body: object
     location: str | None = None
     link: str | None = None
     retry_after_s: int | None = None
@@ -117,6 +121,10 @@ class NodeAnswer:
         return self.status in (429, 503) and self.retry_after_s is not None
 
     @property
+    def problem(self) -> Problem:
+        return self.body_as(Problem)
+
+    @property
     def reason(self) -> str:
         """The human-readable reason in a problem document."""
         if isinstance(self.body, dict):
@@ -125,11 +133,19 @@ class NodeAnswer:
                 return str(said)
         return f"HTTP {self.status}"
 
-    def require(self, what: str) -> dict[str, Any]:
+    def body_as(self, shape: type[Body]) -> Body:
+        """Returns the body as the type that its route sends. Nothing is checked: after an error, all fields are absent."""
+        return cast("Body", self.body if isinstance(self.body, dict) else {})
+
+    @overload
+    def require(self, what: str) -> object: ...
+    @overload
+    def require(self, what: str, shape: type[Body]) -> Body: ...
+    def require(self, what: str, shape: type = object) -> object:
         """Returns the body of a successful answer. Otherwise, raises a ``CommandError`` that starts with ``what``."""
         if not self.ok:
             raise refuse(self, what)
-        return cast("dict[str, Any]", self.body)
+        return self.body
 
 
 def request(
@@ -178,9 +194,7 @@ def repeating(send: Callable[[], NodeAnswer], repeats: Repeats, *, idempotent: b
             if not if_lost or error.timed_out or not repeats.again(str(error)):
                 raise
             continue
-        is_safe = (
-            idempotent or answer.status == 429 or (isinstance(answer.body, dict) and answer.body.get("type") in _WITHOUT_EFFECT)
-        )
+        is_safe = idempotent or answer.status == 429 or answer.problem.get("type") in _WITHOUT_EFFECT
         is_due = (answer.is_transient and is_safe) or (if_lost and answer.status in GATEWAY_ERRORS)
         if not is_due or not repeats.again(answer.reason, answer.retry_after_s or 0):
             return answer
@@ -190,7 +204,7 @@ def has_quorum(base_url: str, *, verify: bool = True) -> bool:
     """Whether the node serves clients, and reaches enough nodes for a write. If not, a repeat would only delay the error."""
     with suppress(NodeSilent):
         probe = request(base_url, "GET", "/readyz?role=write", timeout_s=PROBE_S, unknown=True, verify=verify)
-        return probe.ok or probe.body.get("code") == Reason.DISK_FULL.value  # such a node forwards its writes
+        return probe.ok or probe.problem.get("code") == Reason.DISK_FULL.value  # such a node forwards its writes
     return False
 
 
@@ -297,7 +311,7 @@ def silence(base_url: str, error: Exception, *, sent: bool) -> NodeSilent:
     return NodeSilent(f"{base_url} does not answer: {_plain(error)}", sent=sent)
 
 
-def _decode(raw: bytes) -> Any:
+def _decode(raw: bytes) -> object:
     if len(raw) > ANSWER_BYTES_MAX:
         raise NodeSilent(f"the answer is larger than {ANSWER_BYTES_MAX} bytes", sent=True)
     try:
@@ -323,11 +337,11 @@ def get(base_url: str, path: str, timeout_s: float = TIMEOUT_S, *, local: bool =
     return request(base_url, "GET", path, headers=LOCAL if local else None, timeout_s=timeout_s)
 
 
-def get_pages(base_url: str, path: str, what: str, cursor_query: str = "&cursor=") -> Iterator[dict[str, Any]]:
+def get_pages(base_url: str, path: str, what: str, shape: type[Paged], cursor_query: str = "&cursor=") -> Iterator[Paged]:
     """Yields the pages of a listing. Each later page is requested with ``cursor_query`` and the cursor after ``path``."""
-    yield (page := get(base_url, path).require(what))
+    yield (page := get(base_url, path).require(what, shape))
     while page["next"] is not None:
-        yield (page := get(base_url, path + cursor_query + quote(page["next"])).require(what))
+        yield (page := get(base_url, path + cursor_query + quote(page["next"])).require(what, shape))
 
 
 def get_even_if_incomplete(base_url: str, path: str, *, local: bool = False) -> NodeAnswer:
@@ -376,6 +390,6 @@ def refuse(answer: NodeAnswer, what: str) -> CommandError:
     said = answer.reason
     if answer.status == 401:
         said = f"{said} {WHERE_TOKENS_ARE}"
-    elif answer.status == 404 and answer.body.get("title", said) != said:
-        said = f"{answer.body['title']}. {said}"  # include the title, because the reason may not state the cause
+    elif answer.status == 404 and answer.problem.get("title", said) != said:
+        said = f"{answer.problem['title']}. {said}"  # include the title, because the reason may not state the cause
     return CommandError(f"{what}: {said}", code)

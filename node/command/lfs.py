@@ -5,11 +5,12 @@ from contextlib import closing
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, TypedDict
 from urllib.parse import quote
 
 import typer
 
+from node.answers.recovery import UnneededFile, UnneededFiles
 from node.command.client import Connection, NodeAnswer, authorization, get, repeating, request
 from node.command.options import NodeUrl, RepoName
 from node.command.output import CommandError, Exit, Output, Progress, table
@@ -23,12 +24,16 @@ PROGRESS_S = 5.0
 _JSON = {"Content-Type": "application/vnd.git-lfs+json"}
 
 
+class _Uploaded(TypedDict):
+    version: int
+
+
 def unlock(
     url: NodeUrl, name: RepoName, path: Annotated[str, typer.Argument(help="As git lfs locks shows it.")], output: Output
 ) -> None:
     """Remove any user's lock. Requires a token with the admin role on the repository."""
     locks, failed = f"/{repository_name(name)}.git/info/lfs/locks", f"{path} was not unlocked"
-    found = get(url, f"{locks}?path={quote(path, errors='replace')}").require(failed)
+    found = get(url, f"{locks}?path={quote(path, errors='replace')}").require(failed, dict[str, Any])  # Git LFS defines it
     lock: dict[str, Any] | None = next((each for each in found["locks"] if each["path"] == path), None)
     if lock is None:
         raise CommandError(f"{name} has no lock on {path}; see: git lfs locks", Exit.NOT_FOUND)
@@ -38,12 +43,12 @@ def unlock(
 
 def prune(url: NodeUrl, output: Output, *, delete: Annotated[bool, typer.Option("--yes", help="Delete them.")] = False) -> None:
     """List unreferenced files in the bucket that are older than a day. All nodes must be up."""
-    files: list[dict[str, Any]] = []
+    files: list[UnneededFile] = []
     with output.waiting("comparing the bucket with all nodes …"):
         for prefix in range(256):
             answer = request(url, "DELETE" if delete else "GET", f"/-/bucket/unneeded/{prefix:02x}", timeout_s=PRUNE_S)
             failed = f"stopped after {counted(len(files), 'file')}" if files else "the bucket was not pruned"
-            files += answer.require(failed)["files"]
+            files += answer.require(failed, UnneededFiles)["files"]
     what = f"{counted(len(files), 'file')}, {sum(file['size_bytes'] for file in files) / 1e6:,.1f} MB"
     if files and not delete and not output.as_json:
         output.result(files, table(("file", "bytes", "upload"), [tuple(file.values()) for file in files]))
@@ -62,7 +67,7 @@ def upload_all(
         put = partial(_put, url, f"/{name}.git/info/lfs/objects/{sha256}", path)
         answer = repeating(put, Repeats(), idempotent=True, if_lost=True)
         answer.require(f"large file {sha256} was not uploaded")
-        reached(answer.body["version"])
+        reached(answer.body_as(_Uploaded)["version"])
 
 
 def _put(url: str, target: str, path: Path) -> NodeAnswer:
@@ -70,4 +75,4 @@ def _put(url: str, target: str, path: Path) -> NodeAnswer:
         headers = {**authorization(url), "Content-Length": str(path.stat().st_size)}
         with connection.request("PUT", target, headers, file) as response:
             answer, version = response.answer(), int(response.headers.get("X-Gitquorum-Version", "0"))
-            return replace(answer, body={"version": version}) if answer.ok else answer
+            return replace(answer, body=_Uploaded(version=version)) if answer.ok else answer

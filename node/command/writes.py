@@ -12,9 +12,13 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
+from node.answers.common import Noted
+from node.answers.history import TransactionState
+from node.answers.outcomes import Unsettled
 from node.command.client import (
     GATEWAY_ERRORS,
     TIMEOUT_S,
+    Body,
     NodeAnswer,
     NodeSilent,
     get,
@@ -105,8 +109,8 @@ def outcome_at(url: str, address: str, limit_s: float, has_hope: Callable[[], bo
     while time.monotonic() < give_up_at and has_hope():
         with suppress(NodeSilent):
             answer = get(url, path)
-            if (outcome := answer.body.get("outcome")) in ("committed", "aborted"):
-                return str(outcome)
+            if (outcome := answer.body_as(TransactionState).get("outcome")) in ("committed", "aborted"):
+                return outcome
             if answer.status in (401, 403, 404) or outcome in ("rejected", "outpost"):
                 break
         time.sleep(POLL_S)
@@ -114,24 +118,23 @@ def outcome_at(url: str, address: str, limit_s: float, has_hope: Callable[[], bo
 
 
 def _still_unknown(answer: NodeAnswer) -> CommandError:
-    command = command_for(answer.location or str(answer.body.get("transaction_id")))
+    command = command_for(answer.location or str(answer.body_as(Unsettled).get("transaction_id")))
     return CommandError(f"outcome unknown, the write is still being settled; check with: {command}", Exit.UNKNOWN)
 
 
-def show_notes(body: dict[str, Any], output: Output) -> dict[str, Any]:
+def show_notes(body: Noted, output: Output) -> Noted:
     """Prints what a committed write has meant for a wiki, and returns it as a field for ``--json``."""
     for note in body.get("notes", ()):
         output.warning(note)
     return {"notes": body["notes"]} if "notes" in body else {}
 
 
-def settled(answer: NodeAnswer, failed: str) -> dict[str, Any]:
+def settled(answer: NodeAnswer, failed: str, shape: type[Body]) -> Body:
     """Returns the response body if the write was committed. Raises ``CommandError`` for any other outcome."""
-    body: dict[str, Any] = answer.body if isinstance(answer.body, dict) else {}
     if answer.status == 202:
         raise _still_unknown(answer)
     if answer.status in GATEWAY_ERRORS:
         raise CommandError(f"outcome unknown: {answer.reason}", Exit.UNKNOWN)
     if not answer.ok:
         raise refuse(answer, failed)
-    return body
+    return answer.body_as(shape)

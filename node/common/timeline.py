@@ -3,8 +3,11 @@
 ``tx show`` and the web UI pass in the response to ``GET /transactions/{id}``. Older nodes omit the times of votes.
 """
 
-from collections.abc import Iterator, Mapping
-from typing import Any, NamedTuple
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from node.answers.history import TransactionState
+from node.answers.outcomes import TimedVote
 
 SLOW_MS = 20.0
 """The shortest wait that is reported. A small push takes less than this in total."""
@@ -18,7 +21,6 @@ _SLOW_PHASES = {
     "abort": "The abort took {ms} ms.",
 }
 
-Body = Mapping[str, Any]
 Row = tuple[str, str, str, str]
 
 
@@ -32,7 +34,7 @@ class Step(NamedTuple):
     remark: str = ""
 
 
-def steps(body: Body) -> Iterator[Step]:
+def steps(body: TransactionState) -> Iterator[Step]:
     at_ms = 0.0
     for phase, ms in body["phases_ms"].items():
         yield Step(phase, at_ms, ms)
@@ -41,24 +43,24 @@ def steps(body: Body) -> Iterator[Step]:
         at_ms += ms
 
 
-def _voters(body: Body, at_ms: float) -> Iterator[Step]:
+def _voters(body: TransactionState, at_ms: float) -> Iterator[Step]:
     own, peers = _own_and_peers(body)
     for vote in (*own, *peers):
-        yield Step(vote["node_id"], at_ms, vote["after_ms"], vote["vote"], _remark(vote, body))
-        at_ms += vote["after_ms"] if vote in own and _wrote_first(body) else 0.0
+        yield Step(vote["node_id"], at_ms, _after_ms(vote), vote["vote"], _remark(vote, body))
+        at_ms += _after_ms(vote) if vote in own and _wrote_first(body) else 0.0
 
 
-def _wrote_first(body: Body) -> bool:
+def _wrote_first(body: TransactionState) -> bool:
     """Whether the coordinator wrote the change before it asked its peers (C15). The two times then add up in ``prepare``."""
     own, peers = _own_and_peers(body)
     in_time = [vote for vote in peers if not vote["after_decision"]]
     if not (own and in_time):
         return False
-    shorter_ms, longer_ms = sorted((own[0]["after_ms"], in_time[-1]["after_ms"]))
-    return bool(body["phases_ms"].get("prepare", 0.0) > longer_ms + shorter_ms / 2)
+    shorter_ms, longer_ms = sorted((_after_ms(own[0]), _after_ms(in_time[-1])))
+    return body["phases_ms"].get("prepare", 0.0) > longer_ms + shorter_ms / 2
 
 
-def picture(body: Body) -> Iterator[Row]:
+def picture(body: TransactionState) -> Iterator[Row]:
     """Yields the steps as rows for a terminal: name, time, bar and remark."""
     total_ms = sum(body["phases_ms"].values())
     for step in steps(body):
@@ -67,18 +69,22 @@ def picture(body: Body) -> Iterator[Row]:
     yield "total", f"{total_ms:.1f} ms", "", ""
 
 
-def _own_and_peers(body: Body) -> tuple[list[Body], list[Body]]:
+def _own_and_peers(body: TransactionState) -> tuple[list[TimedVote], list[TimedVote]]:
     """Splits the timed votes into the coordinator's votes and the peers' votes. Each list is in order of arrival."""
-    timed = sorted((vote for vote in body.get("votes", ()) if vote.get("after_ms") is not None), key=lambda v: v["after_ms"])
+    timed = sorted((vote for vote in body.get("votes", ()) if vote.get("after_ms") is not None), key=_after_ms)
     coordinator = _coordinator(body)
     return [v for v in timed if v["node_id"] == coordinator], [v for v in timed if v["node_id"] != coordinator]
 
 
-def _coordinator(body: Body) -> str:
+def _after_ms(vote: TimedVote) -> float:
+    return vote["after_ms"] or 0.0
+
+
+def _coordinator(body: TransactionState) -> str:
     """Returns the node that timed the votes. That node's own vote has no transit time. After a delegation, the round's owner
     times the votes, instead of the node that received the push (C9)."""
     local = [v["node_id"] for v in body.get("votes", ()) if v.get("after_ms") is not None and v["after_ms"] == v["held_ms"]]
-    return str(local[0] if len(local) == 1 else body["node_id"])
+    return local[0] if len(local) == 1 else body["node_id"]
 
 
 def _bar(at_ms: float, ms: float, total_ms: float) -> str:
@@ -87,35 +93,35 @@ def _bar(at_ms: float, ms: float, total_ms: float) -> str:
     return " " * first + "█" * max(1, min(round((at_ms + ms) * scale), BAR_WIDTH) - first)
 
 
-def _remark(vote: Body, body: Body) -> str:
+def _remark(vote: TimedVote, body: TransactionState) -> str:
     parts = ", ".join(f"{name} {ms:.1f} ms" for name, ms in _parts(vote, body).items())
     return "; ".join(filter(None, (parts, _late(vote, body) if vote["after_decision"] else "")))
 
 
-def _late(vote: Body, body: Body) -> str:
+def _late(vote: TimedVote, body: TransactionState) -> str:
     """Describes a vote that arrived after the decision. The response to the client waits briefly for such late votes."""
     if body["outcome"] != "committed":
         return "too late"
     return "delayed only the answer" if vote in _waited_for(body) else "decided without it"
 
 
-def _waited_for(body: Body) -> list[Body]:
+def _waited_for(body: TransactionState) -> list[TimedVote]:
     """Returns the peer that delayed the client most, either by completing the quorum or by voting after the decision."""
     _, peers = _own_and_peers(body)
     in_time = [vote for vote in peers if not vote["after_decision"]]
-    return in_time[-1:] if in_time and in_time[-1]["after_ms"] >= body["phases_ms"].get("answer", 0.0) else peers[-1:]
+    return in_time[-1:] if in_time and _after_ms(in_time[-1]) >= body["phases_ms"].get("answer", 0.0) else peers[-1:]
 
 
-def _parts(vote: Body, body: Body) -> dict[str, float]:
+def _parts(vote: TimedVote, body: TransactionState) -> dict[str, float]:
     """Breaks down a voter's time. The result is empty if the voter reported no details."""
     if vote["held_ms"] is None:
         return {}
     disk_ms = vote["disk_ms"] or 0.0
-    transit = {} if vote["node_id"] == _coordinator(body) else {"transit": max(0.0, vote["after_ms"] - vote["held_ms"])}
+    transit = {} if vote["node_id"] == _coordinator(body) else {"transit": max(0.0, _after_ms(vote) - vote["held_ms"])}
     return {**transit, "disk": disk_ms, "work": max(0.0, vote["held_ms"] - disk_ms)}
 
 
-def causes(body: Body) -> list[str]:
+def causes(body: TransactionState) -> list[str]:
     """Returns one sentence for each voter that refused, and then one for each long wait, starting with the longest."""
     waits = [*_slow_phases(body), *_slow_voters(body)]
     refusals = [vote for vote in body.get("votes", ()) if vote["vote"] == "refused"]
@@ -125,29 +131,29 @@ def causes(body: Body) -> list[str]:
     ]
 
 
-def _slow_phases(body: Body) -> Iterator[tuple[float, str]]:
+def _slow_phases(body: TransactionState) -> Iterator[tuple[float, str]]:
     for phase, ms in body["phases_ms"].items():
         if phase in _SLOW_PHASES:
             yield ms, _SLOW_PHASES[phase].format(node=body["node_id"], ms=f"{ms:.0f}")
 
 
-def _slow_voters(body: Body) -> Iterator[tuple[float, str]]:
+def _slow_voters(body: TransactionState) -> Iterator[tuple[float, str]]:
     """Yields the delays caused by voters. The client waits for the coordinator's own write, and for the peers."""
     own, peers = _own_and_peers(body)
     left_ms = sum(body["phases_ms"].get(phase, 0.0) for phase in ("prepare", "decide", "answer"))
     for vote in (*own, *_waited_for(body)):
-        ms = min(vote["after_ms"], left_ms)  # a vote may arrive after the client has received its response
+        ms = min(_after_ms(vote), left_ms)  # a vote may arrive after the client has received its response
         yield ms, f"It waited {ms:.0f} ms for {vote['node_id']}{_cause(vote, body)}."
         left_ms -= ms if vote in own and _wrote_first(body) else 0.0
     silent = [vote["node_id"] for vote in body.get("votes", ()) if vote["vote"] == "no answer" and not vote["reason"]]
     if silent and own:
         yield left_ms, f"It waited {left_ms:.0f} ms for {' and '.join(silent)}, and got no answer."
     late = [vote["node_id"] for vote in peers if vote["after_decision"] and vote["vote"] != "yes"]
-    if late and not silent and (ms := body["phases_ms"].get("answer")):
+    if late and not silent and (ms := body["phases_ms"].get("answer", 0.0)):
         yield ms, f"The answer waited {ms:.0f} ms for a yes from {' and '.join(late)}."
 
 
-def _cause(vote: Body, body: Body) -> str:
+def _cause(vote: TimedVote, body: TransactionState) -> str:
     parts, node = _parts(vote, body), vote["node_id"]
     if not parts:
         return ", which reported no timing details"

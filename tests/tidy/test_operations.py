@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from api.rest.schemas.nodes import Health
+from node.answers.nodes import Health
 
 ROOT = Path(__file__).parents[2]
 PAGES = "".join((ROOT / "docs" / page).read_text() for page in ("run/deploy.md", "run/monitoring.md", "reference/log.md"))
@@ -48,4 +48,4 @@ def test_the_documented_log_events_and_levels_match_the_code() -> None:
 
 def test_every_field_of_health_is_explained() -> None:
     explained = {name for names, _ in rows("health fields") for name in names if name != "/health"}
-    assert explained == set(Health.model_fields)
+    assert explained == set(Health.__annotations__)

@@ -2,11 +2,12 @@
 
 import re
 
-import msgspec
 from fastapi import APIRouter, Depends, Request, Response
 
 from api.problems import problem
+from api.rest.answers import answer
 from api.rest.parameters import only
+from node.answers.recovery import UnneededFile, UnneededFiles
 from node.facade import Service
 from node.ports.errors import BucketFailed, FileRefused
 
@@ -28,6 +29,5 @@ class BucketRoutes:
             files = await self._service.bucket.prune(prefix, delete=request.method == "DELETE")
         except (FileRefused, BucketFailed) as error:
             raise problem("invalid-request" if isinstance(error, FileRefused) else "storage-failed", str(error)) from error
-        return Response(
-            msgspec.json.encode({"files": files}), headers={"Cache-Control": "no-store"}, media_type="application/json"
-        )
+        shown = [UnneededFile(sha256=each.sha256, size_bytes=each.size_bytes, upload=each.upload) for each in files]
+        return answer(UnneededFiles(files=shown))

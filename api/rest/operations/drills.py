@@ -9,23 +9,17 @@ from typing import Annotated
 
 import msgspec
 from fastapi import APIRouter, Depends, Request, Response
-from pydantic import BaseModel
 
 from api.problems import problem
 from api.rest.answers import answer
 from api.rest.bodies import read_json
+from node.answers.recovery import Isolated
 from node.config import Config
 from node.peers.partition import ISOLATION_S_MAX, Isolation
 
 
 class _IsolationBody(msgspec.Struct, forbid_unknown_fields=True):
     seconds: Annotated[float, msgspec.Meta(gt=0, le=ISOLATION_S_MAX)]
-
-
-class Isolated(BaseModel):
-    """How much longer the node stays isolated."""
-
-    isolated_for_s: float
 
 
 class DrillRoutes:

@@ -13,11 +13,11 @@ from fastapi import Query, Request, Response
 from api.authorization import by, sees_all
 from api.git.problems import GIT_KINDS
 from api.problems import KINDS, problem, shown_code
-from api.rest.answers import answer
+from api.rest.answers import answer, at, time_text
 from api.rest.openapi import COMMON_PROBLEMS, documented
 from api.rest.router import RestRouter
-from api.rest.schemas.nodes import Alive, Broker, Health, Peer, Ready, TimeBounds
-from api.rest.schemas.problems import ProblemKind
+from node.answers.nodes import Alive, Broker, Health, Peer, Pulse, Ready, TimeBounds
+from node.answers.problems import ProblemKind
 from node.common.platform.machine import Sampler
 from node.common.platform.system import VERSION
 from node.facade import Service
@@ -55,19 +55,23 @@ class HealthRoutes:
     async def health(self, request: Request) -> Response:
         """This node's view of itself, its peers and its broker."""
         state, sample = self._service.status.state(), self._sampler.last
-        time = TimeBounds(earliest=state.time.earliest, latest=state.time.latest) if state.time else None
-        pulse = Health(
-            status=status_of(state), ready=state.ready, write_ready=state.write_ready, timestamp=datetime.now(UTC), time=time
+        time = TimeBounds(earliest=time_text(state.time.earliest), latest=time_text(state.time.latest)) if state.time else None
+        pulse = Pulse(
+            status=status_of(state),
+            ready=state.ready,
+            write_ready=state.write_ready,
+            timestamp=time_text(datetime.now(UTC)),
+            time=time,
         )
         if not await sees_all(self._service.access, by(request)):
-            return answer(pulse, given_only=True)
+            return answer(pulse)
         peers = [
             Peer(node_id=peer.node, url=peer.url, state=peer.state, reason=peer.reason, last_seen_s=peer.last_seen_s)
             for peer in state.peers
         ]
         shown = Health(
+            **pulse,
             node_id=state.node,
-            **pulse.model_dump(exclude_unset=True),
             cpu_percent=sample.cpu_percent,
             memory_percent=sample.memory_percent,
             peer_count=len(peers),
@@ -79,17 +83,14 @@ class HealthRoutes:
                 fallback=list(state.on_fallback),
             ),
             cluster=state.cluster,
-            cluster_id=state.cluster_id,
-            other_clusters=dict(state.other_clusters),
             incarnation=state.incarnation,
             quorum=state.quorum,
             voters=list(state.voters),
             problem=state.problem,
-            degraded=state.degraded.value if state.degraded else "",
             standing=state.member_state,
             standing_reason=state.member_reason,
             standing_code=shown_code(None, state.member_reason),  # the journal stores only the sentence
-            standing_since=datetime.fromtimestamp(state.member_since_ms / 1000, UTC) if state.member_since_ms else None,
+            standing_since=at(state.member_since_ms) if state.member_since_ms else None,
             waits_for=state.waits_for,
             last_repair=state.last_repair,
             maintenance=state.maintenance,
@@ -112,16 +113,19 @@ class HealthRoutes:
             without_quorum=state.without_quorum,
             region=state.region,
             read_replicas=state.read_replicas,
-            behind_s=state.behind_s,
+            behind_s=float(state.behind_s),
+            degraded=state.degraded.value if state.degraded else "",
+            cluster_id=state.cluster_id,
+            other_clusters=dict(state.other_clusters),
             lfs_missing=state.lfs_missing,
-            lfs_store=state.lfs_store,
             lfs_store_problem=state.lfs_store_problem,
+            lfs_store=state.lfs_store,
         )
         return answer(shown)
 
     async def livez(self) -> Response:
         """Check that the process is responding."""
-        return answer(Alive())
+        return answer(Alive(status="alive"))
 
     async def readyz(self, request: Request, role: Role = "read") -> Response:
         """Check that this node serves reads. With ``role=write``, also check that a write quorum is reachable."""
@@ -145,7 +149,7 @@ class HealthRoutes:
             # Scripts poll for writes. The commands and the image's health check name themselves, and route no clients.
             if role == "read" and not request.headers.get("user-agent", "").startswith("gitquorum"):
                 self._service.status.on_probe_passed()
-            return answer(Ready(role=role))
+            return answer(Ready(status="ready", role=role))
         else:
             kind, reason = "access-unknown", "this node cannot confirm access rights with its peers"
         if state.problem and await sees_all(access, by(request)):  # admins only, as the text may name a private repository

@@ -7,16 +7,14 @@ from typing import Annotated, Any, Literal, TypeVar
 
 import msgspec
 from fastapi import Path, Request, Response
-from pydantic import BaseModel
 
 from api.problems import code_field, problem
-from api.rest.answers import answer
+from api.rest.answers import answer, at
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, documented
 from api.rest.router import RestRouter
-from api.rest.schemas.common import at
-from api.rest.schemas.members import ListedNode, ListedNodes, NodeInvitation, NodeWelcome
 from node.access.records import RecordRefused
+from node.answers.members import ListedNode, ListedNodes, NodeInvitation, NodeWelcome
 from node.catalog.node_edits import NodeAbsent, NodeChangeRefused
 from node.catalog.nodes import NodeRecord
 from node.config import Config
@@ -110,7 +108,7 @@ class NodeRoutes:
         path: str,
         operation: str,
         handler: Callable[..., Any],
-        models: dict[int, type[BaseModel]],
+        models: dict[int, type],
         body: type | None = None,
     ) -> None:
         slugs, schema = [*COMMON_PROBLEMS], None
@@ -232,7 +230,7 @@ def _node(report: NodeReport, home: str) -> ListedNode:
         free_bytes=report.free_bytes,
         repositories=report.repositories,
         read_replicas=report.read_replicas,
-        behind_s=report.behind_s,
+        behind_s=None if report.behind_s is None else float(report.behind_s),
         incoming=report.incoming,
         outgoing=report.outgoing,
         problem=report.problem,

@@ -4,12 +4,8 @@
 The two GET routes exist for the command line, and are not part of the public API.
 """
 
-from dataclasses import asdict
-from typing import Literal
-
 import msgspec
 from fastapi import Depends, Request, Response
-from pydantic import BaseModel, Field
 
 from api.problems import problem
 from api.rest.answers import answer
@@ -17,13 +13,12 @@ from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, documented
 from api.rest.parameters import Name, only
 from api.rest.router import RestRouter
-from api.rest.schemas.common import example
-from node.catalog.repositories import State
+from node.answers.recovery import Recovered
 from node.config import Config
 from node.facade import Service
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import RepositoryName
-from node.recovery.reports import RecoveryRefused
+from node.recovery.reports import RecoveryRefused, RecoveryReport
 
 BODY_BYTES_MAX = 1024
 
@@ -34,41 +29,6 @@ class Recover(msgspec.Struct, forbid_unknown_fields=True):
     repo_id: str
     accept_loss: bool = False
     by_id: bool = False
-
-
-class Recovered(BaseModel):
-    """The data that a recovery keeps, and the data that is lost."""
-
-    model_config = example(
-        {
-            "state": "planned",
-            "old_id": "alice/project",
-            "new_id": "alice/project-5f1c09ab77e2",
-            "version": 42,
-            "refs": 3,
-            "lost_voters": ["node-1", "node-2"],
-            "refs_in_doubt": [],
-            "missing_files": 0,
-            "old_state": "live",
-            "reference": "alice/project",
-            "kept_in": "alice/project",
-            "old_copies": ["node-3"],
-            "unusable_copies": [],
-        }
-    )
-    state: Literal["planned", "copying", "done"]
-    old_id: str
-    new_id: str | None = Field(description="Null if no repository continues under a new ID.")
-    version: int = Field(description="The version of this node's copy. Later changes are lost.")
-    refs: int
-    lost_voters: list[str]
-    refs_in_doubt: list[str] = Field(description="Up to 20 refs of a push that is left out, but may have been acknowledged.")
-    missing_files: int = Field(description="Large files that this node lacks.")
-    old_state: State = Field(description="The state of the old ID before this request. If abandoned, nothing was left to do.")
-    reference: str = Field(description="The name that messages use for the repository.")
-    kept_in: str = Field(description="The name of the repository that has the kept refs. Empty if nothing is kept.")
-    old_copies: list[str] = Field(description="The reachable nodes that keep the files of the old ID on disk.")
-    unusable_copies: list[str] = Field(description="The nodes with a newer copy that is set aside.")
 
 
 class RecoveryRoutes:
@@ -110,7 +70,25 @@ class RecoveryRoutes:
             )
         except RecoveryRefused as error:
             raise problem("recovery-refused", str(error)) from error
-        return answer(Recovered(**asdict(report)))
+        return answer(_recovered(report))
+
+
+def _recovered(report: RecoveryReport) -> Recovered:
+    return Recovered(
+        state=report.state,
+        old_id=report.old_id,
+        new_id=report.new_id,
+        version=report.version,
+        refs=report.refs,
+        lost_voters=list(report.lost_voters),
+        refs_in_doubt=list(report.refs_in_doubt),
+        missing_files=report.missing_files,
+        old_state=report.old_state,
+        reference=report.reference,
+        kept_in=report.kept_in,
+        old_copies=list(report.old_copies),
+        unusable_copies=list(report.unusable_copies),
+    )
 
 
 def _json(value: object) -> Response:

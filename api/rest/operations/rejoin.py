@@ -13,6 +13,7 @@ from fastapi import APIRouter, Request, Response
 from api.problems import problem
 from api.rest.answers import plain_answer
 from api.rest.bodies import read_json
+from node.answers.recovery import RejoinPlan
 from node.config import Config
 from node.membership.membership import Membership
 from node.ports.errors import RejoinRefused
@@ -46,7 +47,7 @@ class RejoinRoutes:
                 await self._rejoins.rejoin_from(sources)
         except RejoinRefused as error:
             return plain_answer({"problem": str(error)}, 409)
-        return plain_answer({"plan": plan, "begun": not wanted.dry_run}, 200 if wanted.dry_run else 202)
+        return plain_answer(RejoinPlan(plan=plan, begun=not wanted.dry_run), 200 if wanted.dry_run else 202)
 
 
 def _loopback(host: str) -> bool:

@@ -4,12 +4,12 @@ These routes are not part of the public API or its OpenAPI document. Only a clus
 URL is looked up by its current name first, and then by ID. With ``?id``, it is looked up only by ID.
 """
 
-from dataclasses import asdict
-
 from fastapi import APIRouter, Depends, Response
 
 from api.rest.answers import plain_answer
 from api.rest.parameters import Name, only
+from node.answers.recovery import Damage, Repaired, ScrubBegun, ScrubProgress
+from node.maintenance.repair.repairer import RepairReport
 from node.maintenance.repair.scrub import Scrub
 
 
@@ -28,21 +28,45 @@ class RepairRoutes:
     async def state(self) -> Response:
         """Returns the scrub's progress and results."""
         state = self._integrity.state()
-        return plain_answer({**asdict(state), "reports": [asdict(report) for report in state.reports]})
+        shown = ScrubProgress(
+            run=state.run,
+            running=state.running,
+            repository=state.repository,
+            repositories=state.repositories,
+            bytes_read=state.bytes_read,
+            skipped=state.skipped,
+            begun_at_ms=state.begun_at_ms,
+            ended_at_ms=state.ended_at_ms,
+            found=state.found,
+            repaired=state.repaired,
+            reports=[_repaired(report) for report in state.reports],
+        )
+        return plain_answer(shown)
 
     async def begin_all(self) -> Response:
         """Starts a check of all repositories. Answers 202 with the number of the run."""
-        return plain_answer({"run": self._integrity.begin(None)}, 202)
+        return plain_answer(ScrubBegun(run=self._integrity.begin(None)), 202)
 
     async def begin_one(self, name: Name) -> Response:
         """Starts a check of one repository."""
-        return plain_answer({"run": self._integrity.begin(name.key)}, 202)
+        return plain_answer(ScrubBegun(run=self._integrity.begin(name.key)), 202)
 
     async def examine(self, name: Name) -> Response:
         """Reports the repository's damage on this node without changing anything."""
         plan = await self._integrity.examine(name.key)
-        return plain_answer({"repo_id": str(name), "found": list(plan.found), "would": plan.would})
+        return plain_answer(Damage(repo_id=str(name), found=list(plan.found), would=plan.would))
 
     async def repair(self, name: Name) -> Response:
         """Checks the repository and repairs any damage. Responds only when finished, which may take a long time."""
-        return plain_answer(asdict(await self._integrity.repair(name.key)))
+        return plain_answer(_repaired(await self._integrity.repair(name.key)))
+
+
+def _repaired(report: RepairReport) -> Repaired:
+    return Repaired(
+        repository=report.repository,
+        found=list(report.found),
+        actions=list(report.actions),
+        problem=report.problem,
+        found_at_ms=report.found_at_ms,
+        ended_at_ms=report.ended_at_ms,
+    )

@@ -11,7 +11,7 @@ from fastapi import APIRouter, Request, Response
 from api.problems import problem
 from api.rest.answers import answer
 from api.rest.bodies import read_json
-from api.rest.schemas.members import NodeWelcome
+from node.answers.members import NodeWelcome
 from node.config import Config
 from node.crypto.key_exchange import PATH, KeyRequest
 from node.crypto.keys import KeyRefused

@@ -10,7 +10,7 @@ from api.rest.answers import answer
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, documented
 from api.rest.router import RestRouter
-from api.rest.schemas.members import UpgradeMember, UpgradeStatus
+from node.answers.members import UpgradeMember, UpgradeStatus
 from node.config import Config
 from node.facade import Service
 from node.membership.upgrade import MemberLevels, UpgradeRefused, UpgradeState

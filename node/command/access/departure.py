@@ -10,7 +10,9 @@ from urllib.parse import quote
 import typer
 
 from node.access.departure.effects import HEADINGS
-from node.command.access.records import Record, applied, check_kind, made_by, owned_by, owner_name
+from node.answers.access import SettingChange, WhoAmI
+from node.answers.departures import DeparturePage, Effect
+from node.command.access.records import Patch, applied, check_kind, made_by, owned_by, owner_name
 from node.command.client import NodeSilent, get
 from node.command.options import Confirm, From, NodeUrl, Question, always_ask
 from node.command.output import CommandError, Exit, Output, Progress
@@ -133,30 +135,30 @@ class _Departure:
         self.url, self.name, self.kind, self.choices = url, name, kind, choices
         self._action, self._output = action, output
         self._path, self._command = f"/-/departures/{name}", f"gitquorum {kind} {action} {name}"
-        self._effects: dict[str, Record] = {}
-        self._planned: dict[str, Record] = {}
-        self._made: dict[str, Record] = {}
+        self._effects: dict[str, Effect] = {}
+        self._planned: dict[str, SettingChange] = {}
+        self._made: dict[str, SettingChange] = {}
         """The changes of records that the preview has listed, and those that were written."""
         self._is_old_node = False
 
-    def pages(self) -> Iterator[Record]:
+    def pages(self) -> Iterator[DeparturePage]:
         """Yields nothing if the node is older than 0.5.0, and the command line has no option that needs a newer one."""
         path = f"{self._path}?action={self._action}&hand_over={self.choices.successor}&limit={PAGE}"
         failed, revoking = f"cannot list what depends on {self.name}", "&revoke=true" if self.choices.revoke else ""
         first = get(self.url, path + revoking)
-        if revoking and first.body.get("type") == "/problems/invalid-request":  # 0.5.0 refuses this parameter
+        if revoking and first.problem.get("type") == "/problems/invalid-request":  # 0.5.0 refuses this parameter
             first, revoking = get(self.url, path), ""
         path += revoking
-        if first.status == 404 and not str(first.body.get("type")).endswith("owner-absent"):
+        if first.status == 404 and not str(first.problem.get("type")).endswith("owner-absent"):
             if self.choices != Choices():
                 raise CommandError("this node is too old for --dry-run, --revoke and --hand-over: upgrade it", Exit.USAGE)
             self._is_old_node = True
             return
-        yield (page := first.require(failed))
+        yield (page := first.require(failed, DeparturePage))
         while page["next"] is not None:
-            yield (page := get(self.url, f"{path}&cursor={quote(page['next'])}").require(failed))
+            yield (page := get(self.url, f"{path}&cursor={quote(page['next'])}").require(failed, DeparturePage))
 
-    def show(self, pages: Sequence[Record]) -> None:
+    def show(self, pages: Sequence[DeparturePage]) -> None:
         effects = [effect for page in pages for effect in page["effects"]]
         self._effects |= {effect["text"]: effect for effect in effects}
         lines = []
@@ -180,12 +182,12 @@ class _Departure:
         elif lines and not self._output.as_json:
             self._output.result(None, "\n".join(lines))
 
-    def _listed(self, heading: str, changes: dict[str, Record]) -> list[str]:
+    def _listed(self, heading: str, changes: dict[str, SettingChange]) -> list[str]:
         """Omits the departing record itself, for which the effects and the outcome speak."""
         lines = [f"  {printable(each['text'])}" for each in changes.values() if each["record"] != self.name]
         return [heading, *lines] if lines else []
 
-    def change(self, fields: Record | None, failed: str) -> bool:
+    def change(self, fields: Patch | None, failed: str) -> bool:
         """Disables or removes, and returns whether that has changed anything."""
         answer = applied(self.url, {self.name: fields}, failed, check_with=f"gitquorum {self.kind} list")
         self._made |= _by_text(answer.get("changes", (each for each in self._planned.values() if each["record"] == self.name)))
@@ -193,17 +195,17 @@ class _Departure:
 
     def is_own(self) -> bool:
         """Whether the caller is about to lose the right to settle anything."""
-        return self.choices.settles and get(self.url, "/whoami").body.get("account") == self.name
+        return self.choices.settles and get(self.url, "/whoami").body_as(WhoAmI).get("account") == self.name
 
     def settle(self, state: str = "") -> None:
         """Revokes and hands over what the command line asks for. ``state`` begins the message of a failure."""
-        body: Record = {"action": self._action, "revoke": self.choices.revoke, "hand_over": self.choices.successor}
+        body: dict[str, object] = {"action": self._action, "revoke": self.choices.revoke, "hand_over": self.choices.successor}
         progress, count = Progress(self._output), 0
         while self.choices.settles:
             answer = write(
                 self.url, "POST", self._path, body, check_with=f"{self._command} --dry-run", timeout_s=SETTLE_TIMEOUT_S
             )
-            page = settled(answer, f"{state}not everything was revoked or handed over, so run the command again")
+            page = settled(answer, f"{state}not everything was revoked or handed over, so run the command again", DeparturePage)
             self._effects |= {effect["text"]: effect for effect in page["effects"]}
             self._made |= _by_text(page.get("changes", ()))
             progress.report(f"revoked or handed over {(count := count + len(page['effects'])):,} so far")
@@ -211,9 +213,9 @@ class _Departure:
                 return
             body["cursor"] = page["next"]
 
-    def report(self, result: Record, outcome: str) -> None:
+    def report(self, result: dict[str, object], outcome: str) -> None:
         effects, lines = list(self._effects.values()), [*self._listed("Changed:", self._made), outcome]
-        known = [
+        known: list[dict[str, str]] = [
             {effect["kind"]: effect["name"], "repository" if "/" in effect["record"] else "account": effect["record"]}
             for effect in effects
             if effect["kind"] in ("token", "key", "job") and effect["fate"] == "survives" and effect["done"] != "revoked"
@@ -224,14 +226,16 @@ class _Departure:
         for done, words in ("revoked", "revoked"), ("handed over", f"handed over to {self.choices.successor}"):
             if count := sum(effect["done"] == done for effect in effects):
                 lines.append(f"{words}: {count:,} of the above")
-        for field, option, words in ("revocable", "--revoke", "revoke"), ("transferable", "--hand-over ACCOUNT", "hand over"):
-            if count := sum(effect[field] and not effect["done"] for effect in effects):
-                lines.append(f"to {words} {count:,} of the above: {self._command} {option}")
+        left = [effect for effect in effects if not effect["done"]]
+        if count := sum(effect["revocable"] for effect in left):
+            lines.append(f"to revoke {count:,} of the above: {self._command} --revoke")
+        if count := sum(effect["transferable"] for effect in left):
+            lines.append(f"to hand over {count:,} of the above: {self._command} --hand-over ACCOUNT")
         more: dict[str, Any] = {"may_know": known} if self.kind == "user" else {}
         more["changes"] = [each for _, each in sorted((self._planned if self.choices.dry_run else self._made).items())]
         self._output.result(result | more | {"dry_run": self.choices.dry_run, "effects": effects}, "\n".join(lines))
 
 
-def _by_text(changes: Iterable[Record]) -> dict[str, Record]:
+def _by_text(changes: Iterable[SettingChange]) -> dict[str, SettingChange]:
     """Several pages may list the same change. If they change one rule in turn, each change is kept."""
     return {f"{each['text']} {each['trashed']}": each for each in changes}

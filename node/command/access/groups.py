@@ -5,10 +5,11 @@ old grants.
 """
 
 from itertools import islice
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
 import typer
 
+from node.answers.records import ShownRecord
 from node.command.access.records import change, check_kind, followed, owned_by, owner_name, records
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output, table
@@ -38,17 +39,18 @@ def add(url: NodeUrl, name: Name, output: Output) -> None:
 def show_list(url: NodeUrl, name: OneGroup, output: Output) -> None:
     """List groups and their members."""
     only = owner_name(name) if name else ""
+    groups = _groups(url, only)
     found = [
         {"group": name, "members": record["members"], "writers_create": record.get("writers_create", False)}
-        for name, record in _groups(url, only).items()
+        for name, record in groups.items()
     ]
     if only:
         if not found:
             raise CommandError(f"there is no group {only} that you may edit; see: {LIST_COMMAND}", Exit.NOT_FOUND)
-        members = sorted(found[0]["members"].items())
+        members = sorted(next(iter(groups.values()))["members"].items())
         output.result(found, table(("member", "role"), members) if members else f"{only} has no members")
         return
-    rows = [(each["group"], _members(each["group"], each["members"])) for each in found]
+    rows = [(name, _members(name, record["members"])) for name, record in groups.items()]
     output.result(found, table(("group", "members"), rows) if found else "no groups that you may edit")
 
 
@@ -58,7 +60,7 @@ def _members(group: str, members: dict[str, str]) -> str:
     return f"{named} and {more:,} more; see: {LIST_COMMAND} {group}" if more > 0 else named
 
 
-def _groups(url: str, only: str) -> dict[str, dict[str, Any]]:
+def _groups(url: str, only: str) -> dict[str, ShownRecord]:
     found = records(url, only)
     if (present := followed(only, found.get(only, {}))) != only:
         return _groups(url, present)

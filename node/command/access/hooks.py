@@ -1,13 +1,15 @@
 """``gitquorum hook add | list | test | adopt | remove``: manages webhooks through the REST API."""
 
 from collections.abc import Iterator
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 from urllib.parse import urlencode
 
 import typer
 
 from node.access.hooks import hook_name
 from node.access.protect import full_pattern
+from node.answers.access import AccessChanged
+from node.answers.hooks import HookList, HookMade, HookShown, HookTested
 from node.command.client import get, request
 from node.command.options import At, Confirm, NodeUrl, url_of
 from node.command.output import CommandError, Exit, Output, table
@@ -42,7 +44,7 @@ def add(
     if refs:
         wish["refs"] = list(map(full_pattern, refs))
     try:
-        made = settled(write(url, "POST", "/hooks", wish, check_with=LIST_COMMAND), f"the hook {name} was not added")
+        made = settled(write(url, "POST", "/hooks", wish, check_with=LIST_COMMAND), f"the hook {name} was not added", HookMade)
     except CommandError as error:
         if error.code is not Exit.UNKNOWN:
             raise
@@ -67,7 +69,9 @@ def show_list(url: NodeUrl, output: Output, repository: Covered = "") -> None:
 
 def test(url: NodeUrl, name: Name, output: Output) -> None:
     """Send a test event, and show the receiver's response."""
-    tested = request(url, "POST", f"/hooks/{_checked(name)}/test", timeout_s=TEST_S).require(f"the hook {name} was not tested")
+    tested = request(url, "POST", f"/hooks/{_checked(name)}/test", timeout_s=TEST_S).require(
+        f"the hook {name} was not tested", HookTested
+    )
     output.result(tested, f"{name}: {tested['detail']}" if tested["ok"] else None)
     if not tested["ok"]:
         raise CommandError(f"{name}: {tested['detail']}")
@@ -76,7 +80,7 @@ def test(url: NodeUrl, name: Name, output: Output) -> None:
 def adopt(url: NodeUrl, name: Name, output: Output) -> None:
     """Take over a webhook from its creator, so that it belongs to its repositories and runs again."""
     path = f"/hooks/{_checked(name)}/adopt"
-    settled(write(url, "POST", path, check_with=LIST_COMMAND), f"the hook {name} was not adopted")
+    settled(write(url, "POST", path, check_with=LIST_COMMAND), f"the hook {name} was not adopted", AccessChanged)
     output.result({"name": name, "adopted": True}, f"adopted {name}; each repository's next event includes what it has missed")
 
 
@@ -84,20 +88,24 @@ def remove(context: typer.Context, name: Name, output: Output, confirm: Confirm,
     """Remove a webhook from the repositories that you administer, and discard its pending events."""
     confirm(f"Remove the webhook {name}, its secret and its undelivered events?")
     url = url_of(context, node)
-    settled(write(url, "DELETE", f"/hooks/{_checked(name)}", check_with=LIST_COMMAND), f"the hook {name} was not removed")
+    settled(
+        write(url, "DELETE", f"/hooks/{_checked(name)}", check_with=LIST_COMMAND),
+        f"the hook {name} was not removed",
+        AccessChanged,
+    )
     output.result({"name": name, "removed": True}, f"removed {name}")
 
 
-def listed(url: str, repository: str = "") -> Iterator[dict[str, Any]]:
+def listed(url: str, repository: str = "") -> Iterator[HookShown]:
     """Yields the hooks that the caller may see. Nodes of earlier releases return all of them at once, without ``next``."""
     query: dict[str, str] | None = {"repository": repository} if repository else {}
     while query is not None:
-        page = get(url, f"/hooks?{urlencode(query)}".removesuffix("?")).require("hooks cannot be listed")
+        page = get(url, f"/hooks?{urlencode(query)}".removesuffix("?")).require("hooks cannot be listed", HookList)
         yield from page["hooks"]
-        query = {"cursor": page["next"]} if page.get("next") else None
+        query = {"cursor": cursor} if (cursor := page.get("next")) else None
 
 
-def covered(hook: dict[str, Any]) -> str:
+def covered(hook: HookShown) -> str:
     """Describes a hook's repositories, and the refs to which it is limited."""
     names = [*hook["repos"], *(f"{name} (in the trash)" for name in hook.get("trashed", ()))]
     return " ".join(names) + (f", only {' '.join(hook['refs'])}" if hook.get("refs") else "")
@@ -108,12 +116,12 @@ def _checked(name: str) -> str:
     return name
 
 
-def _target(hook: dict[str, Any]) -> str:
+def _target(hook: HookShown) -> str:
     format_ = hook.get("format", "gitquorum")
-    return str(hook["target"]) + ("" if format_ == "gitquorum" else f" ({format_})")
+    return hook["target"] + ("" if format_ == "gitquorum" else f" ({format_})")
 
 
-def _state(hook: dict[str, Any]) -> str:
+def _state(hook: HookShown) -> str:
     waiting = f"{hook['waiting']} waiting for {hook['waited_s']:.0f} s" if hook["waiting"] else ""
     idle = "paused" if not hook["repos"] else "ok" if hook.get("active", True) else "inactive"
     return ": ".join(filter(None, (waiting, hook["problem"]))) or idle

@@ -1,11 +1,12 @@
 """``gitquorum repo job``: manages CI jobs, which access a repository with OIDC claims instead of a token."""
 
 from collections.abc import Sequence
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
-from node.command.access.records import Record, change_record, record, repository_key
+from node.answers.records import ShownJob, ShownRecord
+from node.command.access.records import Patch, change_record, record, repository_key
 from node.command.options import NodeUrl, RepoName
 from node.command.output import CommandError, Exit, Output, table
 
@@ -54,12 +55,13 @@ def admit(
     _set(url, name, job, {"issuer": issuer, "sub": subject, "claims": wanted, "may": may}, output)
 
 
-def _set(url: str, name: str, job: str, wanted: Record | None, output: Output) -> None:
-    def patch_of(found: Record) -> Record:
-        old = dict.fromkeys(found.get("jobs", {}).get(job, {}).get("claims", {}))  # null deletes the old claims
+def _set(url: str, name: str, job: str, wanted: Patch | None, output: Output) -> None:
+    def patch_of(found: ShownRecord) -> Patch:
+        present = found.get("jobs", {}).get(job)
+        old = dict.fromkeys(present.get("claims", {}) if present else ())  # null deletes the old claims
         return {"jobs": {job: wanted and wanted | {"claims": old | wanted["claims"]}}}
 
-    def read() -> Record:
+    def read() -> ShownRecord:
         return record(url, repository, entries=False) if wanted else {}
 
     repository, failed = repository_key(name), f"the access of the job {job} to {name} is unchanged"
@@ -67,6 +69,5 @@ def _set(url: str, name: str, job: str, wanted: Record | None, output: Output) -
     output.result({"repo_id": repository, "job": job, "changed": bool(answer.get("changed"))})
 
 
-def _jobs(url: str, name: str) -> dict[str, Any]:
-    found: dict[str, Any] = record(url, repository_key(name), entries=False).get("jobs", {})
-    return found
+def _jobs(url: str, name: str) -> dict[str, ShownJob]:
+    return record(url, repository_key(name), entries=False).get("jobs", {})

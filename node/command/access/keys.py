@@ -11,8 +11,10 @@ import typer
 
 from node.access.protect import full_pattern
 from node.access.ssh_keys import fingerprint_of_line, public_key
-from node.command.access.last_use import last_use_of, with_last_use
-from node.command.access.records import Record, change, change_record, record
+from node.answers.nodes import Pulse, TimeBounds
+from node.answers.records import ShownRecord
+from node.command.access.last_use import described, last_uses
+from node.command.access.records import Patch, change, change_record, record
 from node.command.access.tokens import Holder, Refs, whose
 from node.command.client import get, refuse
 from node.command.options import Confirm, From, NodeUrl
@@ -67,18 +69,24 @@ def add(
     ends = days and _last_day(url, days)
     refs = list(map(full_pattern, refs or ()))
 
-    def patch_of(held: Record) -> Record:
+    def patch_of(held: ShownRecord) -> Patch:
         if name in held.get("tokens", {}):
             raise CommandError(f"{holder.name} has a token {name}, so a key cannot use that name: choose another --name")
         # The same key may be added again under its name, to change its rights or expiry.
-        if held.get("keys", {}).get(name, {"key": key})["key"].split()[:2] != key.split():
+        if (same_name := held.get("keys", {}).get(name)) and same_name["key"].split()[:2] != key.split():
             advice = f"choose another --name, or run: gitquorum key remove {name}{holder.option}"
             raise CommandError(f"{holder.name} has a key {name} already: {advice}")
         return {"keys": {name: {"key": key, "may": may, "ends": ends, "refs": refs or None}}}
 
     failed, check_with = f"{holder.name} has no new key", f"gitquorum key list{holder.option}"
     change_record(url, holder.name, lambda: record(url, holder.name), patch_of, failed, check_with=check_with)
-    result: Record = {"key": name, "holder": holder.name, "fingerprint": fingerprint_of_line(key), "may": may, "ends": ends}
+    result: dict[str, object] = {
+        "key": name,
+        "holder": holder.name,
+        "fingerprint": fingerprint_of_line(key),
+        "may": may,
+        "ends": ends,
+    }
     does = f"may {may} {holder.name}" if "/" in holder.name else f"signs in as {holder.name}" + " to read" * (may == "read")
     if refs:
         result["refs"] = refs
@@ -88,13 +96,18 @@ def add(
 
 def show_list(url: NodeUrl, holder: KeyHolder, output: Output) -> None:
     """List keys, with their fingerprints and the day of their last use."""
+    keys = record(url, holder.name, entries=False).get("keys", {})
+    uses, prints = (
+        last_uses(url, holder.name, keys, output),
+        {name: fingerprint_of_line(key["key"]) for name, key in keys.items()},
+    )
     found = [
-        {"name": name, "fingerprint": fingerprint_of_line(key["key"]), "may": "write", "ends": None, "by": "", **key}
-        for name, key in record(url, holder.name, entries=False).get("keys", {}).items()
+        {"name": name, "fingerprint": prints[name], "may": "write", "ends": None, "by": "", **key, **uses[name]}
+        for name, key in keys.items()
     ]
-    found = with_last_use(url, holder.name, found, output)
     rows = [
-        (key["name"], key["fingerprint"], scope_of(key), key["ends"] or "never", last_use_of(key), key["by"]) for key in found
+        (name, prints[name], scope_of(key), key.get("ends") or "never", described(uses[name]), key.get("by"))
+        for name, key in keys.items()
     ]
     none = f"{holder.name} has no SSH keys; to add one: gitquorum key add ~/.ssh/id_ed25519.pub{holder.option}"
     output.result(found, table(("key", "fingerprint", "may", "expires", "last used", "added by"), rows) if found else none)
@@ -119,9 +132,9 @@ def _last_day(url: str, days: int) -> str:
     """Counts from the cluster's earliest time, because this machine's clock may be wrong."""
     if (answer := get(url, "/health")).status != 200:
         raise refuse(answer, "no key was added")
-    own = answer.body["timestamp"]
-    if time := answer.body.get("time", {"earliest": own, "latest": own}):  # nodes before 0.5.0 report only their own clock
-        earliest, latest = (datetime.fromisoformat(time[bound]).date() for bound in ("earliest", "latest"))
+    own = (pulse := answer.body_as(Pulse))["timestamp"]
+    if time := pulse.get("time", TimeBounds(earliest=own, latest=own)):  # nodes before 0.5.0 report only their own clock
+        earliest, latest = (datetime.fromisoformat(bound).date() for bound in (time["earliest"], time["latest"]))
         if (ends := earliest + timedelta(days=days)) >= latest:
             return ends.isoformat()
     raise CommandError("no key was added: too few of the nodes' clocks answer and agree; an operator can run gitquorum doctor")

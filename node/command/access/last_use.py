@@ -1,29 +1,36 @@
 """Adds the day of the last use to the listings of tokens and keys."""
 
-from collections.abc import Sequence
+from collections.abc import Collection
 from datetime import date
-from typing import Any
+from typing import TypedDict
 
 from node.access.last_use import LastUse
+from node.answers.access import LastUsePage
+from node.answers.common import Day
 from node.command.client import NodeSilent, get_pages
 from node.command.output import CommandError, Exit, Output
 from node.protocol.use_queries import CREDENTIALS_MAX
 
 
-def with_last_use(url: str, holder: str, listed: Sequence[dict[str, Any]], output: Output) -> list[dict[str, Any]]:
-    """Returns the listed credentials with ``last_used`` and ``unused_after``. Both are ``None`` if the node cannot tell."""
-    found: dict[str, dict[str, Any]] = {}
+class Use(TypedDict):
+    """The days of a ``CredentialUse``. Both are ``None`` if the node cannot tell."""
+
+    last_used: Day | None
+    unused_after: Day | None
+
+
+def last_uses(url: str, holder: str, names: Collection[str], output: Output) -> dict[str, Use]:
+    found = dict.fromkeys(names, Use(last_used=None, unused_after=None))
     try:
         path = f"/-/last-use?for={holder}&limit={CREDENTIALS_MAX}"
-        for page in get_pages(url, path, "the last uses are unknown") if listed else ():
-            found |= {each["name"]: each for each in page["credentials"]}
+        for page in get_pages(url, path, "the last uses are unknown", LastUsePage) if names else ():
+            for each in page["credentials"]:
+                found[each["name"]] = Use(last_used=each["last_used"], unused_after=each["unused_after"])
     except (CommandError, NodeSilent) as error:
         if getattr(error, "code", None) is not Exit.NOT_FOUND:  # nodes before 0.5.0 record no uses
             output.warning(str(error))
-    fields = "last_used", "unused_after"
-    return [each | {field: found.get(each["name"], {}).get(field) for field in fields} for each in listed]
+    return found
 
 
-def last_use_of(listed: dict[str, Any]) -> str:
-    """Describes the last use of a credential that ``with_last_use`` has returned."""
-    return LastUse(*(day and date.fromisoformat(day) for day in (listed["last_used"], listed["unused_after"]))).describe()
+def described(use: Use) -> str:
+    return LastUse(*(date.fromisoformat(day) if day else None for day in (use["last_used"], use["unused_after"]))).describe()

@@ -6,7 +6,8 @@ from typing import Annotated
 import typer
 
 from node.access import links
-from node.command.access.records import Record, change_record, owner_name, record
+from node.answers.records import ShownRecord
+from node.command.access.records import Patch, change_record, owner_name, record
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output
 from node.common.text.printable import printable
@@ -69,7 +70,7 @@ def _change(
 ) -> tuple[links.Links, bool]:
     """Returns the links that the account had, and whether they have changed."""
 
-    def read() -> Record:
+    def read() -> ShownRecord:
         """Returns no links if the record cannot be seen, because the change that follows reports the reason."""
         try:
             return record(url, account, entries=False)
@@ -78,7 +79,7 @@ def _change(
                 raise
             return {}
 
-    def patch(found: Record) -> Record:
+    def patch(found: ShownRecord) -> Patch:
         return {"links": patch_of(found.get("links", {}))}
 
     failed = f"the login of {account} at {issuer} is unchanged"

@@ -1,10 +1,11 @@
 """``gitquorum access log``: shows who changed which right, and when. It prints one line for each changed setting."""
 
-from typing import Annotated, Any
+from typing import Annotated
 from urllib.parse import quote
 
 import typer
 
+from node.answers.access import AccessChange, AccessLog
 from node.command.access.records import owner_name
 from node.command.client import get
 from node.command.options import NodeUrl
@@ -17,13 +18,13 @@ def show(
     url: NodeUrl,
     account: Annotated[str | None, typer.Argument(help="Only changes made by or to this account.", metavar="[NAME]")],
     output: Output,
-) -> list[dict[str, Any]]:
+) -> list[AccessChange]:
     """Show the history of permission changes for everything you administer."""
     path: str | None = "/access/log" + (f"?account={quote(owner_name(account))}" if account else "")
-    found: list[dict[str, Any]] = []
+    found: list[AccessChange] = []
     while path is not None:
         answer = get(url, path)
-        found += answer.require("cannot read the access log")["changes"]
+        found += answer.require("cannot read the access log", AccessLog)["changes"]
         path = next_page(answer.link)
     rows = [
         (each["at"][:19].replace("T", " "), each["actor"], each["record"], what)

@@ -1,16 +1,18 @@
 """``gitquorum repo protect``: the protection rules of a repository, or of all repositories of an owner."""
 
-from collections.abc import Mapping
 from functools import partial
 from shlex import quote
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
 from node.access.protect import ALWAYS, full_pattern
 from node.access.records import EVERY_WRITER
 from node.access.ref_patterns import overlap
-from node.command.access.records import Record, change_record, owner_name, record, repository_key
+from node.answers.access import ProtectionRule, ProtectionRules
+from node.answers.records import ShownRecord, ShownRule
+from node.answers.repositories import Repository
+from node.command.access.records import Patch, change_record, owner_name, record, repository_key
 from node.command.client import NodeSilent, get
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output, table
@@ -19,7 +21,7 @@ from node.common.text.access_records import ANY_REPORTER
 
 Target = Annotated[str, typer.Argument(help="owner/name, or an owner for all of its repositories.", metavar="OWNER[/REPO]")]
 
-_DEFAULT = {"push": ["write"], "force": ["admin"]}
+_DEFAULT = ShownRule(push=["write"], force=["admin"])
 _NO_STATUSES = dict.fromkeys(("statuses", "strict", "bypass", "terraform", "reporters"))
 
 
@@ -71,7 +73,7 @@ def protect(
     A rule keeps the settings that no option names."""
     name = name.removesuffix("/*")
     key = repository_key(name) if "/" in name else owner_name(name)
-    rule: Record = {field: list(names) for field, names in (("push", push), ("force", force)) if names}
+    rule: Patch = {field: list(names) for field, names in (("push", push), ("force", force)) if names}
     if bypass and no_bypass:
         raise CommandError("--bypass cannot be used with --no-bypass", Exit.USAGE)
     if no_status and (status or strict or bypass or reporter):
@@ -94,11 +96,11 @@ def protect(
         _show(url, name, key, output)
 
 
-def _change(url: str, name: str, key: str, refs: str, rule: Record | None, output: Output) -> None:
-    def patch_of(found: Record) -> Record:
+def _change(url: str, name: str, key: str, refs: str, rule: Patch | None, output: Output) -> None:
+    def patch_of(found: ShownRecord) -> Patch:
         if rule == _NO_STATUSES and refs not in _own(key, found):
             raise CommandError(f"{name} has no rule for {refs}; see: {see}", Exit.NOT_FOUND)
-        if rule and rule.keys() & _NO_STATUSES.keys() and "statuses" not in _own(key, found).get(refs, {}) | rule:
+        if rule and rule.keys() & _NO_STATUSES.keys() and "statuses" not in {*_own(key, found).get(refs, {}), *rule}:
             raise CommandError(f"the rule for {refs} requires no status: add --status CONTEXT", Exit.USAGE)
         return {"protect": {refs: rule}}
 
@@ -106,11 +108,11 @@ def _change(url: str, name: str, key: str, refs: str, rule: Record | None, outpu
     found, answer = change_record(url, key, read, patch_of, f"{refs} keeps its protection", check_with=see)
     own, done = _own(key, found), {"changed": bool(answer.get("changed")), "changes": answer.get("changes", [])}
     if rule and rule.get("statuses"):
-        kept = {field: value for field, value in own.get(refs, {}).items() if field not in rule}
-        rule = {field: kept.get(field) for field in ("strict", "bypass")} | rule
-        if "bypass" in kept:
-            output.warning(f"the rule still exempts {', '.join(kept['bypass'])}; to end that, add --no-bypass")
-        if "reporters" not in kept | rule:
+        old = own.get(refs, {})
+        if "bypass" in old and "bypass" not in rule:
+            output.warning(f"the rule still exempts {', '.join(old['bypass'])}; to end that, add --no-bypass")
+        rule = {"strict": old.get("strict"), "bypass": old.get("bypass")} | rule
+        if "reporters" not in old and "reporters" not in rule:
             output.warning(f"{ANY_REPORTER}, even those of a token limited to other refs; to choose, add --reporter NAME")
     if rule is None and refs in ALWAYS and "/" in key:
         output.warning(f"{refs} keeps the default rule; to open it: {see} '{refs}' --force write")
@@ -127,45 +129,45 @@ def _change(url: str, name: str, key: str, refs: str, rule: Record | None, outpu
 
 def _show(url: str, name: str, key: str, output: Output) -> None:
     """Shows the rules by pattern. The key of an inherited rule begins with its owner and a colon, which no ref contains."""
-    rules = {refs: {**_DEFAULT, **rule} for refs, rule in _own(key, record(url, key, entries=False)).items()}
-    for each in _inherited(url, name) if "/" in key else ():
-        rules[f"{each['owner']}:{each['pattern']}"] = each
+    own = {refs: _DEFAULT | rule for refs, rule in _own(key, record(url, key, entries=False)).items()}
+    inherited = _inherited(url, name) if "/" in key else []
+    rules: dict[str, ShownRule | ProtectionRule] = {**own, **{f"{each['owner']}:{each['pattern']}": each for each in inherited}}
     columns = {
-        "refs": [rule.get("pattern", refs) for refs, rule in rules.items()],
+        "refs": [*own, *(each["pattern"] for each in inherited)],
         "who may push": [", ".join(rule["push"]) for rule in rules.values()],
         "who may also force-push, delete, move a tag": [", ".join(rule["force"]) for rule in rules.values()],
     }
     if any(required := list(map(_required, rules.values()))):
         columns["required statuses"] = required
-    if any(owners := [rule.get("owner", "") for rule in rules.values()]):
-        columns["inherited from"] = owners
+    if inherited:
+        columns["inherited from"] = [""] * len(own) + [each["owner"] or "" for each in inherited]
     rows = list(zip(*columns.values(), strict=True))
     output.result(rules, table(tuple(columns), rows) if rules else f"{key} has no rules for all of its repositories")
 
 
-def _required(rule: Mapping[str, Any]) -> str:
+def _required(rule: ShownRule | ProtectionRule) -> str:
     notes = ["strict"] * rule.get("strict", False) + [f"bypass: {', '.join(rule.get('bypass', ()))}"] * bool(rule.get("bypass"))
     if rule.get("statuses") and (reporters := tuple(rule.get("reporters", EVERY_WRITER))) != EVERY_WRITER:
         notes.append(f"reported by: {', '.join(reporters) or 'nobody'}")
     return "; ".join(filter(None, (", ".join(map(quote, rule.get("statuses", ()))), *notes)))
 
 
-def _own(key: str, found: Record) -> dict[str, Record]:
+def _own(key: str, found: ShownRecord) -> dict[str, ShownRule]:
     """Returns the rules of an owner, or those of a repository including the default ones."""
-    always: dict[str, Record] = {pattern: {} for pattern in ALWAYS if "/" in key}
+    always: dict[str, ShownRule] = {pattern: {} for pattern in ALWAYS if "/" in key}
     return {**always, **found.get("protect", {})}
 
 
-def _inherited(url: str, name: str) -> list[Record]:
+def _inherited(url: str, name: str) -> list[ProtectionRule]:
     answer = get(url, f"{path_of(repository_name(name))}/protection")
     if answer.status == 404:  # a node of an earlier release has neither this route nor such rules
         return []
-    return [rule for rule in answer.require(name)["rules"] if rule["owner"]]
+    return [rule for rule in answer.require(name, ProtectionRules)["rules"] if rule["owner"]]
 
 
-def _context(url: str, name: str) -> tuple[str, list[Record]]:
+def _context(url: str, name: str) -> tuple[str, list[ProtectionRule]]:
     """Fetches the default branch and the inherited rules for warnings. It never fails, because the change has succeeded."""
     try:
-        return get(url, path_of(repository_name(name))).body.get("head", "HEAD"), _inherited(url, name)
+        return get(url, path_of(repository_name(name))).body_as(Repository).get("head", "HEAD"), _inherited(url, name)
     except (NodeSilent, CommandError):
         return "HEAD", []

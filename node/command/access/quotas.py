@@ -8,7 +8,8 @@ from typing import Annotated
 import typer
 from rich.table import Table
 
-from node.command.access.records import Record, change, owner_name, records, repository_key
+from node.answers.access import Quota
+from node.command.access.records import change, owner_name, records, repository_key
 from node.command.client import get
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output, table
@@ -29,7 +30,7 @@ def set_(url: NodeUrl, name: Name, size: Size, output: Output) -> None:
         output.warning(f"{name} is over its quota: it keeps its data, and accepts no more")
 
 
-def show(url: NodeUrl, name: Name, output: Output) -> Record:
+def show(url: NodeUrl, name: Name, output: Output) -> Quota:
     """Show the storage in use, and the quota."""
     found = _usage(url, _key(name))
     output.result(found, _table([found]))
@@ -55,12 +56,12 @@ def _bytes_of(size: str) -> int | None:
     return int(Decimal(number) * (1024 if binary else 1000) ** ("kmgt".index(prefix) + 1 if prefix else 0))
 
 
-def _usage(url: str, key: str) -> Record:
+def _usage(url: str, key: str) -> Quota:
     path = f"/repos/{key}/quota" if "/" in key else f"/-/quotas/{key}"
-    return get(url, path).require(f"cannot show the storage usage of {key}")
+    return get(url, path).require(f"cannot show the storage usage of {key}", Quota)
 
 
-def _table(found: Sequence[Record]) -> Table:
+def _table(found: Sequence[Quota]) -> Table:
     rows = [
         (each["name"], size_text(each["used_bytes"]), "none" if each["quota_bytes"] is None else size_text(each["quota_bytes"]))
         for each in found

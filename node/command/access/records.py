@@ -3,12 +3,14 @@
 import json
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar, cast
 from urllib.parse import quote
 
 from node.access.basis import basis_of
 from node.access.edit import CHANGED_MAX, ENTRIES_MAX
 from node.access.records import RECORD_BYTES_MAX
+from node.answers.access import AccessChanged, AccessPage, RepositoryAccess, WhoAmI
+from node.answers.records import ShownJob, ShownKey, ShownRecord, ShownToken
 from node.command.client import NodeSilent, get
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.repositories import each_listed, parsed_name, repository_name
@@ -24,7 +26,10 @@ ENTRY_BYTES_MIN = 96
 """This limits a piece to about 500 entries. Each is a ref update, and a busy node may not vote in time on many more."""
 TOUCHED_BYTES_MAX = 128 * 1024
 
-Record = dict[str, Any]
+Patch = dict[str, Any]
+"""A merge patch (RFC 7396) of records, or of a part of one. ``None`` removes a field."""
+
+Listing = TypeVar("Listing", AccessPage, RepositoryAccess)
 
 
 def owner_name(text: str) -> OwnerId:
@@ -37,39 +42,47 @@ def repository_key(text: str) -> RepoId:
     return repository_name(text).key
 
 
-def records(url: str, only: str = "", *, entries: bool = True) -> dict[str, Record]:
+def records(url: str, only: str = "", *, entries: bool = True) -> dict[str, ShownRecord]:
     """Returns all records that the caller may edit, by name. The node may omit the records other than ``only``, and without
     ``entries`` also the members, grants and tokens."""
     query = f"entries={ENTRIES_PER_PAGE if entries else 0}" + (f"&name={quote(only)}" if only else "")
-    found: dict[str, Record] = {}
-    for page in _pages(url, f"/access?limit={PAGE}", query, "access records cannot be read"):
+    found: dict[str, ShownRecord] = {}
+    for page in _pages(url, f"/access?limit={PAGE}", query, "access records cannot be read", AccessPage):
         for name, each in page["records"].items():
-            for field in ENTRIES_MAX.keys() & found.get(name, ()):  # the record has begun on an earlier page
-                found[name][field].update(each.get(field, {}))
-                each[field] = found[name][field]
+            if name in found:
+                _prepend_entries(cast("dict[str, Any]", found[name]), cast("dict[str, Any]", each))
             found[name] = each
     return found
 
 
-def roles(url: str, repository: str, account: str = "") -> dict[str, Any]:
+def _prepend_entries(begun: dict[str, Any], rest: dict[str, Any]) -> None:
+    """Completes a record that has begun on an earlier page."""
+    for field in ENTRIES_MAX.keys() & begun:
+        begun[field].update(rest.get(field, {}))
+        rest[field] = begun[field]
+
+
+def roles(url: str, repository: str, account: str = "") -> RepositoryAccess:
     """Returns who has access to a repository. The node may omit the accounts other than ``account``."""
     query = f"account={quote(account)}" if account else f"limit={PAGE}"
-    pages = list(_pages(url, f"/repos/{repository}/access", query, repository))
-    found = {"repo_id": pages[0].get("repo_id", repository), "access": [role for page in pages for role in page["access"]]}
+    pages = list(_pages(url, f"/repos/{repository}/access", query, repository, RepositoryAccess))
+    found = RepositoryAccess(
+        repo_id=pages[0].get("repo_id", repository), access=[role for page in pages for role in page["access"]]
+    )
     return found | {"account": pages[0].get("account") or account} if account else found
 
 
-def _pages(url: str, path: str, query: str, what: str) -> Iterator[dict[str, Any]]:
+def _pages(url: str, path: str, query: str, what: str, shape: type[Listing]) -> Iterator[Listing]:
     """Yields the pages of a listing. Nodes before 0.5.0 refuse ``query``, and are asked without it."""
     longer = f"{path}{'&' if '?' in path else '?'}{query}"
-    if (answer := get(url, longer)).body.get("type") == "/problems/invalid-request":
+    if (answer := get(url, longer)).problem.get("type") == "/problems/invalid-request":
         answer = get(url, longer := path)
-    yield (page := answer.require(what))
-    while page.get("next") is not None:
-        yield (page := get(url, f"{longer}&cursor={quote(page['next'])}").require(what))
+    yield (page := answer.require(what, shape))
+    while (cursor := page.get("next")) is not None:
+        yield (page := get(url, f"{longer}&cursor={quote(cursor)}").require(what, shape))
 
 
-def record(url: str, name: str, *, entries: bool = True) -> Record:
+def record(url: str, name: str, *, entries: bool = True) -> ShownRecord:
     """Returns the record of one account, group or repository, also by a former name. Raises ``CommandError`` if the caller may
     not see it."""
     found = records(url, name, entries=entries).get(name)
@@ -78,7 +91,7 @@ def record(url: str, name: str, *, entries: bool = True) -> Record:
     if found is not None:
         return found
     if "/" not in name:
-        who = get(url, "/whoami").body
+        who = get(url, "/whoami").body_as(WhoAmI)
         if who.get("account") == name:
             raise CommandError(
                 f"the token {who['name']} may only revoke itself; this command requires a token created with --may all"
@@ -88,11 +101,11 @@ def record(url: str, name: str, *, entries: bool = True) -> Record:
     return {} if present == name else records(url, present, entries=entries).get(present, {})
 
 
-def followed(name: str, found: Record) -> str:
+def followed(name: str, found: ShownRecord) -> str:
     """Returns the present name of the owner whose record this is, and tells the user if it was renamed."""
     if "renamed_to" in found:
         Output().warning(f"{name} was renamed to {found['renamed_to']}")
-    return str(found.get("renamed_to", name))
+    return found.get("renamed_to", name)
 
 
 def has_record(url: str, repository: str) -> bool:
@@ -101,13 +114,13 @@ def has_record(url: str, repository: str) -> bool:
 
 
 def _present_name(url: str, repository: str) -> str:
-    return str(roles(url, repository, "everybody")["repo_id"]).lower()
+    return roles(url, repository, "everybody")["repo_id"].lower()
 
 
-def portions(patch: Record, existing: Mapping[str, Record]) -> Iterator[Record]:
+def portions(patch: Patch, existing: Mapping[str, ShownRecord]) -> Iterator[Patch]:
     """Splits a patch into consecutive requests, each of which is atomic. Every request stays within a node's limits: a body of
     64 KiB, 500 records, and 256 KiB of changed records. A long list of members, grants or tokens takes several requests."""
-    portion: Record = {}
+    portion: Patch = {}
     asked = touched = 0
     for name, whole in patch.items():
         size = min(_length(existing.get(name, {})), RECORD_BYTES_MAX)
@@ -123,7 +136,7 @@ def portions(patch: Record, existing: Mapping[str, Record]) -> Iterator[Record]:
         yield portion
 
 
-def _pieces(patch: Record | None) -> Iterator[Record | None]:
+def _pieces(patch: Patch | None) -> Iterator[Patch | None]:
     """Splits one record's patch into requests. The first has all other settings, and removals precede other entries."""
     if patch is None or _length(patch) <= PIECE_BYTES_MAX:
         yield patch
@@ -142,9 +155,9 @@ def _pieces(patch: Record | None) -> Iterator[Record | None]:
     yield piece
 
 
-def is_begun(present: Record, wanted: Record) -> bool:
+def is_begun(present: ShownRecord, wanted: ShownRecord) -> bool:
     """Whether a record is exactly what some, but not all, of the requests that create ``wanted`` leave behind."""
-    written: Record = {}
+    written: Patch = {}
     rules_follow = "kind" in wanted and "protect" in wanted  # ``transfer.steps_of`` writes an owner's rules last
     pieces = list(_pieces({field: value for field, value in wanted.items() if not (rules_follow and field == "protect")}))
     for piece in pieces if rules_follow else pieces[:-1]:
@@ -159,7 +172,7 @@ def _length(value: object) -> int:
     return len(json.dumps(value).encode())
 
 
-def made_by(url: str, who: str) -> tuple[list[Record], list[str]]:
+def made_by(url: str, who: str) -> tuple[list[dict[str, str]], list[str]]:
     """Finds the valid tokens, keys and CI jobs that an account or token has created. Also returns lines that describe them.
 
     The account's own tokens are omitted. If the lookup fails, the lines report the error, so that a revocation can go ahead."""
@@ -187,13 +200,13 @@ def made_by(url: str, who: str) -> tuple[list[Record], list[str]]:
     return found, [f"{who} created these credentials, which are still valid; to revoke them:", *commands] if found else []
 
 
-def _is_by(held: Record, who: str, renames: Mapping[str, str]) -> bool:
+def _is_by(held: ShownToken | ShownKey | ShownJob, who: str, renames: Mapping[str, str]) -> bool:
     """A credential has the name that its creator had at the time."""
     account, _, label = held.get("by", "").rpartition("/")
     return who in (present := renames.get(account, account), f"{present}/{label}")
 
 
-def renames_in(records: Mapping[str, Record]) -> dict[str, str]:
+def renames_in(records: Mapping[str, ShownRecord]) -> dict[str, str]:
     """Maps each former name of an account or a group to the present one."""
     return {name: record["renamed_to"] for name, record in records.items() if "renamed_to" in record}
 
@@ -206,30 +219,38 @@ def change(url: str, patch: Mapping[str, Any], failed: str, *, check_with: str, 
 
 
 def change_record(
-    url: str, name: str, read: Callable[[], Record], patch_of: Callable[[Record], Record], failed: str, *, check_with: str
-) -> tuple[Record, Record]:
+    url: str,
+    name: str,
+    read: Callable[[], ShownRecord],
+    patch_of: Callable[[ShownRecord], Patch],
+    failed: str,
+    *,
+    check_with: str,
+) -> tuple[ShownRecord, AccessChanged]:
     """Reads a record, and applies the patch that is computed from it. Starts over if the entries that the patch depends on
     have changed in between. Returns the record that was changed, and the node's answer."""
 
-    def attempt() -> tuple[Record, Record]:
+    def attempt() -> tuple[ShownRecord, AccessChanged]:
         patch = {name: patch_of(found := read())}
         return found, applied(url, patch, failed, check_with=check_with, basis=basis_of(patch, lambda _: found))
 
     return redone(attempt)
 
 
-def applied(url: str, patch: Mapping[str, Any], failed: str, *, check_with: str, wikis: bool = True, basis: str = "") -> Record:
+def applied(
+    url: str, patch: Mapping[str, Any], failed: str, *, check_with: str, wikis: bool = True, basis: str = ""
+) -> AccessChanged:
     """Like ``change``, but returns the answer. It lacks ``changes`` if the node is old, or the outcome had to be looked up."""
     attempt = partial(write, url, "PATCH", body=dict(patch), check_with=check_with, if_committed={"changed": True}, basis=basis)
     try:
         answer = attempt("/access" if wikis else "/access?wikis=false")
     except Outdated as error:
         raise Outdated(f"{failed}: {error}") from error
-    if not wikis and answer.body.get("type") == "/problems/invalid-request":  # nodes up to 0.5.0 refuse the parameter
+    if not wikis and answer.problem.get("type") == "/problems/invalid-request":  # nodes up to 0.5.0 refuse the parameter
         answer = attempt("/access")
     if answer.status == 404:
         raise CommandError(f"{failed}: there is no such repository, or you may not read it", Exit.NOT_FOUND)
-    return settled(answer, failed)
+    return settled(answer, failed, AccessChanged)
 
 
 def check_kind(url: str, name: str, kind: str) -> None:

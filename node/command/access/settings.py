@@ -2,10 +2,12 @@
 
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
 import typer
 
+from node.answers.common import Noted
+from node.answers.outcomes import Edited
 from node.command.access.records import applied, has_record, owner_name, repository_key, roles
 from node.command.client import NodeSilent
 from node.command.options import At, NodeUrl, RepoName, url_of
@@ -43,8 +45,7 @@ def grant(url: NodeUrl, name: RepoName, who: Who, role: Role, output: Output) ->
 def show(url: NodeUrl, name: RepoName, output: Output) -> None:
     """Show the permissions on a repository and where each comes from."""
     answer = roles(url, str(repository_name(name)))
-    found: list[dict[str, Any]] = answer["access"]
-    rows = [(each["who"], each["may"], each["because"]) for each in found]
+    rows = [(each["who"], each["may"], each["because"]) for each in answer["access"]]
     output.result(answer, table(("who", "role", "reason"), rows))
 
 
@@ -110,12 +111,12 @@ def edit(url: str, name: str, output: Output, settings: Mapping[str, object], de
     wanted = {key: value for key, value in settings.items() if value is not None}
     if not wanted and default_branch is None:
         raise CommandError("nothing to change: specify an option, for example --public", Exit.USAGE)
-    changed, wanted_head, notes = False, {}, {}
+    changed, wanted_head, notes = False, {}, Noted()
     if default_branch is not None:
         head = default_branch if default_branch.startswith("refs/") else f"refs/heads/{default_branch}"
         answer = write(url, "PATCH", path_of(repository), {"head": head}, check_with=f"gitquorum repo show {name}")
-        changed = settled(answer, f"the default branch of {name} is unchanged").get("changed", True)
-        wanted_head = {"head": head}
+        settled(answer, f"the default branch of {name} is unchanged", Edited)
+        changed, wanted_head = True, {"head": head}
     if wanted:
         failed = f"{', '.join(wanted)}: {name} is unchanged"
         body = applied(url, {repository.key: wanted}, failed, check_with=_show_command(name))

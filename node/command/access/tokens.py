@@ -8,14 +8,16 @@ import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
 import typer
 
 from node.access.basis import basis_of
 from node.access.protect import full_pattern
-from node.command.access.last_use import last_use_of, with_last_use
-from node.command.access.records import Record, change, made_by, owner_name, portions, record, records, repository_key
+from node.answers.access import TokenMade, WhoAmI
+from node.answers.records import ShownToken
+from node.command.access.last_use import described, last_uses
+from node.command.access.records import change, made_by, owner_name, portions, record, records, repository_key
 from node.command.client import NodeSilent, authorization, request
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
@@ -68,7 +70,9 @@ def whose(url: str, user: str | None, repository: str | None, what: str = "token
         return Holder(owner_name(user))
     if repository is not None:
         return Holder(repository_key(repository))
-    answer = request(url, "GET", "/whoami", headers=authorization(url, own=True)).require("cannot identify your account")
+    answer = request(url, "GET", "/whoami", headers=authorization(url, own=True)).require(
+        "cannot identify your account", WhoAmI
+    )
     if not answer.get("account"):
         raise CommandError(
             f"cannot determine the {what}'s owner, because you are not signed in: add --user NAME, or --repo OWNER/REPO",
@@ -112,7 +116,7 @@ def rotate(
     """Replace a token. The old one works for another day."""
     _check_lifetime(days, minutes)
 
-    def attempt() -> tuple[Record, Record]:
+    def attempt() -> tuple[ShownToken, TokenMade]:
         token = _held(url, holder, name)
         if token.get("expires_at") and days is None and minutes is None:
             raise CommandError(
@@ -139,10 +143,10 @@ def issue(
     minutes: int | None = None,
     refs: Sequence[str] = (),
     basis: str = "",
-) -> dict[str, Any]:
+) -> TokenMade:
     """Sends ``POST /tokens``. With ``replace``, an existing token of that name is rotated."""
     option = Holder(holder).option
-    body: Record = {"for": holder, "name": name, "may": may, "rotate": replace}
+    body: dict[str, object] = {"for": holder, "name": name, "may": may, "rotate": replace}
     body |= {"minutes": minutes} if minutes else {"days": days or None}
     if refs:
         body["refs"] = list(map(full_pattern, refs))
@@ -156,20 +160,23 @@ def issue(
             f"outcome unknown: {holder} may have a token {name} now, but its secret was not received; to replace it: {again}",
             Exit.UNKNOWN,
         )
-    return settled(answer, f"{holder} has no new token")
+    return settled(answer, f"{holder} has no new token", TokenMade)
 
 
-def end_of(token: Record) -> str:
+def end_of(token: TokenMade) -> str:
     return f"expires {expiry_of(token)}" if expiry_of(token) else "does not expire"
 
 
 def show_list(url: NodeUrl, holder: TokenHolder, output: Output) -> None:
     """List tokens, with the day of their last use. Their secrets are not stored."""
     tokens = record(url, holder.name).get("tokens", {})
-    found = [{"name": name, "may": "write", "ends": None, **token} for name, token in tokens.items()]
-    found = with_last_use(url, holder.name, found, output)
+    uses = last_uses(url, holder.name, tokens, output)
+    found = [{"name": name, "may": "write", "ends": None, **token, **uses[name]} for name, token in tokens.items()]
     columns = ("token", "may", "expires", "last used", *(("made by",) if "/" in holder.name else ()))
-    rows = [(t["name"], scope_of(t), expiry_of(t) or "never", last_use_of(t), t.get("by"))[: len(columns)] for t in found]
+    rows = [
+        (name, scope_of(t), expiry_of(t) or "never", described(uses[name]), t.get("by"))[: len(columns)]
+        for name, t in tokens.items()
+    ]
     output.result(found, table(columns, rows) if found else f"{holder.name} has no tokens")
 
 
@@ -207,7 +214,7 @@ def revoke(url: str, holder: Holder, name: str, output: Output) -> None:
     """Revokes a token. If it was rotated, also revokes the old token, which would otherwise keep working for a day."""
     failed, check_with = f"{holder.name}'s token {name} still works", f"gitquorum token list{holder.option}"
     token = f"{holder.name}/{name}"
-    found = made_by(url, token) if _caller(url).get("name") in (token, f"{token}~") else None
+    found = made_by(url, token) if (who := _caller(url)) and who.get("name") in (token, f"{token}~") else None
     if not change(url, {holder.name: {"tokens": {name: None, f"{name}~": None}}}, failed, check_with=check_with):
         raise CommandError(f"{holder.name} has no token {name}; see: {check_with}", Exit.NOT_FOUND)
     left, said = found or made_by(url, token)
@@ -217,7 +224,8 @@ def revoke(url: str, holder: Holder, name: str, output: Output) -> None:
 
 def revoke_all(url: str, holder: Holder, output: Output) -> None:
     failed, check_with = f"{holder.name}'s tokens still work", f"gitquorum token list{holder.option}"
-    found, has_keys = made_by(url, holder.name) if _caller(url).get("account") == holder.name else None, False
+    who, has_keys = _caller(url), False
+    found = made_by(url, holder.name) if who and who.get("account") == holder.name else None
     with suppress(CommandError, NodeSilent):  # ``made_by`` reports the error
         has_keys = bool(records(url, holder.name, entries=False).get(holder.name, {}).get("keys"))
     change(url, {holder.name: {"tokens": None}}, failed, check_with=check_with)
@@ -228,16 +236,16 @@ def revoke_all(url: str, holder: Holder, output: Output) -> None:
     output.result(result, "\n".join([f"all tokens of {holder.name} are revoked", *said]))
 
 
-def _caller(url: str) -> Record:
+def _caller(url: str) -> WhoAmI | None:
     """Identifies the caller. ``made_by`` may read all records, so it precedes a revocation only if it needs a revoked token."""
     with suppress(CommandError, NodeSilent):
-        return dict(request(url, "GET", "/whoami").body)
-    return {}
+        return request(url, "GET", "/whoami").body_as(WhoAmI)
+    return None
 
 
 def revoke_everybodys(url: str, output: Output, confirm: Question) -> None:
     """Revokes the tokens of all accounts and repositories. The caller's tokens are revoked last, as this command uses them."""
-    who = request(url, "GET", "/whoami").require("nothing was done")
+    who = request(url, "GET", "/whoami").require("nothing was done", WhoAmI)
     if not who.get("cluster_admin"):
         raise CommandError("only a cluster admin can revoke everybody's tokens")
     before = records(url)
@@ -283,20 +291,19 @@ def _check_lifetime(days: int | None, minutes: int | None) -> None:
         raise CommandError("--days and --minutes cannot be used together", Exit.USAGE)
 
 
-def _held(url: str, holder: Holder, name: str) -> Record:
+def _held(url: str, holder: Holder, name: str) -> ShownToken:
     tokens = record(url, holder.name).get("tokens", {})
     if name not in tokens:
         raise CommandError(f"{holder.name} has no token {name}; see: gitquorum token list{holder.option}", Exit.NOT_FOUND)
-    held: Record = tokens[name]
-    return held
+    return tokens[name]
 
 
-def _show(made: Record, holder: Holder, name: str, output: Output) -> None:
+def _show(made: TokenMade, holder: Holder, name: str, output: Output) -> None:
     told = f"shown once; {end_of(made)}; to revoke it: gitquorum token revoke {name}{holder.option}"
     _print_secret(made["token"], told, output, made)
 
 
-def _print_secret(secret: str, told: str, output: Output, data: Record) -> None:
+def _print_secret(secret: str, told: str, output: Output, data: object) -> None:
     if output.as_json:
         output.result(data)
         return

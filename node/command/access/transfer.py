@@ -21,7 +21,9 @@ from node.access.hooks import PREFIX
 from node.access.parts import ID_BYTES, split, tags_of
 from node.access.records import CREDENTIAL_PREFIX, NAME_LISTS, RecordRefused, decode, encode
 from node.access.snapshot import Snapshot
-from node.command.access.records import Record, applied, portions, records, renames_in
+from node.answers.access import SettingChange, WhoAmI
+from node.answers.records import ShownRecord
+from node.command.access.records import Patch, applied, portions, records, renames_in
 from node.command.access.renames import in_present_names, renames_missing_from
 from node.command.client import get
 from node.command.options import Apply, NodeUrl
@@ -108,15 +110,15 @@ def difference(before: Any, after: Any) -> dict[str, Any]:
     return patch
 
 
-def as_migrated(wanted: Mapping[str, Record], present: Mapping[str, Record]) -> dict[str, Record]:
+def as_migrated(wanted: Mapping[str, ShownRecord], present: Mapping[str, ShownRecord]) -> dict[str, ShownRecord]:
     """Treats a hook of an earlier release as equal to the record that the cluster's migration has made of it."""
     return {
-        name: present[name] if {"owned": present.get(name, {}).get("owned")} | record == present.get(name) else record
+        name: present[name] if {"owned": present.get(name, {}).get("owned"), **record} == present.get(name) else record
         for name, record in wanted.items()
     }
 
 
-def _check_same_names(file: Path, wanted: dict[str, Record], before: dict[str, Record]) -> None:
+def _check_same_names(file: Path, wanted: dict[str, ShownRecord], before: dict[str, ShownRecord]) -> None:
     """Refuses a file that has an account or a group under another name, because the import would remove that owner."""
     for old, new in renames_in(before).items():
         if old in wanted and wanted[old].get("kind") != "removed":
@@ -127,7 +129,7 @@ def _check_same_names(file: Path, wanted: dict[str, Record], before: dict[str, R
         raise CommandError(f"{problem}; first run: gitquorum {kind} rename {old} {new}", Exit.USAGE)
 
 
-def _check_not_renamed(url: str, file: Path, wanted: Mapping[str, Record], there: AbstractSet[str]) -> None:
+def _check_not_renamed(url: str, file: Path, wanted: Mapping[str, ShownRecord], there: AbstractSet[str]) -> None:
     """Refuses a file that has a repository only under a former name, because the import would remove its settings."""
     for name in sorted(each for each in wanted.keys() - there if "/" in each):
         if (present := present_name(url, name).lower()) not in wanted:
@@ -135,22 +137,22 @@ def _check_not_renamed(url: str, file: Path, wanted: Mapping[str, Record], there
             raise CommandError(f"nothing was changed: {name} was renamed to {present}; {advice}", Exit.USAGE)
 
 
-def _living(everything: dict[str, Record]) -> dict[str, Record]:
+def _living(everything: dict[str, ShownRecord]) -> dict[str, ShownRecord]:
     """Filters out removed accounts and groups, which stay removed."""
     return {name: record for name, record in everything.items() if record.get("kind") != "removed"}
 
 
 def possible_of(
-    wanted: dict[str, Record], there: AbstractSet[str], removed: AbstractSet[str]
-) -> tuple[dict[str, Record], list[str]]:
+    wanted: dict[str, ShownRecord], there: AbstractSet[str], removed: AbstractSet[str]
+) -> tuple[dict[str, ShownRecord], list[str]]:
     """Returns the records to import, and the names to skip. Missing repositories and removed accounts or groups are skipped."""
     left_out = [name for name in wanted if name in removed or ("/" in name and name not in there)]
     return {name: _without(each, removed) for name, each in wanted.items() if name not in left_out}, left_out
 
 
-def _without(record: Record, removed: AbstractSet[str]) -> Record:
+def _without(record: ShownRecord, removed: AbstractSet[str]) -> ShownRecord:
     """Returns the record without its references to removed accounts and groups."""
-    result = dict(record)
+    result = record.copy()
     for what in ("grants", "members"):
         if what in result:
             result[what] = {who: role for who, role in result[what].items() if who not in removed}
@@ -159,7 +161,7 @@ def _without(record: Record, removed: AbstractSet[str]) -> Record:
     return result
 
 
-def rules_naming(rules: Record, is_kept: Callable[[str], bool]) -> Record:
+def rules_naming(rules: Mapping[str, Mapping[str, Any]], is_kept: Callable[[str], bool]) -> dict[str, Any]:
     """Returns protection rules without the roles, accounts and groups that are not kept."""
 
     def kept(names: list[str]) -> list[str]:
@@ -171,7 +173,7 @@ def rules_naming(rules: Record, is_kept: Callable[[str], bool]) -> Record:
     }
 
 
-def steps_of(patch: Record, before: dict[str, Record]) -> list[Record]:
+def steps_of(patch: Patch, before: dict[str, ShownRecord]) -> list[Patch]:
     """Splits a patch into ordered requests. Revocations come first, and each account precedes the records that mention it."""
     ordered = dict(sorted(patch.items(), key=lambda item: _order(*item)))
     if len(steps := list(portions(ordered, before))) == 1:
@@ -183,9 +185,9 @@ def steps_of(patch: Record, before: dict[str, Record]) -> list[Record]:
     return [*portions(first, before), *portions(ordered, before), *portions(last, before)]
 
 
-def _revocations(patch: Record) -> Record:
+def _revocations(patch: Patch) -> Patch:
     """Returns the part of a record's patch that only revokes access."""
-    taken: Record = {}
+    taken: Patch = {}
     for name, value in patch.items():
         if (name, value) in CLOSING or (name in GIVING and value is None):
             taken[name] = value
@@ -194,10 +196,10 @@ def _revocations(patch: Record) -> Record:
     return taken
 
 
-def _dry_run_steps(steps: list[Record], before: dict[str, Record]) -> list[Record]:
+def _dry_run_steps(steps: list[Patch], before: dict[str, ShownRecord]) -> list[SettingChange]:
     """Tries the steps on a local copy, validating them as a node would, and returns their changes. This way a bad file cannot
     stop an import halfway."""
-    new_id, changes = partial(secrets.token_hex, ID_BYTES), list[Record]()
+    new_id, changes = partial(secrets.token_hex, ID_BYTES), list[SettingChange]()
     copy = Snapshot().updated(
         tags_of({name: split(decode(name, json.dumps(each).encode()), new_id) for name, each in before.items()})
     )
@@ -210,12 +212,12 @@ def _dry_run_steps(steps: list[Record], before: dict[str, Record]) -> list[Recor
     return changes
 
 
-def as_stored(found: dict[str, Record]) -> dict[str, Record]:
+def as_stored(found: dict[str, ShownRecord]) -> dict[str, ShownRecord]:
     """Returns the records as a node would store them: validated, and without defaults. Raises ``RecordRefused``."""
     return {name: json.loads(encode(decode(name, json.dumps(each).encode()))) for name, each in found.items()}
 
 
-def _read(file: Path) -> dict[str, Record]:
+def _read(file: Path) -> dict[str, ShownRecord]:
     try:
         found = read_json(file, FILE_BYTES_MAX)
     except InvalidFile as error:
@@ -234,7 +236,7 @@ def _read(file: Path) -> dict[str, Record]:
 
 def _check_admin(url: str) -> None:
     """Requires a cluster admin. Other callers see only some records, so their export or import would be incomplete."""
-    answer = get(url, "/whoami").require("access records cannot be read")
+    answer = get(url, "/whoami").require("access records cannot be read", WhoAmI)
     if not answer.get("cluster_admin"):
         raise CommandError(f"{answer.get('name', 'anonymous')} cannot see all records: this requires a cluster admin")
 

@@ -3,7 +3,7 @@
 The name of a removed account cannot be reused, because old grants must not pass to a new holder.
 """
 
-from typing import Annotated, Any
+from typing import Annotated, TypedDict
 
 import typer
 
@@ -18,13 +18,21 @@ LIST_COMMAND = "gitquorum user list"
 Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]
 
 
+class _Listed(TypedDict):
+    account: str
+    admin: bool
+    disabled: bool
+    tokens: int
+    groups: list[str]
+
+
 def add(
     url: NodeUrl,
     name: Account,
     output: Output,
     *,
     admin: Annotated[bool, typer.Option("--admin", help="Make the account a cluster admin.")] = False,
-) -> dict[str, Any]:
+) -> dict[str, object]:
     """Add an account, and print its first token once."""
     # If an earlier run stopped before it created the token, this run finishes the job.
     account = owner_name(name)
@@ -62,7 +70,7 @@ def _is_blank(url: str, account: str, admin: bool) -> bool:
     everything = records(url)
     if everything.pop(account, None) not in ({"kind": "user"}, {"kind": "user", "admin": admin}):
         return False
-    named = any(account in each.get(field, ()) for each in everything.values() for field in ("members", "grants"))
+    named = any(account in each.get("members", ()) or account in each.get("grants", ()) for each in everything.values())
     return not named and not owned_by(url, account)
 
 
@@ -98,7 +106,7 @@ def show_list(url: NodeUrl, output: Output) -> None:
     for group, record in everything.items():
         for member in record.get("members", ()):
             groups.setdefault(renames.get(member, member), []).append(group)
-    found = [
+    found: list[_Listed] = [
         {
             "account": name,
             "admin": record.get("admin", False),

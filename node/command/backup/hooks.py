@@ -3,27 +3,26 @@
 from collections.abc import Callable, Mapping
 
 from node.access.hooks import PREFIX
-from node.command.access.records import Record
+from node.answers.records import ShownDeletion, ShownRecord
 
 
-def for_new_cluster(records: Mapping[str, Record]) -> dict[str, Record]:
+def for_new_cluster(records: Mapping[str, ShownRecord]) -> dict[str, ShownRecord]:
     """Removes the deleted repositories from the hooks, because a new cluster has none. A hook without others is left out."""
-    return {
-        name: {field: value for field, value in record.items() if field != "deleted"}
-        for name, record in records.items()
-        if not name.startswith(PREFIX) or record["repos"]
-    }
+    kept = {name: record.copy() for name, record in records.items() if not name.startswith(PREFIX) or record["repos"]}
+    for record in kept.values():
+        record.pop("deleted", None)
+    return kept
 
 
-def fits(saved: Record, present: Record, is_same: Callable[[str], bool]) -> bool:
+def fits(saved: ShownRecord, present: ShownRecord, is_same: Callable[[str], bool]) -> bool:
     """Whether a saved hook may replace the present one. ``is_same`` tells whether a name still has its saved repository."""
     added = [name for name in saved["repos"] if not name.endswith("*") and name not in present.get("repos", ())]
     return _trashed(saved) == _trashed(present) and bool(saved["repos"]) and all(map(is_same, added))
 
 
-def has_ended(hook: Record) -> bool:
+def has_ended(hook: ShownRecord) -> bool:
     return not (hook["repos"] or _trashed(hook))
 
 
-def _trashed(hook: Record) -> list[Record]:
+def _trashed(hook: ShownRecord) -> list[ShownDeletion]:
     return [each for each in hook.get("deleted", ()) if "erased_ms" not in each]

@@ -13,7 +13,7 @@ from functools import cached_property, lru_cache
 from itertools import chain
 
 from node.access.records import ACCESS_REPOSITORY, RecordRefused
-from node.command.access.records import Record
+from node.answers.records import ShownRecord
 from node.command.backup.folder import Backup, Damaged, Folder, OnlyCopy, Reason
 from node.command.backup.identity import CONTINUING, Identity, Relation
 from node.command.backup.proof import value_of
@@ -132,7 +132,7 @@ class Losses:
         return not (rest.can_be_written(self._folder) or is_interim(self._records.get(self._made.key_of(key), {})))
 
     @cached_property
-    def _records(self) -> Mapping[str, Record]:
+    def _records(self) -> Mapping[str, ShownRecord]:
         return saved_records(self._folder, self._made)
 
     @cached_property

@@ -2,11 +2,12 @@
 the relations between repositories, which are never restored."""
 
 from collections.abc import Collection, Iterator, Mapping
+from typing import Any
 
 from node.access.hooks import PREFIX, patterns_of
+from node.answers.records import ShownRecord, ShownRule
 from node.catalog.recovery_edits import may_succeed
 from node.catalog.repositories import Lists
-from node.command.access.records import Record
 from node.command.backup.folder import Backup
 from node.command.backup.hooks import has_ended
 from node.protocol.model.ids import RepoId
@@ -37,7 +38,7 @@ _FLAGS = {
 
 
 def omissions(
-    saved: Mapping[str, Record], present: Mapping[str, Record], repositories: Collection[str], *, accounts: bool
+    saved: Mapping[str, ShownRecord], present: Mapping[str, ShownRecord], repositories: Collection[str], *, accounts: bool
 ) -> Iterator[str]:
     """Yields the unrestored settings and webhooks of ``repositories``. ``accounts`` adds accounts, groups and all webhooks."""
     for owner in () if accounts else sorted({name.partition("/")[0] for name in repositories}):
@@ -75,7 +76,7 @@ def relations(backup: Backup, lists: Lists, restored: Mapping[RepoId, RepoId], *
             yield f"{lists.name_of(former)}: it was in the trash, which is not backed up"
 
 
-def _differences(name: str, saved: Record, present: Record) -> Iterator[str]:
+def _differences(name: str, saved: Mapping[str, Any], present: Mapping[str, Any]) -> Iterator[str]:
     for field, words in _FLAGS.items():
         if field in saved and saved[field] != present.get(field):
             yield f"{name}: {words}"
@@ -90,7 +91,7 @@ def _differences(name: str, saved: Record, present: Record) -> Iterator[str]:
                 yield f"{name}: {words} {label}" + (f" ({value})" if isinstance(value, str) else "")
 
 
-def _rule(rule: Record) -> str:
+def _rule(rule: ShownRule) -> str:
     lists = {field: value for field, value in rule.items() if isinstance(value, list)}
     said = [f"{field}: {', '.join(value) or 'nobody'}" for field, value in lists.items()] + ["strict"] * ("strict" in rule)
     return "; ".join(said) or "the default"

@@ -4,7 +4,8 @@ backup, or before it without all of its repositories having followed."""
 from collections.abc import Callable, Iterable, Mapping
 
 from node.access.hooks import PREFIX
-from node.command.access.records import Record, renames_in
+from node.answers.records import ShownRecord
+from node.command.access.records import renames_in
 from node.protocol.model.ids import RepoId
 
 
@@ -14,8 +15,8 @@ class Owners:
 
     def __init__(
         self,
-        saved: Mapping[str, Record],
-        present: Mapping[str, Record],
+        saved: Mapping[str, ShownRecord],
+        present: Mapping[str, ShownRecord],
         repositories: Iterable[str],
         is_rolled_back: Callable[[], bool],
     ) -> None:
@@ -41,15 +42,15 @@ class Owners:
         moved = self.moved(name)
         return RepoId(name if name in self._saved and moved in self._saved else moved)
 
-    def records(self, saved: Mapping[str, Record]) -> dict[str, Record]:
+    def records(self, saved: Mapping[str, ShownRecord]) -> dict[str, ShownRecord]:
         """Moves the records of repositories, and the repositories and owners that webhooks cover."""
         return {
             self.repository(name): self._hook(record) if name.startswith(PREFIX) else record for name, record in saved.items()
         }
 
-    def _hook(self, hook: Record) -> Record:
-        repos = list(dict.fromkeys(map(self.repository, hook["repos"])))
-        return hook | {"repos": repos} | ({} if hook.get("owned") else {"by": self.owner(hook["by"])})
+    def _hook(self, hook: ShownRecord) -> ShownRecord:
+        repos: list[str] = list(dict.fromkeys(map(self.repository, hook["repos"])))
+        return {**hook, "repos": repos, "by": hook["by"] if hook.get("owned") else self.owner(hook["by"])}
 
 
 def _with_owner(name: str, present: Callable[[str], str]) -> str:

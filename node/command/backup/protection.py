@@ -8,20 +8,23 @@ the protected refs for admins. If the restore is interrupted, the next run recog
 from collections.abc import Collection, Mapping
 
 from node.access.records import ROLES
-from node.command.access.records import Record, change
+from node.answers.records import ShownRecord, ShownRule
+from node.command.access.records import change
 from node.command.access.transfer import as_stored, difference, rules_naming
 
 IN_PROGRESS = "Restore in progress"
 
 
-def is_interim(record: Record) -> bool:
+def is_interim(record: ShownRecord) -> bool:
     return record.get("about") == IN_PROGRESS
 
 
 class Protections:
     """Restores branch protection and related settings. Restored rules may refer only to roles and ``trusted`` names."""
 
-    def __init__(self, url: str, saved: Mapping[str, Record], present: Mapping[str, Record], trusted: Collection[str]) -> None:
+    def __init__(
+        self, url: str, saved: Mapping[str, ShownRecord], present: Mapping[str, ShownRecord], trusted: Collection[str]
+    ) -> None:
         self._url = url
         self._present = dict(present)
         names = {*ROLES, *trusted}
@@ -50,11 +53,11 @@ class Protections:
         if self._final.get(name) and self.is_unfinished(name):
             self._write(name, self._interim(name), self._final[name])
 
-    def _interim(self, name: str) -> Record:
-        rules = {pattern: {"push": ["admin"]} for pattern in self._final[name].get("protect", ())}
-        return {"about": IN_PROGRESS, **({"protect": rules} if rules else {})}
+    def _interim(self, name: str) -> ShownRecord:
+        rules = {pattern: ShownRule(push=["admin"]) for pattern in self._final[name].get("protect", ())}
+        return {"about": IN_PROGRESS, "protect": rules} if rules else {"about": IN_PROGRESS}
 
-    def _write(self, name: str, before: Record, after: Record) -> None:
+    def _write(self, name: str, before: ShownRecord, after: ShownRecord) -> None:
         change(
             self._url,
             {name: difference(before, after)},
@@ -65,7 +68,13 @@ class Protections:
         self._present[name] = after
 
 
-def _restrictions(record: Record, names: Collection[str]) -> Record:
+def _restrictions(record: ShownRecord, names: Collection[str]) -> ShownRecord:
     rules = rules_naming(record.get("protect", {}), names.__contains__)
-    kept = ("about", "topics", "archived", "archive_lfs", "lost_files")
-    return {field: record[field] for field in kept if field in record} | {"protect": rules}
+    return ShownRecord(
+        about=record.get("about", ""),
+        topics=record.get("topics", []),
+        archived=record.get("archived", False),
+        archive_lfs=record.get("archive_lfs", False),
+        lost_files=record.get("lost_files", []),
+        protect=rules,
+    )

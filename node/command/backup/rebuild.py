@@ -18,6 +18,7 @@ from functools import cached_property
 from itertools import count
 
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
+from node.answers.outcomes import Created
 from node.catalog.repositories import Lists
 from node.catalog.repository_edits import SEGMENT_MAX
 from node.command.backup.folder import Backup, Damaged, Folder, file_of
@@ -327,10 +328,10 @@ class Rebuild:
 
         home = listing.home if (listing := self._lists.get(key)) else ""
         answer = post(home=home) if home else post()
-        if home and answer.body.get("type") == "/problems/invalid-request":
+        if home and answer.problem.get("type") == "/problems/invalid-request":
             self._report.left_out.append(f"{wanted.name.lower()}: its home region {home}")
             answer = post()
-        settled(answer, "it was not created")
+        settled(answer, "it was not created", Created)
         self._begun.add(wanted.name.lower())
 
     @cached_property

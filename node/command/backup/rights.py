@@ -20,9 +20,11 @@ from node.access.hooks import PREFIX
 from node.access.log import by_part
 from node.access.records import ACCESS_REPOSITORY, name_of
 from node.access.ssh_keys import fingerprint_of_line
+from node.answers.access import WhoAmI
+from node.answers.records import ShownRecord
 from node.catalog.repositories import is_right
 from node.command.access import renames
-from node.command.access.records import Record, change, is_begun, records, renames_in
+from node.command.access.records import Patch, change, is_begun, records, renames_in
 from node.command.access.transfer import as_migrated, as_stored, difference, possible_of, steps_of
 from node.command.backup import hooks
 from node.command.backup.folder import Backup, Folder
@@ -60,7 +62,7 @@ class Rights:
         self._source, self._folder, self._backup, self._identity = source, folder, backup, identity
         self._listed = bool(backup.names)
         self._saved = saved_records(folder, backup)
-        self._caller = get(source.url, "/whoami").body
+        self._caller = get(source.url, "/whoami").body_as(WhoAmI)
         closed = self._caller.get("access") == "tokens"
         if self._saved and not closed:
             raise CommandError(
@@ -143,7 +145,7 @@ class Rights:
             said.append(f"{name} exists here, so its old tokens do not work; run: gitquorum token create NAME --user {name}")
         return "; ".join(said)
 
-    def _write(self, step: Record, basis: str = "") -> None:
+    def _write(self, step: Patch, basis: str = "") -> None:
         change(
             self._source.url,
             step,
@@ -184,7 +186,7 @@ class Rights:
         hooks that only the cluster has stay, and so does the caller's access. Returns a summary."""
         for rename in renames.renames_missing_from(self._present, self._saved):
             deque(renames.steps(self._source.url, *rename), maxlen=0)
-            self._caller = get(self._source.url, "/whoami").body
+            self._caller = get(self._source.url, "/whoami").body_as(WhoAmI)
         present = records(self._source.url)
         patch = {
             name: wish
@@ -208,7 +210,7 @@ class Rights:
             said.append(f"not in the backup, and unchanged: {some(newer)}")
         return "; ".join([*said, *self._keys_left_out])
 
-    def _lost(self, present: Mapping[str, Record]) -> Record:
+    def _lost(self, present: Mapping[str, ShownRecord]) -> Patch:
         """Returns the merge patch that gives the cluster the saved records. It skips repositories that only share a name."""
         renamed = list(self._renamed())
         moved = {new: self._wanted_as(old, present.get(new, {})) for old, new in renamed}
@@ -218,7 +220,7 @@ class Rights:
         changed = (name for name in self._ids if placed.get(name, {}) != present.get(name, {}))
         there = {*moved, *filter(self._is_same_repository, changed)}
         removed = {name for name, record in present.items() if record.get("kind") == "removed"}
-        wanted, _ = possible_of({name: {} for name in there} | placed, there, removed | self._removed)
+        wanted, _ = possible_of({name: ShownRecord() for name in there} | placed, there, removed | self._removed)
         stored = as_migrated(as_stored(wanted), present)
         differing = {name: record for name, record in stored.items() if record != present.get(name, {})}
         patch = {name: difference(present.get(name, {}), record) if record else None for name, record in differing.items()}
@@ -231,7 +233,7 @@ class Rights:
                 if self._identity.relation(self._backup, key, found) != "other":
                     yield name, new
 
-    def _wanted_as(self, name: str, present: Record) -> Record:
+    def _wanted_as(self, name: str, present: ShownRecord) -> ShownRecord:
         """Returns the saved record for a repository that has another name here. The SSH keys that it has are not taken."""
         record, saved = self._wanted.get(name, {}), {each["key"] for each in self._saved.get(name, {}).get("keys", {}).values()}
         own = {label: each for label, each in present.get("keys", {}).items() if each["key"] in saved}
@@ -290,7 +292,7 @@ class Rights:
         return {name for name, count in writes.items() if count > 2 or not self.protections.wrote(name)}
 
 
-def saved_records(folder: Folder, backup: Backup) -> dict[str, Record]:
+def saved_records(folder: Folder, backup: Backup) -> dict[str, ShownRecord]:
     if ACCESS_REPOSITORY.key not in backup.repositories:
         return {}
     register = value_of(folder, backup, ACCESS_REPOSITORY.key)
@@ -305,8 +307,11 @@ def saved_records(folder: Folder, backup: Backup) -> dict[str, Record]:
     return saved
 
 
-def _without_credentials(record: Record) -> Record:
-    return {field: value for field, value in record.items() if field not in ("tokens", "keys")}
+def _without_credentials(record: ShownRecord) -> ShownRecord:
+    rest = record.copy()
+    rest.pop("tokens", None)
+    rest.pop("keys", None)
+    return rest
 
 
 def _is_same(source: Source, backup: Backup) -> bool:

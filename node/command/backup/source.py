@@ -9,6 +9,7 @@ from typing import TypeVar
 
 import msgspec
 
+from node.answers.nodes import Health
 from node.command.backup.folder import Creation, Folder
 from node.command.backup.proof import value_in
 from node.command.client import BLOCK_BYTES, LOCAL, Connection, NodeSilent, Response, authorization, get, refuse
@@ -67,7 +68,7 @@ class Source:
     @cached_property
     def cluster_id(self) -> str:
         """Identifies the founding of the cluster. A rollback keeps it. It is empty if the node is older than 0.3.0."""
-        return str(get(self.url, "/health").body.get("cluster_id", ""))
+        return get(self.url, "/health").body_as(Health).get("cluster_id", "")
 
     def repositories(self) -> Iterator[RepoId]:
         """Yields the id of every repository, even a deleted one. An id may repeat. If the cluster has no list of

@@ -7,12 +7,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 from functools import cached_property
 from itertools import islice
-from typing import Any
 
 from node.access.records import ACCESS_REPOSITORY
+from node.answers.members import ListedNode, ListedNodes
 from node.command.client import NodeSilent
 from node.command.cluster import nodes
-from node.command.cluster.status import node_statuses
+from node.command.cluster.status import NodeStatus, node_statuses
 from node.command.cluster.stored import HEALTHY_PAGES_MAX, in_order, stranded_pages
 from node.command.local.home import ClusterNode, Home
 from node.command.output import CommandError
@@ -23,7 +23,7 @@ from node.recovery.reports import Stored
 class Availability:
     """Derives the cluster's availability from the node statuses. Fetches further details from a working node on demand."""
 
-    def __init__(self, statuses: Mapping[ClusterNode, Mapping[str, Any]], *, every: bool = False) -> None:
+    def __init__(self, statuses: Mapping[ClusterNode, NodeStatus], *, every: bool = False) -> None:
         self._every = every
         self.by_id = {node.id: node for node in statuses}
         self._statuses = {node.id: state for node, state in statuses.items()}
@@ -41,7 +41,7 @@ class Availability:
         return [name for name, health in self._health.items() if health.get("standing") in standings]
 
     @cached_property
-    def survey(self) -> nodes.Survey | None:
+    def survey(self) -> ListedNodes | None:
         """The list of nodes, if a working node returns it."""
         for name in self.working[:2]:
             with suppress(CommandError):
@@ -49,8 +49,8 @@ class Availability:
         return None
 
     @cached_property
-    def members(self) -> dict[str, Mapping[str, Any]]:
-        return {each["node_id"]: each for each in (self.survey or {}).get("nodes", ())}
+    def members(self) -> dict[str, ListedNode]:
+        return {each["node_id"]: each for each in self.survey.get("nodes", ())} if self.survey else {}
 
     def having(self, *states: str) -> list[str]:
         return [name for name, each in self.members.items() if each["state"] in states]
@@ -61,7 +61,7 @@ class Availability:
         return [
             name
             for name, each in self.members.items()
-            if not (each["reachable"] or self._statuses.get(name, {}).get("running"))
+            if not (each["reachable"] or (name in self._statuses and self._statuses[name]["running"]))
         ]
 
     @property
@@ -111,7 +111,7 @@ class Availability:
         """Returns why the node cannot finish rejoining, or an empty string if nothing blocks it. A blocked node has to wait
         until other nodes return or an operator accepts a loss."""
         if (health := self._health[node]).get("standing") == "stopped":
-            return str(health["standing_reason"])
+            return health["standing_reason"]
         if not self.working and health.get("standing") in ("new", "rejoining"):
             down = [name for name, state in self._statuses.items() if not state["running"]]
             return f"no member with data answers; not running: {', '.join(down)}" if down else ""

@@ -4,14 +4,14 @@ Only voters count, because a push is acknowledged before any read replica has it
 repository only when it has received its copy.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
 from urllib.parse import urlsplit
 
+from node.answers.members import ListedNode, ListedNodes
 from node.command.client import NodeSilent, get
-from node.command.cluster.nodes import PATH, Survey
+from node.command.cluster.nodes import PATH
 from node.command.output import CommandError
 from node.common.platform.installation import helm_release
 
@@ -23,7 +23,7 @@ _WATCH = "gitquorum node list --watch"
 _ONE = "if a machine fails, its repositories are unavailable, and if its disk is lost, only a backup has them"
 _TWO = "if a machine fails, no push is lost, but its repositories are unavailable until it is back"
 
-Members = Sequence[Mapping[str, Any]]
+Members = Sequence[ListedNode]
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,13 +45,13 @@ def copies_at(url: str, *, local: bool = False) -> Copies | None:
     """Asks a node. Returns ``None`` if there are enough copies, or if the node does not show its list to the caller."""
     with suppress(NodeSilent, CommandError):
         if (answer := get(url, PATH, TIMEOUT_S)).ok:
-            return copies_of(answer.body, local=local)
+            return copies_of(answer.body_as(ListedNodes), local=local)
     return None
 
 
-def copies_of(listed: Survey, *, local: bool = False) -> Copies | None:
+def copies_of(listed: ListedNodes, *, local: bool = False) -> Copies | None:
     """Describes the region whose repositories have the fewest voters. ``local`` is true for a cluster of ``gitquorum up``."""
-    home, regions = listed.get("home", ""), dict[str, list[Mapping[str, Any]]]()
+    home, regions = listed.get("home", ""), dict[str, list[ListedNode]]()
     for each in listed.get("nodes", ()):
         regions.setdefault(each.get("region", home), []).append(each)
     voting = [name for name, members in regions.items() if name == home or any(each["repositories"] for each in members)]
@@ -74,12 +74,12 @@ def _having(members: Members, *states: str) -> int:
     return sum(each["state"] in states for each in members)
 
 
-def _count(listed: Survey, members: Members) -> int:
+def _count(listed: ListedNodes, members: Members) -> int:
     active = _having(members, "active")
-    return active if listed["replicas"] == "all" else min(active, int(listed["replicas"]))
+    return active if listed["replicas"] == "all" else min(active, listed["replicas"])
 
 
-def _may_lack_copies(listed: Survey, members: Members) -> bool:
+def _may_lack_copies(listed: ListedNodes, members: Members) -> bool:
     """Whether missing copies are being made. Just after a node has joined, the others have not counted them yet."""
     if listed["settled"]:
         return False
@@ -95,10 +95,10 @@ def _detail(count: int, complete: bool) -> str:
     return f"copies are still being made, so a push may have fewer than {count} copies: its repository {risk}"
 
 
-def _fix(listed: Survey, members: Members, region: str, local: bool) -> str:
+def _fix(listed: ListedNodes, members: Members, region: str, local: bool) -> str:
     missing = ENOUGH - _having(members, "active", "joining")
     steps = [_add(listed, missing, region, local)] if missing > 0 else []
-    if listed["replicas"] != "all" and int(listed["replicas"]) < ENOUGH:
+    if listed["replicas"] != "all" and listed["replicas"] < ENOUGH:
         steps.append(f"gitquorum node replicas {ENOUGH}")
     if not steps:
         return f"to follow the progress: {_WATCH}"
@@ -106,7 +106,7 @@ def _fix(listed: Survey, members: Members, region: str, local: bool) -> str:
     return f"to survive a failure{nodes}: {' && '.join(steps)}"
 
 
-def _add(listed: Survey, missing: int, region: str, local: bool) -> str:
+def _add(listed: ListedNodes, missing: int, region: str, local: bool) -> str:
     total = len(listed["nodes"]) + missing
     if local and not region:
         return f"gitquorum up --nodes {total}"

@@ -4,14 +4,15 @@ import time
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from itertools import islice
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 from urllib.parse import quote, urlsplit
 
 import typer
 from rich.console import Group
 from rich.filesize import decimal
 
-from node.command.client import PROBE_S, NodeSilent, first_alive, request
+from node.answers.members import ListedNode, ListedNodes, NodeInvitation
+from node.command.client import PROBE_S, Body, NodeSilent, first_alive, request
 from node.command.cluster.stored import HEALTHY_PAGES_MAX, in_order, stranded_pages
 from node.command.options import At, Confirm, From, NodeName, NodeUrl, home_of, url_of
 from node.command.output import CommandError, Exit, Output, table
@@ -30,8 +31,6 @@ POLL_S = 0.5
 STUCK_S = 30.0
 """How long to tolerate a lack of progress. It must exceed a node's restart time."""
 ADD_TRIES = 5
-
-Survey = dict[str, Any]
 
 URL = "The address at which the other nodes reach it."
 ZONE = "Its failure domain, such as a rack. The copies of a repository are spread over zones."
@@ -72,7 +71,7 @@ def add_node(
     """Print an invitation for a new machine. To grow a local cluster, use: gitquorum up --nodes N."""
     body = {"node_id": name, "url": url, "region": region, "new_region": new_region, "zone": zone, "weight": weight}
     if key is None:
-        made = call(at, "POST", "/-/invitations", f"cannot add {name}", body)
+        made = call(at, "POST", "/-/invitations", f"cannot add {name}", NodeInvitation, body)
         output.progress(
             f"Run this as root on the new machine before {made['expires_at']}. Keep it secret: it grants full access."
         )
@@ -132,8 +131,8 @@ def update_node(
     show(update(at, resolve(at, name), body | {"new_region": new_region}), output)
 
 
-def survey(url: str) -> Survey:
-    return call(url, "GET", PATH, "cannot list the nodes")
+def survey(url: str) -> ListedNodes:
+    return call(url, "GET", PATH, "cannot list the nodes", ListedNodes)
 
 
 def resolve(url: str, name: str) -> str:
@@ -145,7 +144,7 @@ def add(url: str, body: Mapping[str, Any]) -> None:
     """The request is idempotent, so it is retried if a busy cluster misses a deadline."""
     for left in reversed(range(ADD_TRIES)):
         try:
-            call(url, "POST", PATH, f"cannot add {body['node_id']}", body)
+            call(url, "POST", PATH, f"cannot add {body['node_id']}", ListedNodes, body)
         except CommandError as error:
             if not left or error.code is not Exit.UNAVAILABLE:
                 raise
@@ -154,8 +153,8 @@ def add(url: str, body: Mapping[str, Any]) -> None:
             return
 
 
-def update(url: str, name: str, body: Mapping[str, Any]) -> Survey:
-    return call(url, "PATCH", f"{PATH}/{quote(name, safe='')}", f"cannot change {name}", body)
+def update(url: str, name: str, body: Mapping[str, Any]) -> ListedNodes:
+    return call(url, "PATCH", f"{PATH}/{quote(name, safe='')}", f"cannot change {name}", ListedNodes, body)
 
 
 def set_replicas(
@@ -167,13 +166,14 @@ def set_replicas(
     """Set how many nodes store each repository."""
     if number != "all" and not (number.isdecimal() and int(number) > 0):
         raise CommandError("the number of replicas must be a positive number, or all", Exit.USAGE)
-    listed, body = survey(url), {"replicas": number if number == "all" else int(number)}
-    before, after = _copies(listed), _copies(listed | body)
+    replicas: int | Literal["all"] = "all" if number == "all" else int(number)
+    listed = survey(url)
+    before, after = _copies(listed), _copies(listed | {"replicas": replicas})
     if after < before:
         failures = counted((after - 1) // 2, "failed node")
         output.warning(f"With {counted(after, 'replica')} instead of {before}, a repository survives {failures}.")
         confirm("Delete the other copies?")
-    show(set_placement(url, body), output)
+    show(set_placement(url, {"replicas": replicas}), output)
 
 
 def set_read_replicas(
@@ -202,7 +202,7 @@ def set_home(
     show(listed, output)
 
 
-def warn_of_small_region(listed: Survey, drained: str, output: Output) -> None:
+def warn_of_small_region(listed: ListedNodes, drained: str, output: Output) -> None:
     """Warns if a drain leaves a region with fewer nodes than replicas. In the home region, such a drain is refused."""
     region = next(each["region"] for each in listed["nodes"] if each["node_id"] == drained)
     members = [each for each in listed["nodes"] if each["region"] == region]
@@ -211,11 +211,11 @@ def warn_of_small_region(listed: Survey, drained: str, output: Output) -> None:
         output.warning(f"Repositories and outposts that {region} votes on will have only {counted(left, 'voter')}.")
 
 
-def set_placement(url: str, body: Mapping[str, Any]) -> Survey:
-    return call(url, "PATCH", PATH, "cannot change the placement", body)
+def set_placement(url: str, body: Mapping[str, Any]) -> ListedNodes:
+    return call(url, "PATCH", PATH, "cannot change the placement", ListedNodes, body)
 
 
-def wait_active(url: str, names: Collection[str], output: Output) -> Survey:
+def wait_active(url: str, names: Collection[str], output: Output) -> ListedNodes:
     give_up_at = time.monotonic() + JOIN_TIMEOUT_S
     with output.waiting(f"waiting for {', '.join(names)} to join …"):
         while True:
@@ -229,7 +229,7 @@ def wait_active(url: str, names: Collection[str], output: Output) -> Survey:
             time.sleep(POLL_S)
 
 
-def watch(url: str, output: Output) -> Survey:
+def watch(url: str, output: Output) -> ListedNodes:
     """Waits until all repositories have moved. Interrupting the wait does not stop the moves.
 
     Raises:
@@ -253,7 +253,7 @@ def watch(url: str, output: Output) -> Survey:
     return listed
 
 
-def _obstacle(url: str, listed: Survey) -> str:
+def _obstacle(url: str, listed: ListedNodes) -> str:
     """Returns the reason why the moves are blocked, or an empty string if a large repository may still be in transit. A
     draining node does not count as an obstacle, even if it is down."""
     with suppress(CommandError, NodeSilent):  # releases before 0.4.0 do not list stranded repositories
@@ -267,11 +267,13 @@ def _obstacle(url: str, listed: Survey) -> str:
     return "; ".join(f"{each['node_id']}: {each['problem']}" for each in unwell)
 
 
-def show(listed: Survey, output: Output) -> None:
-    places = ("region", "zone") if len(_regions(listed)) > 1 else ("zone",)
+def show(listed: ListedNodes, output: Output) -> None:
+    places: tuple[Literal["region", "zone"], ...] = ("region", "zone") if len(_regions(listed)) > 1 else ("zone",)
     rows = [
         [
-            *(each[field] for field in ("node_id", "url", *places)),
+            each["node_id"],
+            each["url"],
+            *(each[field] for field in places),
             f"{each['weight']:g}",
             each["state"],
             _stored(each),
@@ -293,7 +295,7 @@ def show(listed: Survey, output: Output) -> None:
     output.result(listed, Group(table(columns, rows), "", *notes))
 
 
-def _stored(node: Mapping[str, Any]) -> object:
+def _stored(node: ListedNode) -> object:
     if not node["read_replicas"]:
         return node["repositories"]
     behind = f"{node['behind_s']:,.0f} s behind" if node["behind_s"] else ""
@@ -302,37 +304,39 @@ def _stored(node: Mapping[str, Any]) -> object:
     )
 
 
-def _moving(node: Mapping[str, Any]) -> str:
-    return _joined(*(f"{node[way]:,} {way}" for way in ("incoming", "outgoing") if node[way]))
+def _moving(node: ListedNode) -> str:
+    return _joined(
+        *(f"{count:,} {way}" for way, count in (("incoming", node["incoming"]), ("outgoing", node["outgoing"])) if count)
+    )
 
 
 def _joined(*parts: str) -> str:
     return ", ".join(filter(None, parts))
 
 
-def _regions(listed: Survey) -> set[str]:
+def _regions(listed: ListedNodes) -> set[str]:
     return {each["region"] for each in listed["nodes"]}
 
 
-def _copies(listed: Survey) -> int:
+def _copies(listed: ListedNodes) -> int:
     active = len([each for each in listed["nodes"] if each["state"] == "active" and each["region"] == listed["home"]])
-    return active if listed["replicas"] == "all" else min(active, int(listed["replicas"]))
+    return active if listed["replicas"] == "all" else min(active, listed["replicas"])
 
 
 class PartlyChecked(CommandError):
     """The node has checked only some of many repositories. It continues when the request is repeated."""
 
 
-def call(url: str, method: str, path: str, what: str, body: Mapping[str, Any] | None = None) -> dict[str, Any]:
+def call(url: str, method: str, path: str, what: str, shape: type[Body], body: Mapping[str, Any] | None = None) -> Body:
     try:
         answer = request(url, method, path, body=body, timeout_s=SURVEY_TIMEOUT_S if method == "GET" else TIMEOUT_S)
     except NodeSilent as error:
         code = Exit.UNKNOWN if error.sent and method != "GET" else Exit.UNAVAILABLE
         raise CommandError(f"{error}; it is safe to run this command again", code) from error
-    if answer.body.get("type", "").endswith("/no-such-path"):
+    if answer.problem.get("type", "").endswith("/no-such-path"):
         raise CommandError(f"{what}: {url} runs a version that is too old; upgrade the cluster first (docs/run/upgrading.md)")
-    if answer.body.get("type", "").endswith("/address-not-recorded"):
+    if answer.problem.get("type", "").endswith("/address-not-recorded"):
         raise CommandError(answer.reason, Exit.UNKNOWN)
-    if received(answer.body.get("code"), answer.reason) is Reason.PARTLY_CHECKED:
+    if received(answer.problem.get("code"), answer.reason) is Reason.PARTLY_CHECKED:
         raise PartlyChecked(answer.reason)
-    return answer.require(what)
+    return answer.require(what, shape)

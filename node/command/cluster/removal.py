@@ -3,7 +3,8 @@
 from contextlib import suppress
 from urllib.parse import quote
 
-from node.command.cluster.nodes import PATH, OtherNodeUrl, PartlyChecked, Survey, call, resolve, show, survey
+from node.answers.members import ListedNodes
+from node.command.cluster.nodes import PATH, OtherNodeUrl, PartlyChecked, call, resolve, show, survey
 from node.command.local.grow import forget
 from node.command.local.home import Home
 from node.command.options import Confirm, NodeName
@@ -24,11 +25,11 @@ def remove(url: OtherNodeUrl, name: NodeName, home: Home, output: Output, confir
         output.warning(_remaining_secrets(name, tls=url.startswith("https:")))
 
 
-def _removed(url: str, name: str, output: Output) -> Survey:
+def _removed(url: str, name: str, output: Output) -> ListedNodes:
     """Repeats the request until the node has checked every repository."""
     while True:
         with suppress(PartlyChecked):
-            return call(url, "DELETE", f"{PATH}/{quote(name, safe='')}", f"cannot remove {name}")
+            return call(url, "DELETE", f"{PATH}/{quote(name, safe='')}", f"cannot remove {name}", ListedNodes)
         output.progress(f"still checking that {name} votes on no repository …")
 
 

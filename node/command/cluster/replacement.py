@@ -7,6 +7,7 @@ from urllib.parse import quote
 
 import typer
 
+from node.answers.members import NodeInvitation
 from node.command.cluster.availability import Availability
 from node.command.cluster.nodes import PATH, call
 from node.command.doctor.check import shown_losses
@@ -64,7 +65,10 @@ def _invite(
         )
     confirm(f"Replace {names}?")
     url, body = cluster.by_id[cluster.working[0]].url, {"accept_loss_from": cluster.working * accept_loss}
-    made = [call(url, "POST", f"{PATH}/{quote(node.id)}/replacement", f"cannot replace {node.id}", body) for node in lost]
+    made = [
+        call(url, "POST", f"{PATH}/{quote(node.id)}/replacement", f"cannot replace {node.id}", NodeInvitation, body)
+        for node in lost
+    ]
     output.progress(
         f"Run this as root on each new machine, after make install, and before {made[0]['expires_at']}. "
         "Keep it secret: it grants full access."

@@ -14,6 +14,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+from node.answers.access import WhoAmI
 from node.command.client import NodeSilent, authorization, get, refuse, request
 from node.command.cluster.waiting import why_not_ready
 from node.command.local.git_credentials import environment
@@ -42,7 +43,7 @@ def selfcheck(home: Home, output: Output) -> dict[str, Any]:
     if not ready:
         raise CommandError("no node is ready to write; see: gitquorum status", Exit.UNAVAILABLE)
     through, other = ready[0], ready[-1]
-    account = get(through.url, "/whoami").body.get("account")
+    account = get(through.url, "/whoami").body_as(WhoAmI).get("account")
     repository = f"{account}/gitquorum-selfcheck" if account else REPOSITORY  # only an operator may write to REPOSITORY
     _ensure_repository(through, repository)
     with tempfile.TemporaryDirectory(prefix="gitquorum-selfcheck-") as folder:

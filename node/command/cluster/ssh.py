@@ -5,6 +5,7 @@ from typing import Annotated
 
 import typer
 
+from node.answers.nodes import Ssh
 from node.command.client import NodeSilent, at_once, get
 from node.command.options import At, From, cluster_of, url_of
 from node.command.output import CommandError, Exit, Output
@@ -37,5 +38,5 @@ def _fetch_lines(url: str) -> list[str] | str:
         answer = get(url, "/-/ssh")
     except NodeSilent as error:
         return str(error)
-    lines: list[str] = answer.body.get("known_hosts", [])
+    lines = answer.body_as(Ssh).get("known_hosts", [])
     return lines or ("SSH is off; ssh_port turns it on" if answer.ok else answer.reason)

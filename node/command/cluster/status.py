@@ -6,12 +6,15 @@ of a cluster must be visible even without a majority. If the cluster is down, th
 """
 
 from dataclasses import asdict
-from typing import Any
+from typing import Any, NotRequired, TypedDict
 
 from rich.console import Group
 from rich.table import Table
 from rich.text import Text
 
+from node.answers.nodes import Health
+from node.answers.outposts import OutpostInfo
+from node.answers.repositories import Listed, Replicas, ReplicaState
 from node.command.client import NodeSilent, at_once, get
 from node.command.cluster.copies import Copies, copies_at
 from node.command.cluster.upgrade import summarize
@@ -29,7 +32,41 @@ COLUMNS_MAX = 15
 """If the cluster has more nodes than this, the table does not show one column per node."""
 
 
-def status(home: PartialCluster, output: Output) -> dict[str, Any]:
+class NodeStatus(TypedDict):
+    """A node's process, its readiness, and its own health report."""
+
+    id: str
+    url: str
+    pid: int | None
+    running: bool
+    serving: bool
+    ready: bool
+    reason: str | None
+    health: Health | None
+    seen_by: NotRequired[str]
+
+
+class RepositoryStatus(Listed):
+    replicas: list[ReplicaState]
+
+
+class ClusterStatus(TypedDict):
+    """The result of ``gitquorum status``."""
+
+    cluster: str
+    directory: str | None
+    ready: bool
+    level: int | None
+    nodes: list[NodeStatus]
+    few_copies: dict[str, Any] | None
+    broker: dict[str, Any]
+    repositories: list[RepositoryStatus]
+    more_repositories: bool
+    outposts: list[OutpostInfo]
+    link: NotRequired[dict[str, Any]]
+
+
+def status(home: PartialCluster, output: Output) -> ClusterStatus:
     """Show nodes, broker, and the version of each repository on each node."""
     cluster = home.load()
     nodes = node_statuses(home)
@@ -39,7 +76,7 @@ def status(home: PartialCluster, output: Output) -> dict[str, Any]:
     repositories, more = _repositories([node["url"] for node in serving])
     versions = summarize(node["health"] for node in nodes)
     copies = copies_at(serving[0]["url"], local=not remote and home.exists) if serving else None
-    state = {
+    state: ClusterStatus = {
         "cluster": cluster.name,
         "directory": None if remote else str(home.folder),
         "ready": all(node["ready"] for node in nodes),
@@ -49,7 +86,7 @@ def status(home: PartialCluster, output: Output) -> dict[str, Any]:
         "broker": broker,
         "repositories": repositories,
         "more_repositories": more,
-        "outposts": outposts.survey([node for node in nodes if node["serving"]], REPOSITORIES_MAX),
+        "outposts": outposts.survey({node["url"]: node["health"] or {} for node in nodes if node["serving"]}, REPOSITORIES_MAX),
     }
     if shown := link.status(home, cluster):
         state["link"] = shown
@@ -57,7 +94,7 @@ def status(home: PartialCluster, output: Output) -> dict[str, Any]:
     return state
 
 
-def node_statuses(home: Home) -> list[dict[str, Any]]:
+def node_statuses(home: Home) -> list[NodeStatus]:
     """Returns each node's status. If a remote node is unreachable from here, ``seen_by`` names a peer that can reach it."""
     nodes = at_once(node_status, home.load().nodes)
     if isinstance(home, RemoteHome):
@@ -65,14 +102,13 @@ def node_statuses(home: Home) -> list[dict[str, Any]]:
         seen_by = {peer["node_id"]: name for name, peer in links if peer["state"] == "alive"}
         for node in nodes:
             if not node["serving"] and (name := seen_by.get(node["id"])):
-                node.update(running=True, seen_by=name, reason=f"{name} reaches it, but from here {node['reason']}")
+                node.update({"running": True, "seen_by": name, "reason": f"{name} reaches it, but from here {node['reason']}"})
     return nodes
 
 
-def node_status(node: ClusterNode) -> dict[str, Any]:
-    """The node's process, its readiness, and its own health report."""
+def node_status(node: ClusterNode) -> NodeStatus:
     process = processes.running(node)
-    state: dict[str, Any] = {
+    state: NodeStatus = {
         "id": node.id,
         "url": node.url,
         "pid": process.pid if process else None,
@@ -86,7 +122,7 @@ def node_status(node: ClusterNode) -> dict[str, Any]:
         return {**state, "reason": f"not running; start it with: gitquorum start {node.id}"}
     try:
         ready = get(node.url, "/readyz?role=write", REQUEST_TIMEOUT_S)
-        health = get(node.url, "/health", REQUEST_TIMEOUT_S)
+        health = get(node.url, "/health", REQUEST_TIMEOUT_S).body_as(Health)
     except NodeSilent as error:
         return {**state, "running": state["running"] or error.tls_failed, "reason": str(error)}
     return {
@@ -94,8 +130,8 @@ def node_status(node: ClusterNode) -> dict[str, Any]:
         "running": True,
         "serving": True,
         "ready": ready.ok,
-        "reason": (health.body.get("problem") or None) if ready.ok else ready.reason,
-        "health": health.body or None,
+        "reason": (health.get("problem") or None) if ready.ok else ready.reason,
+        "health": health or None,
     }
 
 
@@ -114,7 +150,7 @@ def broker_status(home: Home, cluster: Cluster) -> dict[str, Any]:
     }
 
 
-def _reported_broker(nodes: list[dict[str, Any]]) -> dict[str, Any]:
+def _reported_broker(nodes: list[NodeStatus]) -> dict[str, Any]:
     views = [view for node in nodes if (view := (node["health"] or {}).get("broker"))]
     if not views:
         return {"kind": "unknown", "title": "shown only to cluster admins"}
@@ -123,7 +159,7 @@ def _reported_broker(nodes: list[dict[str, Any]]) -> dict[str, Any]:
     return {"kind": "url", "title": f"RabbitMQ ({views[0]['detail']})", "running": any(view["state"] == "up" for view in views)}
 
 
-def _repositories(urls: list[str]) -> tuple[list[dict[str, Any]], bool]:
+def _repositories(urls: list[str]) -> tuple[list[RepositoryStatus], bool]:
     """Returns the repositories with their version on each node, and whether the list was truncated. The list may be stale."""
     if not urls:
         return [], False
@@ -137,12 +173,12 @@ def _repositories(urls: list[str]) -> tuple[list[dict[str, Any]], bool]:
             raise
         return [], True  # the status table already shows why the node is unavailable
     return [
-        {**repo, "replicas": answer.body.get("replicas", []) if answer.ok else []}
+        {**repo, "replicas": answer.body_as(Replicas).get("replicas", []) if answer.ok else []}
         for repo, answer in zip(found, asked, strict=True)
     ], more
 
 
-def _human(state: dict[str, Any]) -> Group:
+def _human(state: ClusterStatus) -> Group:
     nodes = [
         (node["id"], node["url"], node["pid"], "ready" if node["ready"] else _word(node), node["reason"])
         for node in state["nodes"]
@@ -165,7 +201,7 @@ def _human(state: dict[str, Any]) -> Group:
         parts.append(Text(f"{versions.detail}: {versions.fix}" if versions.fix else versions.detail))
     broker = state["broker"]
     down = "" if broker["running"] in (None, True) else "  NOT RUNNING"
-    lost = [node["id"] for node in state["nodes"] if ((node["health"] or {}).get("broker") or {}).get("state") == "down"]
+    lost = [node["id"] for node in state["nodes"] if _has_lost_broker(node)]
     if lost and not down:
         down = f"  NOT WORKING for {', '.join(lost)}"
     parts.append(f"broker: {broker['title']}{down}")
@@ -182,11 +218,12 @@ def _human(state: dict[str, Any]) -> Group:
     return Group(*parts)
 
 
-def _regions(nodes: list[dict[str, Any]]) -> list[str]:
+def _regions(nodes: list[NodeStatus]) -> list[str]:
     """One line for each region, if there are several."""
-    regions: dict[str, list[dict[str, Any]]] = {}
-    for health in (node["health"] for node in nodes if (node["health"] or {}).get("region")):
-        regions.setdefault(health["region"], []).append(health)
+    regions: dict[str, list[Health]] = {}
+    for node in nodes:
+        if (health := node["health"]) and health.get("region"):
+            regions.setdefault(health["region"], []).append(health)
     lines = []
     for region, members in regions.items():
         line = f"region {region}: {', '.join(each['node_id'] for each in members)}"
@@ -197,33 +234,38 @@ def _regions(nodes: list[dict[str, Any]]) -> list[str]:
     return lines
 
 
-def _lacks_history(node: dict[str, Any]) -> bool:
+def _has_lost_broker(node: NodeStatus) -> bool:
+    broker = (node["health"] or {}).get("broker")
+    return broker is not None and broker["state"] == "down"
+
+
+def _lacks_history(node: NodeStatus) -> bool:
     return (node["health"] or {}).get("history_whole") is False
 
 
-def _word(node: dict[str, Any]) -> str:
+def _word(node: NodeStatus) -> str:
     if node["serving"]:
         return "not ready to write"
     return "silent" if node["running"] else "down"
 
 
-def _versions_table(repositories: list[dict[str, Any]], names: list[str]) -> Table:
+def _versions_table(repositories: list[RepositoryStatus], names: list[str]) -> Table:
     if len(names) <= COLUMNS_MAX:
         return table(("repository", *names), [_replica_row(repo, names) for repo in repositories])
     return table(("repository", "copies"), [(repo["repo_id"], _copies(repo)) for repo in repositories])
 
 
-def _copies(repo: dict[str, Any]) -> str:
+def _copies(repo: RepositoryStatus) -> str:
     names = [replica["node_id"] for replica in repo["replicas"]]
     return ", ".join(f"{name} {cell}" for name, cell in zip(names, _replica_row(repo, names)[1:], strict=True)) or "?"
 
 
-def _replica_row(repo: dict[str, Any], names: list[str]) -> list[str]:
+def _replica_row(repo: RepositoryStatus, names: list[str]) -> list[str]:
     by_node = {replica["node_id"]: replica for replica in repo["replicas"]}
-    cells = [str(repo["repo_id"])]
+    cells = [repo["repo_id"]]
     for name in names:
         replica = by_node.get(name)
         version = replica.get("version") if replica else None
         state = replica.get("state", "") if replica else "" if by_node else "?"
-        cells.append(f"v{version} {state}" if version is not None else str(state))
+        cells.append(f"v{version} {state}" if version is not None else state)
     return cells

@@ -21,12 +21,11 @@ HEALTHY_PAGES_MAX = 20
 
 def stored(url: str, repository: str) -> Stored:
     answer = get(url, f"/-/stored/{repository_name(repository).key}", TIMEOUT_S)
-    if answer.status == 404 and answer.body.get("type", "").endswith("/repository-absent"):
+    if answer.status == 404 and answer.problem.get("type", "").endswith("/repository-absent"):
         raise CommandError(
             f"no repository has the ID {repository}; to select a repository by name, leave out --id", Exit.NOT_FOUND
         )
-    answer.require(f"--id {repository}")
-    return msgspec.convert(answer.body, Stored)
+    return msgspec.convert(answer.require(f"--id {repository}"), Stored)
 
 
 def stranded(url: str, voter: str = "") -> list[Stored]:

@@ -12,6 +12,7 @@ from rich.console import Group
 from rich.table import Table
 from rich.text import Text
 
+from node.answers.history import TransactionState
 from node.command.client import get
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output, facts, table
@@ -32,7 +33,7 @@ def show(
     base: Annotated[
         int | None, typer.Option(min=0, help="The base in that URL: finds the outcome even after its record has expired.")
     ] = None,
-) -> dict[str, Any]:
+) -> TransactionState:
     """Show the outcome of a transaction, its votes, its timing, and the node that settled it."""
     # Extract only the id, repository and base. The node in the URL may be gone, so never send a token to that address.
     txn, repo, base = _parts(transaction, repo, base) if "/transactions/" in transaction else (transaction, repo, base)
@@ -45,7 +46,7 @@ def show(
             "--repo and --base must be used together; you can find their values in the transaction's URL", Exit.USAGE
         )
     query = "" if repo is None else "?" + urlencode({"repo": repo, "base": base}, safe="/")
-    body = get(url, f"/transactions/{quote(txn, safe='')}{query}").require(f"transaction {txn}")
+    body = get(url, f"/transactions/{quote(txn, safe='')}{query}").require(f"transaction {txn}", TransactionState)
     output.result(body, None if output.as_json else _human(body))
     return body
 
@@ -66,13 +67,11 @@ def _parts(address: str, repo: str | None, base: int | None) -> tuple[str, str |
     return path.rpartition("/")[2], repo or named.get("repo"), int(named["base"]) if base is None and "repo" in named else base
 
 
-def _human(body: dict[str, Any]) -> Group:
+def _human(body: TransactionState) -> Group:
     parts: list[Any] = [facts({name: value for name, value in body.items() if name not in _TABLES})]
-    votes = body.get("votes")
-    if isinstance(votes, list) and votes:
+    if votes := body.get("votes"):
         parts += ["", table(("voter", "vote", "reason"), [(v.get("node_id"), v.get("vote"), v.get("reason")) for v in votes])]
-    rejections = body.get("rejections")
-    if isinstance(rejections, list) and rejections:
+    if rejections := body.get("rejections"):
         parts += ["", table(("ref", "reason"), [(each.get("ref"), each.get("reason")) for each in rejections])]
     if body.get("phases_ms"):
         parts += ["", _picture(body)]
@@ -81,7 +80,7 @@ def _human(body: dict[str, Any]) -> Group:
     return Group(*parts)
 
 
-def _picture(body: dict[str, Any]) -> Table:
+def _picture(body: TransactionState) -> Table:
     made = Table(box=None, pad_edge=False, header_style="bold")
     made.add_column("phase", no_wrap=True)
     made.add_column("time", justify="right", no_wrap=True)

@@ -1,11 +1,13 @@
 """``gitquorum upgrade``: shows and raises the cluster level. Also sums up versions and levels for ``status`` and ``doctor``."""
 
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Annotated, Any, NamedTuple
+from collections.abc import Iterable, Sequence
+from typing import Annotated, NamedTuple
 
 import typer
 from rich.console import Group
 
+from node.answers.members import UpgradeStatus
+from node.answers.nodes import Health
 from node.command.client import NodeSilent, get, refuse, request
 from node.command.options import At, Confirm, From, home_of, url_of
 from node.command.output import CommandError, Exit, Output, table
@@ -55,13 +57,12 @@ def finalize(urls: Annotated[Sequence[str], From(_urls)], output: Output, confir
     except NodeSilent as error:
         code = Exit.UNKNOWN if error.sent else Exit.UNAVAILABLE
         raise CommandError(f"{error}; it is safe to run this command again", code) from error
-    answer.require("cannot finalize the upgrade")
-    _show(answer.body, output)
-    if answer.body["state"] != "finalized":
+    _show(state := answer.require("cannot finalize the upgrade", UpgradeStatus), output)
+    if state["state"] != "finalized":
         raise CommandError("the upgrade has not finished yet; follow it with: gitquorum upgrade status", Exit.UNKNOWN)
 
 
-def _survey(urls: Sequence[str]) -> tuple[str, dict[str, Any]]:
+def _survey(urls: Sequence[str]) -> tuple[str, UpgradeStatus]:
     """Fetches the upgrade state, preferably from an up-to-date node. Older nodes may not know the route or the new level."""
     failures, code = [], Exit.UNAVAILABLE
     older = []
@@ -71,10 +72,11 @@ def _survey(urls: Sequence[str]) -> tuple[str, dict[str, Any]]:
         except NodeSilent as error:
             failures.append(str(error))
             continue
-        if answer.ok and answer.body["supported_level"] >= HIGHEST:
-            return url, _corrected(answer.body)
+        state = answer.body_as(UpgradeStatus)
+        if answer.ok and state["supported_level"] >= HIGHEST:
+            return url, _corrected(state)
         if answer.ok:
-            older.append((url, _corrected(answer.body)))
+            older.append((url, _corrected(state)))
         elif answer.status == 404:
             failures.append(f"{url} runs a version that supports only level {LOWEST}: upgrade it first")
             code = Exit.FAILED
@@ -87,7 +89,7 @@ def _survey(urls: Sequence[str]) -> tuple[str, dict[str, Any]]:
     raise CommandError("; ".join(failures), code)
 
 
-def _corrected(state: dict[str, Any]) -> dict[str, Any]:
+def _corrected(state: UpgradeStatus) -> UpgradeStatus:
     """Corrects the upgrade state from an old node, which reports "finalized" even if other nodes support a higher level."""
     level = max(member["supported_level"] or LOWEST for member in state["members"])
     if state["state"] != "finalized" or level <= state["supported_level"]:
@@ -101,11 +103,14 @@ def _corrected(state: dict[str, Any]) -> dict[str, Any]:
     return state | {"state": "blocked", "supported_level": level, "members": members}
 
 
-def _show(state: dict[str, Any], output: Output) -> None:
-    fields = ("node_id", "version", "level", "prepared_level", "supported_level", "obstacle")
-    rows = [[member[field] for field in fields] for member in state["members"]]
+def _show(state: UpgradeStatus, output: Output) -> None:
+    rows = [
+        (each["node_id"], each["version"], each["level"], each["prepared_level"], each["supported_level"], each["obstacle"])
+        for each in state["members"]
+    ]
     columns = ("node", "version", "level", "prepared for", "supports", "problem")
-    output.result(state, Group(table(columns, rows), "", _STATES[state["state"]].format_map(state)))
+    said = _STATES[state["state"]].format(level=state["level"], supported_level=state["supported_level"])
+    output.result(state, Group(table(columns, rows), "", said))
 
 
 class Summary(NamedTuple):
@@ -117,9 +122,9 @@ class Summary(NamedTuple):
     fix: str = ""
 
 
-def summarize(reports: Iterable[Mapping[str, Any] | None]) -> Summary | None:
+def summarize(reports: Iterable[Health | None]) -> Summary | None:
     """Summarizes the nodes' ``/health`` reports. Returns ``None`` if no report has a version (only admins see versions)."""
-    nodes = [{"level": LOWEST, "supported_level": LOWEST, **report} for report in reports if report and report.get("version")]
+    nodes = [Health(level=LOWEST, supported_level=LOWEST) | report for report in reports if report and report.get("version")]
     if not nodes:
         return None
     level = max(node["level"] for node in nodes)

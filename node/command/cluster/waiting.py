@@ -27,7 +27,7 @@ def wait_serving(node: ClusterNode, output: Output, obstacle: Callable[[], str] 
     while True:
         try:
             ready = get(node.url, "/readyz", timeout_s=3.0)
-            if ready.ok or ready.body.get("type") == "/problems/access-unknown":  # the other nodes may start later
+            if ready.ok or ready.problem.get("type") == "/problems/access-unknown":  # the other nodes may start later
                 return
             if (reason := f": {ready.reason}") not in reasons:  # a repeated reason does not count as progress
                 reasons.add(reason)

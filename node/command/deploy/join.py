@@ -19,6 +19,7 @@ import msgspec
 import typer
 
 from broker.topology import definitions_of_new
+from node.answers.members import NodeWelcome
 from node.command import client
 from node.command.deploy.machines import PROGRAM, UNIT, UNIT_FILE, listen_host, make_node_folder, start_commands
 from node.command.local import authority, processes
@@ -139,7 +140,7 @@ def _post(url: str, request: JoinRequest) -> bytes:
     """Sends the request without verifying the certificate. The request has no secret, and the answer is signed and sealed."""
     try:
         answer = client.request(url, "POST", "/-/join", body=msgspec.to_builtins(request), timeout_s=TIMEOUT_S, verify=False)
-        return b64decode(answer.require("cannot join")["sealed"])
+        return b64decode(answer.require("cannot join", NodeWelcome)["sealed"])
     except client.NodeSilent as error:
         raise CommandError(f"{error}; it is safe to run this command again", Exit.UNAVAILABLE) from error
     except (KeyError, TypeError, ValueError) as error:

@@ -2,13 +2,27 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, Literal
 
 from node.access.records import ACCESS_REPOSITORY
+from node.command.cluster.status import NodeStatus
 from node.command.local.home import ClusterNode
 
-Statuses = Mapping[ClusterNode, Mapping[str, Any]]
+Statuses = Mapping[ClusterNode, NodeStatus]
 """The result of ``node_status`` for each node."""
+Compared = Literal[
+    "encrypted",
+    "history_whole",
+    "hook_key",
+    "hook_targets",
+    "lfs_missing",
+    "lfs_store",
+    "lfs_store_problem",
+    "open_to_network",
+    "pre_receive",
+    "ssh",
+]
+"""The fields of a health report by which checks group the nodes."""
 LOSSES_SHOWN = 50
 
 
@@ -72,11 +86,14 @@ def is_here(node: ClusterNode) -> bool:
     return not node.address or (node.installation.kind == "systemd" and node.config.is_file())
 
 
-def by_answer(statuses: Statuses, field: str) -> dict[Any, str]:
+def by_answer(statuses: Statuses, field: Compared) -> dict[Any, str]:
     """Groups the nodes by the value of one field in their health reports. Only cluster admins can see these fields."""
-    found: dict[Any, list[str]] = {}
-    for node, state in statuses.items():
-        if field in (state["health"] or {}):
-            answer = state["health"][field]
-            found.setdefault(tuple(answer) if isinstance(answer, list) else answer, []).append(node.id)
+    return grouped({node: health[field] for node, state in statuses.items() if field in (health := state["health"] or {})})
+
+
+def grouped(answers: Mapping[ClusterNode, object]) -> dict[Any, str]:
+    """Maps each answer to the names of the nodes that gave it."""
+    found: dict[object, list[str]] = {}
+    for node, answer in answers.items():
+        found.setdefault(tuple(answer) if isinstance(answer, list) else answer, []).append(node.id)
     return {answer: ", ".join(nodes) for answer, nodes in found.items()}

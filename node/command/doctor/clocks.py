@@ -3,9 +3,9 @@
 import time
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Any
 
 from node.access.operators import VALID_S
+from node.answers.nodes import Health
 from node.command.doctor.check import Check, Statuses
 
 SKEW_S_MAX = 5
@@ -15,7 +15,7 @@ _SYNCHRONIZE = "on each node's machine: timedatectl set-ntp true"
 
 
 def clocks_agree(statuses: Statuses) -> list[Check]:
-    found, undecided = [], dict[str, Mapping[str, Any]]()
+    found, undecided = [], dict[str, Health]()
     for node, state in statuses.items():
         health = state["health"] or {}
         if abs(skew_s := health.get("clock_skew_s", 0)) > SKEW_S_MAX:
@@ -25,13 +25,13 @@ def clocks_agree(statuses: Statuses) -> list[Check]:
     return [*found, _why_undecided(undecided)] if undecided else found
 
 
-def details_withheld(node: str, health: Mapping[str, Any]) -> Check | None:
+def details_withheld(node: str, health: Health) -> Check | None:
     """Explains a reduced health report if the clocks can have caused it, by making the node refuse a valid credential."""
     if "time" not in health:  # nodes before 0.5.0
         return None
     skipped = "it showed no details, so most checks were skipped"
     if bounds := health["time"]:
-        earliest, latest = (datetime.fromisoformat(bounds[bound]) for bound in ("earliest", "latest"))
+        earliest, latest = datetime.fromisoformat(bounds["earliest"]), datetime.fromisoformat(bounds["latest"])
         if (latest - earliest).total_seconds() <= VALID_S:
             if abs(offset_s := time.time() - latest.timestamp()) <= VALID_S:
                 return None
@@ -42,21 +42,21 @@ def details_withheld(node: str, health: Mapping[str, Any]) -> Check | None:
     return Check("clock", "problem", detail, fix)
 
 
-def _is_undecided(health: Mapping[str, Any]) -> bool:
+def _is_undecided(health: Health) -> bool:
     """A slow answer also widens the bounds for a moment, so a clock must really differ."""
     if (bounds := health["time"]) is None:
         return True
     doubt = datetime.fromisoformat(bounds["latest"]) - datetime.fromisoformat(bounds["earliest"])
     offset_s = max((abs(each or 0) for each in health["clock_offsets_s"].values()), default=0)
-    return bool(min(doubt.total_seconds(), offset_s) > SKEW_S_MAX)
+    return min(doubt.total_seconds(), offset_s) > SKEW_S_MAX
 
 
-def _why_undecided(undecided: Mapping[str, Mapping[str, Any]]) -> Check:
+def _why_undecided(undecided: Mapping[str, Health]) -> Check:
     """Describes the clocks as the first of these nodes sees them."""
     node, health = next(iter(undecided.items()))
     offsets_s = health["clock_offsets_s"]
     unknown = ", ".join(peer for peer, offset_s in offsets_s.items() if offset_s is None)
-    off = [f"{peer} is {_offset(each)} {node}" for peer, each in offsets_s.items() if abs(each or 0) > SKEW_S_MAX]
+    off = [f"{peer} is {_offset(each)} {node}" for peer, each in offsets_s.items() if each and abs(each) > SKEW_S_MAX]
     causes = [*off, *[f"{node} does not hear {unknown}"] * bool(unknown)]
     detail = (
         f"{', '.join(undecided)} cannot tell the time, because no majority of the clocks agrees: {'; '.join(causes)}. "

@@ -4,8 +4,8 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
-from typing import Any
 
+from node.answers.nodes import Health
 from node.command.doctor.check import Check, Statuses
 from node.command.local.home import Cluster, ClusterNode
 from node.command.local.reset import data_dir_of
@@ -16,13 +16,13 @@ from node.storage.reset import former_data
 
 MANUAL = "docs/run/recovery.md"
 
-_Reports = dict[str, Mapping[str, Any]]
+_Reports = dict[str, Health]
 """The health report of each node that returned one."""
 
 
 def one_cluster(statuses: Statuses) -> list[Check]:
     """Compares cluster IDs. A mismatch explains why nodes cannot connect or rejoin, so it is reported before other advice."""
-    reports = {node.id: state["health"] for node, state in statuses.items() if "cluster_id" in (state["health"] or {})}
+    reports = {node.id: health for node, state in statuses.items() if "cluster_id" in (health := state["health"] or {})}
     ids = {peer: other for report in reports.values() for peer, other in report["other_clusters"].items()}
     ids |= {node: report["cluster_id"] for node, report in reports.items() if report["cluster_id"]}
     clusters = {each: sorted(node for node in ids if ids[node] == each) for each in sorted(set(ids.values()))}
@@ -96,7 +96,7 @@ def _conflict(clusters: Mapping[str, list[str]], reports: _Reports, places: Mapp
     return check
 
 
-def _is_in_use(report: Mapping[str, Any]) -> bool:
+def _is_in_use(report: Health) -> bool:
     """Whether the node accepts pushes and stores any repository besides ``gitquorum/access``."""
     return bool(report.get("write_ready")) and report.get("repositories") not in (0, 1)
 
@@ -117,7 +117,7 @@ def _all_empty(nodes: Sequence[ClusterNode]) -> Check:
     return check
 
 
-def _is_empty(report: Mapping[str, Any]) -> bool:
+def _is_empty(report: Health) -> bool:
     return report["standing"] in ("new", "rejoining") and received(report.get("standing_code"), report["standing_reason"]) in (
         Reason.EMPTIED,
         Reason.RESET,

@@ -6,6 +6,7 @@ from functools import partial
 from itertools import islice
 from math import inf
 
+from node.answers.repositories import Repository
 from node.command.client import NodeSilent, at_once, get
 from node.command.doctor.check import Check, Statuses
 from node.command.output import CommandError
@@ -43,7 +44,7 @@ def _unfinished_command(url: str, deadline_at: float, name: str) -> str | None:
     """Returns the command that left the repository incomplete, if any. Returns ``None`` on a timeout."""
     with suppress(NodeSilent):
         if time.monotonic() < deadline_at:
-            return str(get(url, path_of(repository_name(name)), REQUEST_S, local=True).body.get("unfinished", ""))
+            return get(url, path_of(repository_name(name)), REQUEST_S, local=True).body_as(Repository).get("unfinished", "")
     return None
 
 

@@ -2,8 +2,8 @@
 
 from contextlib import suppress
 from itertools import islice
-from typing import Any
 
+from node.answers.departures import Leftover, LeftoverPage
 from node.command.client import NodeSilent, get_pages
 from node.command.doctor.check import Check, Statuses
 from node.command.output import CommandError
@@ -15,7 +15,11 @@ NAMES_SHOWN, EFFECTS_SHOWN = 20, 3
 def left_behind(statuses: Statuses, *, every: bool) -> list[Check]:
     url = next((node.url for node, state in statuses.items() if state["ready"]), "")
     with suppress(NodeSilent, CommandError):  # other checks report a node that does not answer, and older nodes lack the route
-        pages = list(islice(get_pages(url, "/-/departures", "", "?cursor="), None if every else PAGES_MAX)) if url else []
+        pages = (
+            list(islice(get_pages(url, "/-/departures", "", LeftoverPage, "?cursor="), None if every else PAGES_MAX))
+            if url
+            else []
+        )
         removed = [each for page in pages for each in page["removed"]]
         found = [_check(each) for each in removed[: None if every else NAMES_SHOWN]]
         if len(found) < len(removed) or (pages and pages[-1]["next"]):
@@ -24,7 +28,7 @@ def left_behind(statuses: Statuses, *, every: bool) -> list[Check]:
     return []
 
 
-def _check(left: dict[str, Any]) -> Check:
+def _check(left: Leftover) -> Check:
     name, count, successor = left["name"], left["count"], left["cluster_admin"]
     detail = f"{name} was removed, and has left: " + "; ".join(each["text"] for each in left["effects"][:EFFECTS_SHOWN])
     detail += f"; and at least {count - EFFECTS_SHOWN:,} more" * (count > EFFECTS_SHOWN)

@@ -3,8 +3,8 @@
 import time
 from contextlib import closing, suppress
 from functools import partial
-from typing import Any
 
+from node.answers.repositories import MissingFilePage
 from node.command.client import Connection, NodeSilent, at_once, get
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.local.home import Cluster, Home
@@ -47,26 +47,26 @@ def never_uploaded(statuses: Statuses) -> list[Check]:
         return []
     ask = partial(_missing_in, url, time.monotonic() + SEARCH_S)
     answers = at_once(ask, [each["repo_id"] for each in listed])
-    lacking = [each for each in answers if each.get("count")]
+    lacking = [each for each in answers if not isinstance(each, bool) and each["count"]]
     checks = [_never_uploaded(each) for each in lacking[:REPOSITORIES_SHOWN]]
     if hidden := len(lacking[REPOSITORIES_SHOWN:]):
         detail = f"{counted(hidden, 'more repository lacks', 'more repositories lack')} large files"
         checks.append(Check("large files", "note", detail, "gitquorum lfs missing"))
-    if more or not all(each["complete"] for each in answers):
+    if more or not all(each if isinstance(each, bool) else each["complete"] for each in answers):
         checks.append(Check("large files", "note", "not every repository was searched for pointers", "gitquorum lfs missing"))
     return checks
 
 
-def _missing_in(url: str, deadline_at: float, name: str) -> dict[str, Any]:
-    """A 404 means that the repository was deleted meanwhile, or that the node runs 0.3.0 and cannot search."""
+def _missing_in(url: str, deadline_at: float, name: str) -> MissingFilePage | bool:
+    """Without a page, returns whether there is nothing to search: the repository was deleted, or the node runs 0.3.0."""
     with suppress(NodeSilent):
         if time.monotonic() < deadline_at:
             answer = get(url, f"{path_of(repository_name(name))}/missing-files?limit=1", REQUEST_S)
-            return dict(answer.body) if answer.ok else {"complete": answer.status == 404}
-    return {"complete": False}
+            return answer.body_as(MissingFilePage) if answer.ok else answer.status == 404
+    return False
 
 
-def _never_uploaded(found: dict[str, Any]) -> Check:
+def _never_uploaded(found: MissingFilePage) -> Check:
     """Reports missing uploads as a mere note, because any client with push access can cause them. They also keep appearing if
     a repository stores its large files on another server, even after an operator has accepted the loss."""
     name = repository_name(found["repo_id"])

@@ -107,7 +107,8 @@ def broker_connections(statuses: Statuses) -> list[Check]:
     """Even a running broker may be frozen, be blocked by an alarm, or refuse a password."""
     found, connected = [], []
     for node, state in statuses.items():
-        broker = (state["health"] or {}).get("broker") or {}
+        if not (broker := (state["health"] or {}).get("broker")):
+            continue
         if node.address and (broker.get("name"), broker.get("state")) == ("rabbitmq", "up"):  # a local broker has its own check
             connected.append(node.id)
         if broker.get("state") == "down":

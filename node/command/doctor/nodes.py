@@ -1,12 +1,11 @@
 """Checks of each node's readiness and history."""
 
-from collections.abc import Mapping
 from functools import partial
-from typing import Any
 from urllib.parse import urlsplit
 
+from node.answers.members import ListedNodes
 from node.command.cluster.copies import copies_of
-from node.command.cluster.nodes import Survey
+from node.command.cluster.status import NodeStatus
 from node.command.doctor.check import Check, Statuses, Step, by_answer
 from node.command.doctor.network import if_moved
 from node.command.doctor.symptoms import Symptom
@@ -59,16 +58,18 @@ def history(statuses: Statuses) -> list[Check]:
     return [Check("history", "problem", f"not all past changes are downloaded yet on {nodes}", wait)]
 
 
-def enough_copies(listed: Survey | None, *, local: bool) -> list[Check]:
+def enough_copies(listed: ListedNodes | None, *, local: bool) -> list[Check]:
     """Too few copies are only a note, because a cluster of one or two nodes may be what the operator wants."""
     copies = copies_of(listed, local=local) if listed else None
     return [Check("replicas", "note", copies.detail, copies.fix)] if copies else []
 
 
-def zones_known(listed: Survey | None) -> list[Check]:
+def zones_known(listed: ListedNodes | None) -> list[Check]:
     """Kubernetes spreads the pods over zones, but placement cannot see them. That matters once it has a choice of nodes."""
-    active = [each for each in (listed or {}).get("nodes", ()) if each["state"] == "active"]
-    if listed is None or listed.get("replicas", "all") == "all" or len(active) <= int(listed["replicas"]):
+    if not listed:
+        return []
+    active, replicas = [each for each in listed.get("nodes", ()) if each["state"] == "active"], listed.get("replicas", "all")
+    if replicas == "all" or len(active) <= replicas:
         return []
     steps = []
     for each in (each for each in active if not each["zone"]):
@@ -80,7 +81,7 @@ def zones_known(listed: Survey | None) -> list[Check]:
     return [Check("zones", "note", detail, "take each node's zone from Kubernetes", elsewhere=tuple(steps))] if steps else []
 
 
-def is_full(state: Mapping[str, Any]) -> bool:
+def is_full(state: NodeStatus) -> bool:
     is_degraded = (state.get("health") or {}).get("degraded") == "disk_full"  # releases before 0.6.0 have only the sentence
     return bool(state["serving"]) and (is_degraded or Symptom.DISK_FULL.shown_by(state["reason"]))
 
@@ -92,8 +93,8 @@ def removed(node: ClusterNode, *, healthy: bool) -> Check:
     return Check("removed", "problem", detail, *((command, (command,)) if healthy else ("solve the other problems first", ())))
 
 
-def _not_serving(node: ClusterNode, state: Mapping[str, Any]) -> Check:
-    installation, problem = node.installation, partial(Check, "nodes", "problem", state["reason"])
+def _not_serving(node: ClusterNode, state: NodeStatus) -> Check:
+    installation, problem = node.installation, partial(Check, "nodes", "problem", state["reason"] or "")
     if not node.address:
         return problem(installation.advice(*installation.restart), installation.restart)
     if Symptom.CERTIFICATE_OUT_OF_DATE.shown_by(state["reason"]):
@@ -106,7 +107,7 @@ def _not_serving(node: ClusterNode, state: Mapping[str, Any]) -> Check:
     return problem(fix).at(node, *installation.start)
 
 
-def _not_ready(node: ClusterNode, state: Mapping[str, Any]) -> Check:
+def _not_ready(node: ClusterNode, state: NodeStatus) -> Check:
     """Reports a node that is serving requests but refuses writes."""
     standing = (state["health"] or {}).get("standing")
     problem = partial(Check, "nodes", "problem", f"{node.id} cannot write: {state['reason']}")
@@ -122,8 +123,8 @@ def _not_ready(node: ClusterNode, state: Mapping[str, Any]) -> Check:
     return problem("bring back the other nodes, or the network between them; gitquorum status shows which are missing")
 
 
-def _degraded(node: ClusterNode, state: Mapping[str, Any]) -> Check | None:
-    if (cause := (state.get("health") or {}).get("degraded")) not in _DEGRADED:
+def _degraded(node: ClusterNode, state: NodeStatus) -> Check | None:
+    if (cause := (state.get("health") or {}).get("degraded", "")) not in _DEGRADED:
         return None
     kind, fix = _DEGRADED[cause]
     return Check("nodes", kind, f"{node.id} is degraded ({cause}): {state['reason']}", fix)

@@ -8,11 +8,12 @@ from contextlib import suppress
 from functools import partial
 from shlex import quote
 
+from node.answers.outposts import OutpostInfo
 from node.command.client import NodeSilent, at_once
 from node.command.doctor.check import Check, Statuses
 from node.command.local.home import ClusterNode
 from node.command.output import CommandError
-from node.command.repo.outposts import Shown, pages
+from node.command.repo.outposts import listed
 from node.command.repo.repositories import counted
 from node.protocol.model.reasons import Reason, received
 
@@ -28,9 +29,9 @@ def outposts_reconciled(statuses: Statuses) -> list[Check]:
     """Queries every node for its outposts. Heartbeats report only some outposts, and a cut-off region has an outdated list."""
     serving = [node for node, state in statuses.items() if state["serving"]]
     regions = {node: (statuses[node]["health"] or {}).get("region") for node in serving}
-    views: dict[str, dict[ClusterNode, Shown]] = {}
-    for node, listed in zip(serving, at_once(_listed, serving) if serving else (), strict=True):
-        for outpost in listed:
+    views: dict[str, dict[ClusterNode, OutpostInfo]] = {}
+    for node, outposts in zip(serving, at_once(_listed, serving) if serving else (), strict=True):
+        for outpost in outposts:
             views.setdefault(outpost["id"], {})[node] = outpost
     found = []
     for _, seen in sorted(views.items()):
@@ -41,19 +42,19 @@ def outposts_reconciled(statuses: Statuses) -> list[Check]:
     return found or ([_check("ok", f"{counted(len(views), 'outpost')}, with nothing to report")] if views else [])
 
 
-def _listed(node: ClusterNode) -> list[Shown]:
+def _listed(node: ClusterNode) -> list[OutpostInfo]:
     """Fetches the node's outposts, which only cluster admins may list. Other checks report a node that does not answer."""
     with suppress(NodeSilent, CommandError):
-        return pages(node.url, "/-/outposts", "outposts", "the outposts cannot be listed")
+        return listed(node.url, "/-/outposts", "the outposts cannot be listed")
     return []
 
 
-def _weight(view: Shown) -> tuple[int, ...]:
+def _weight(view: OutpostInfo) -> tuple[int, ...]:
     """Ranks the nodes' reports about an outpost. Reports with problems rank higher, so an outdated report cannot hide them."""
     return view["reachable"], bool(view["problem"]), view["unsent_refs"], view["conflicts"]
 
 
-def _findings(outpost: Shown, state: str, nodes: Sequence[ClusterNode]) -> list[Check]:
+def _findings(outpost: OutpostInfo, state: str, nodes: Sequence[ClusterNode]) -> list[Check]:
     """Returns the findings for one outpost. Any of the ``nodes`` may be the outpost's reconciler."""
     name, problem = f"{outpost['repo_id']}@{outpost['region']}", outpost["problem"]
     unsent = f"; {counted(outpost['unsent_refs'], 'ref')} not home" if outpost["unsent_refs"] else ""
@@ -86,7 +87,7 @@ def _too_large(detail: str, region: str, needed_bytes: int, nodes: Sequence[Clus
     return _check("problem", detail, fix, tuple(commands))
 
 
-def _unreachable(outpost: Shown, name: str, state: str) -> Check:
+def _unreachable(outpost: OutpostInfo, name: str, state: str) -> Check:
     if state == "active":
         return _check("note", f"no voter of {name} answers; it may have pushes that are not home")
     region = outpost["region"]
@@ -96,7 +97,7 @@ def _unreachable(outpost: Shown, name: str, state: str) -> Check:
     return _check("problem", detail, fix)
 
 
-def _conflicts(outpost: Shown, name: str) -> list[Check]:
+def _conflicts(outpost: OutpostInfo, name: str) -> list[Check]:
     """Reports conflicts. Under the ``manual`` policy, a conflict blocks pushes to its branch on the outpost until a merge."""
     if not outpost["conflicts"]:
         return []

@@ -159,7 +159,7 @@ def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check], *, every: 
     found += network.moved_back(home, statuses)
     found += incomplete.repositories_complete(statuses, every=every)
     problems = [each for each in (*earlier, *found) if each.state == "problem"]
-    full = {node.id: state["reason"] for node, state in statuses.items() if nodes.is_full(state)}
+    full = {node.id: state["reason"] or "" for node, state in statuses.items() if nodes.is_full(state)}
     available = Availability(statuses, every=every)
     blocked = any(each.commands or each.check == "peers" for each in problems if each.check not in ("outposts", "rotation"))
     found += (way_out := recovery.way_out(available, blocked=blocked or bool(full)))

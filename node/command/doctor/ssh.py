@@ -4,6 +4,7 @@ import asyncio
 import os
 from urllib.parse import urlsplit
 
+from node.answers.nodes import Ssh
 from node.command.client import NodeSilent, at_once, get
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.local.home import ClusterNode
@@ -22,7 +23,7 @@ def ssh_works(statuses: Statuses) -> list[Check]:
 
 def _probe(node: ClusterNode) -> Check | None:
     try:
-        announced = get(node.url, "/-/ssh").body
+        announced = get(node.url, "/-/ssh").body_as(Ssh)
     except NodeSilent as error:
         return Check("ssh", "problem", str(error), "gitquorum status")
     if not (url := announced.get("url")):

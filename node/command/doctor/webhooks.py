@@ -1,11 +1,11 @@
 """Checks that all nodes have the same webhook targets and key, because any node may deliver an event."""
 
 from contextlib import suppress
-from typing import Any
 
+from node.answers.hooks import HookShown
 from node.command.access.hooks import covered, listed
 from node.command.client import NodeSilent
-from node.command.doctor.check import Check, Statuses, by_answer
+from node.command.doctor.check import Check, Statuses, by_answer, grouped
 from node.command.output import CommandError, some
 from node.common.text.files import decode
 from node.config import Config
@@ -27,7 +27,7 @@ def same_hooks(statuses: Statuses) -> list[Check]:
             if (config := Config.from_file(node.config)).hook_targets:
                 files[node] = read_hook_key(config.hook_key)
     causes = {mark: cause for key in files.values() for mark, cause in _resaved(key).items()}
-    saved = by_answer({node: {"health": {"hook_key": fingerprint(key)}} for node, key in files.items()}, "hook_key")
+    saved = grouped({node: fingerprint(key) for node, key in files.items()})
     for keys in (running, saved):
         if len(keys) > 1:
             differing = "; ".join(f"{nodes}: fingerprint {key}{causes.get(key, '')}" for key, nodes in keys.items())
@@ -52,7 +52,7 @@ def hooks_run(statuses: Statuses) -> list[Check]:
     return _secrets_readable(failing) + _creators_present(failing)
 
 
-def _secrets_readable(hooks: list[dict[str, Any]]) -> list[Check]:
+def _secrets_readable(hooks: list[HookShown]) -> list[Check]:
     """Reports hooks with a user-supplied secret that cannot be decrypted, e.g. after a restore without the old ``hook.key``."""
     unreadable = [each for each in hooks if received(each.get("code"), each["problem"]) is Reason.SECRET_UNREADABLE]
     if names := [f"{each['name']} ({covered(each)})" for each in unreadable]:
@@ -61,7 +61,7 @@ def _secrets_readable(hooks: list[dict[str, Any]]) -> list[Check]:
     return []
 
 
-def _creators_present(hooks: list[dict[str, Any]]) -> list[Check]:
+def _creators_present(hooks: list[HookShown]) -> list[Check]:
     if not (names := [each["name"] for each in hooks if each.get("stopped") and not each["owned"]]):
         return []
     fix = f"for each, run one of: gitquorum hook adopt {names[0]}; gitquorum hook remove {names[0]}"

@@ -13,8 +13,8 @@ import time
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
 
+from node.answers.history import HistoryAnswer, TransactionState
 from node.command.client import NodeSilent, get
 from node.command.drill.push import Pushed
 from node.command.drill.targets import Target
@@ -57,11 +57,11 @@ class NodeHistory:
                 answer = get(self._target.url, f"{self._path}?since={self.version}&limit=200", REQUEST_TIMEOUT_S, local=True)
                 if not answer.ok:
                     return False
-                changes: list[dict[str, Any]] = answer.body["changes"]
-                for change in changes:
+                page = answer.body_as(HistoryAnswer)
+                for change in page["changes"]:
                     self.oids |= {update["new"] for each in change["requests"] for update in each["updates"]}
-                    self.version, self.digest = int(change["version"]), str(change["digest"])
-                if answer.body["next"] is None or not changes:
+                    self.version, self.digest = change["version"], change["digest"]
+                if page["next"] is None or not page["changes"]:
                     return True
         return False
 
@@ -133,6 +133,6 @@ class Doubts(threading.Thread):
         for watcher in self._watchers:
             with suppress(NodeSilent):
                 answer = get(watcher.url, f"/transactions/{txn}", REQUEST_TIMEOUT_S)
-                if answer.ok and answer.body.get("outcome") in CERTAIN:
-                    return str(answer.body["outcome"])
+                if answer.ok and (outcome := answer.body_as(TransactionState).get("outcome")) in CERTAIN:
+                    return outcome
         return ""

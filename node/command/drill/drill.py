@@ -24,6 +24,7 @@ from typing import Annotated, Any
 import typer
 from rich.console import Group
 
+from node.answers.nodes import Health
 from node.command.client import NodeSilent, get, request
 from node.command.drill.interrupts import Interrupts
 from node.command.drill.proof import prove
@@ -212,7 +213,7 @@ def _check_well(targets: Sequence[Target], timeout_s: float) -> None:
 def _unhealthy(target: Target, nodes: int) -> str:
     try:
         ready = get(target.url, "/readyz?role=write", 5.0)
-        health = get(target.url, "/health", 5.0).body
+        health = get(target.url, "/health", 5.0).body_as(Health)
     except NodeSilent as error:
         return f"{target.id}: {error}"
     if not ready.ok:
@@ -257,9 +258,9 @@ def _id_at(url: str) -> str:
         health = get(url, "/health", 5.0)
     except NodeSilent as error:
         raise CommandError(str(error), Exit.UNAVAILABLE) from error
-    if not health.ok or "node_id" not in health.body:
+    if not health.ok or "node_id" not in health.body_as(Health):
         raise CommandError(f"{url} is not a gitquorum node: {health.reason}", Exit.USAGE)
-    return str(health.body["node_id"])
+    return health.body_as(Health)["node_id"]
 
 
 def _create(target: Target, repository: str) -> None:

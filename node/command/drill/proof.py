@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from node.answers.repositories import Repository
 from node.command.client import LOCAL, get
 from node.command.cluster.selfcheck import run_git
 from node.command.drill.doubts import NodeHistory
@@ -52,6 +53,6 @@ def _fingerprint(folder: Path, target: Target, repository: str, history: NodeHis
     git = partial(run_git, copy, bare=True)
     git("fsck", "--strict", "--full", "--no-progress")
     objects = sorted(line.split()[0] for line in git("rev-list", "--objects", "--all").stdout.splitlines())
-    shown = get(target.url, f"/repos/{repository}", local=True).body
+    shown = get(target.url, f"/repos/{repository}", local=True).body_as(Repository)
     said = [git("show-ref").stdout, str(shown.get("head")), str(history.version), history.digest, *objects]
     return hashlib.sha256("\0".join(said).encode()).hexdigest(), set(objects)

@@ -11,6 +11,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
+from node.answers.repositories import Replicas, ReplicaState, Repository
 from node.command.client import NodeSilent, get
 from node.command.drill.doubts import Doubts, PushInDoubt
 from node.command.drill.load import Lane
@@ -216,7 +217,7 @@ def version_of(target: Target, repository: str) -> int | None:
     """Returns the node's locally applied version, or ``None`` if the node does not answer."""
     with suppress(NodeSilent):
         answer = get(target.url, f"/repos/{repository}", 5.0, local=True)
-        return int(answer.body["version"]) if answer.ok else None
+        return answer.body_as(Repository)["version"] if answer.ok else None
     return None
 
 
@@ -224,10 +225,10 @@ def all_equal(targets: Sequence[Target], repository: str, timeout_s: float = EQU
     """Whether all replicas catch up in time, have the same digest, and have no change in doubt."""
 
     def equal() -> bool:
-        replicas: list[dict[str, Any]] = []
+        replicas: list[ReplicaState] = []
         with suppress(NodeSilent):
             answer = get(targets[0].url, f"/repos/{repository}/replicas", 5.0, local=True)
-            replicas = answer.body.get("replicas", []) if answer.ok else []
+            replicas = answer.body_as(Replicas).get("replicas", []) if answer.ok else []
         states = {(each.get("state"), each.get("digest")) for each in replicas}
         return len(replicas) == len(targets) and len(states) == 1 and next(iter(states))[0] == "current"
 

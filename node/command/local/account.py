@@ -8,6 +8,7 @@ import getpass
 from dataclasses import replace
 
 from node.access.records import RESERVED
+from node.answers.access import AccessPage, WhoAmI
 from node.command.access import tokens
 from node.command.access.records import change, owner_name
 from node.command.client import NodeSilent, first_alive, get, request
@@ -27,14 +28,16 @@ def first(home: Home, cluster: Cluster, wanted: str | None) -> Cluster:
         CommandError: USAGE if the name is invalid, or the first account already has another name.
     """
     url = cluster.nodes[0].url
-    if cluster.account and get(url, "/access?limit=1").body.get("records") != {}:  # there are no records if all disks were lost
+    if (
+        cluster.account and get(url, "/access?limit=1").body_as(AccessPage).get("records") != {}
+    ):  # there are no records if all disks were lost
         if wanted not in (None, cluster.account):
             raise CommandError(
                 f"the first account is already {cluster.account}; to add {wanted}, run: gitquorum user add {wanted} --admin",
                 Exit.USAGE,
             )
         return cluster
-    if get(url, "/whoami").body.get("access") != "tokens":
+    if get(url, "/whoami").body_as(WhoAmI).get("access") != "tokens":
         return cluster
     name = owner_name(wanted) if wanted is not None else cluster.account or _own_name()
     failed = "the cluster runs, but you have no account yet; try again: gitquorum up"

@@ -20,6 +20,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Protocol
 from urllib.parse import quote, urlsplit
 
+from node.answers import nodes as answers
 from node.command.client import NodeSilent, at_once, get
 from node.command.local import docker, regions, sockets
 from node.command.local.home import BrokerChoice, Cluster, ClusterNode, Home, write_private_text
@@ -140,19 +141,19 @@ def wait_connected(cluster: Cluster, output: Output) -> None:
     give_up_at = time.monotonic() + CONNECT_TIMEOUT_S
     while True:
         seen = at_once(_broker_health, cluster.nodes)
-        if time.monotonic() >= give_up_at or not any(each.get("state") == "down" or each.get("fallback") for each in seen):
+        if time.monotonic() >= give_up_at or not any(each["state"] == "down" or each.get("fallback") for each in seen if each):
             break
         time.sleep(0.1)
     for node, each in zip(cluster.nodes, seen, strict=True):
-        if each.get("state") == "down":
+        if each and each["state"] == "down":
             output.warning(f"{node.id} cannot use RabbitMQ: {each['detail']}; {_MEANWHILE}")
 
 
-def _broker_health(node: ClusterNode) -> dict[str, Any]:
+def _broker_health(node: ClusterNode) -> answers.Broker | None:
     try:
-        return get(node.url, "/health", timeout_s=3.0).body.get("broker") or {}
+        return get(node.url, "/health", timeout_s=3.0).body_as(answers.Health).get("broker")
     except NodeSilent:
-        return {}
+        return None
 
 
 def _candidates(wanted: str) -> Iterator[str]:

@@ -13,6 +13,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from node.answers.members import ListedNode
 from node.command.cluster import nodes
 from node.command.local import brokers, git_credentials, processes, regions, shared_keys
 from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, ClusterNode, Home, write_private_text
@@ -139,7 +140,7 @@ def forget(home: Home, name: str, output: Output) -> None:
             output.progress(f"stopped {name}; you may delete {removed[0].folder}")
 
 
-def _member(listed: dict[str, Any]) -> dict[str, Any]:
+def _member(listed: ListedNode) -> dict[str, Any]:
     return {"id": listed["node_id"], "url": listed["url"], "public_keys": listed["public_keys"]}
 
 

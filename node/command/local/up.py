@@ -18,6 +18,7 @@ from typing import Annotated, Any
 import typer
 
 from broker.topology import OPERATOR
+from node.answers.members import ListedNodes
 from node.command.client import NodeSilent, at_once, get
 from node.command.cluster.selfcheck import selfcheck as run_selfcheck
 from node.command.cluster.waiting import WRITE_PROBE, why_not_ready
@@ -278,12 +279,12 @@ def _wait_listed(nodes: tuple[ClusterNode, ...], timeout_s: float) -> None:
 def _is_founding(node: ClusterNode) -> bool:
     """Whether the new cluster is still writing its node and repository lists. Also true if the node is too busy to answer."""
     try:
-        listed = get(node.url, "/-/nodes").body
+        listed = get(node.url, "/-/nodes").body_as(ListedNodes)
     except NodeSilent:
         if processes.running(node) is None:
             raise
         return True
-    return bool(listed.get("version") == 0 or listed.get("settled") is False)
+    return listed.get("version") == 0 or listed.get("settled") is False
 
 
 def check_ports(nodes: list[ClusterNode], or_else: str = "") -> None:

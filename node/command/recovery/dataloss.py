@@ -25,6 +25,7 @@ from urllib.parse import quote
 from rich.console import Group
 
 from node.access.records import ACCESS_REPOSITORY
+from node.answers.repositories import RefPage
 from node.catalog.references import reference
 from node.command.client import Connection, NodeSilent, at_once, authorization, get_even_if_incomplete
 from node.command.disk_map import DiskMap, disk_set
@@ -231,11 +232,12 @@ def _queried_refs(node: ClusterNode, names: Iterable[str]) -> Iterator[tuple[str
         path: str | None = f"/repos/{quote(name)}/refs?limit={PAGE}"
         refs: dict[str, str] = {}
         while path is not None:
-            page = get_even_if_incomplete(node.url, path, local=True)
-            if not page.ok:
-                raise CommandError(f"{name} on {node.id}: {page.reason}")
-            refs |= {ref["name"]: ref["oid"] for ref in page.body["refs"]}
-            cursor = page.body["next"]
+            answer = get_even_if_incomplete(node.url, path, local=True)
+            if not answer.ok:
+                raise CommandError(f"{name} on {node.id}: {answer.reason}")
+            page = answer.body_as(RefPage)
+            refs |= {ref["name"]: ref["oid"] for ref in page["refs"]}
+            cursor = page["next"]
             path = cursor and f"/repos/{quote(name)}/refs?limit={PAGE}&cursor={quote(cursor)}"
         yield name, refs
 

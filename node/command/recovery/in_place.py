@@ -1,9 +1,9 @@
 """Recovers one repository within its cluster, and describes what that keeps and loses."""
 
 import time
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator
 
+from node.answers.recovery import Recovered
 from node.command.client import request
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.repositories import counted, repository_name
@@ -13,15 +13,17 @@ REQUEST_S = 300.0
 COPY_S = 3600.0
 
 
-def recovered(url: str, name: str, output: Output, *, accept_loss: bool, by_id: bool) -> dict[str, Any]:
+def recovered(url: str, name: str, output: Output, *, accept_loss: bool, by_id: bool) -> Recovered:
     """Recovers a repository from the copy on the node at ``url``, and returns that node's final report."""
     body = {"repo_id": str(repository_name(name)), "accept_loss": accept_loss} | ({"by_id": True} if by_id else {})
     shown = f"--id {name}" if by_id else name
 
-    def step() -> dict[str, Any]:
-        answer = request(url, "POST", "/-/recover", body=body, timeout_s=REQUEST_S).require(f"cannot recover {shown}")
-        of_release_030 = {"reference": name, "old_state": "live", "kept_in": name, "old_copies": [], "unusable_copies": []}
-        return of_release_030 | answer
+    def step() -> Recovered:
+        answer = request(url, "POST", "/-/recover", body=body, timeout_s=REQUEST_S).require(
+            f"cannot recover {shown}", Recovered
+        )
+        # Release 0.3.0 lacks these fields.
+        return {"reference": name, "old_state": "live", "kept_in": name, "old_copies": [], "unusable_copies": [], **answer}
 
     report, give_up_at = step(), time.monotonic() + COPY_S
     if report["state"] == "copying":
@@ -37,7 +39,7 @@ def recovered(url: str, name: str, output: Output, *, accept_loss: bool, by_id: 
     return report
 
 
-def consequences(report: Mapping[str, Any], source: str | None) -> Iterator[str]:
+def consequences(report: Recovered, source: str | None) -> Iterator[str]:
     """Yields one line for each item kept or lost by a recovery."""
     yield from _of_outpost(report) if report["old_state"] == "outpost" else _of_repository(report, source)
     if report["refs_in_doubt"]:
@@ -48,7 +50,7 @@ def consequences(report: Mapping[str, Any], source: str | None) -> Iterator[str]
         yield f"lost: the newer copy on {', '.join(report['unusable_copies'])}, which is set aside; its files stay there"
 
 
-def _of_repository(report: Mapping[str, Any], source: str | None) -> Iterator[str]:
+def _of_repository(report: Recovered, source: str | None) -> Iterator[str]:
     state = report["old_state"]
     if state == "erasing" and report["old_copies"]:
         holders = ", ".join(report["old_copies"])
@@ -67,7 +69,7 @@ def _of_repository(report: Mapping[str, Any], source: str | None) -> Iterator[st
             yield f"it stays in the trash; to bring it back: gitquorum repo undelete --id {report['new_id']}"
 
 
-def _of_outpost(report: Mapping[str, Any]) -> Iterator[str]:
+def _of_outpost(report: Recovered) -> Iterator[str]:
     if report["new_id"]:
         yield f"kept: its refs, as the private repository {report['kept_in']}, because they cannot be written to its home"
     elif report["kept_in"]:

@@ -13,6 +13,7 @@ from typing import Any
 from rich.console import Group
 
 from node.access.records import ACCESS_REPOSITORY
+from node.answers.members import ListedNode
 from node.catalog.references import reference
 from node.command.backup.backup import Run
 from node.command.backup.folder import Folder, writing
@@ -33,9 +34,6 @@ from node.service.repositories.snapshot_reports import Copy
 
 ANSWER_S = 3.0
 WITHOUT_LIST = "every node stores every repository: start the lost nodes empty, and use gitquorum rejoin"
-
-Member = Mapping[str, Any]
-"""A node, as ``GET /-/nodes`` shows it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +82,7 @@ def recover_all(url: str, source: str | None, into: Path | None, output: Output,
         raise CommandError("\n".join(problems))
 
 
-def _region(url: str, source: str, members: Mapping[str, Member], alive: Collection[str]) -> list[Member]:
+def _region(url: str, source: str, members: Mapping[str, ListedNode], alive: Collection[str]) -> list[ListedNode]:
     """Returns the nodes of the region selected by ``--from``."""
     region = members[name]["region"] if (name := nodes.resolve(url, source)) in members else source
     if region not in (regions := {each["region"] for each in members.values()}):
@@ -100,7 +98,7 @@ def _has_majority(repository: Stored, cut_off: Collection[str]) -> bool:
     return len(counted) >= majority(len(repository.voters))
 
 
-def _check_home_is_lost(rights: Stored, members: Mapping[str, Member], alive: Collection[str], into: Path | None) -> None:
+def _check_home_is_lost(rights: Stored, members: Mapping[str, ListedNode], alive: Collection[str], into: Path | None) -> None:
     """Raises an error if a voter in the home region still answers. In a single-region cluster, ``into`` skips this check."""
     if not (still := ", ".join(node for node in rights.voters if node in alive)):
         return
@@ -130,7 +128,13 @@ def _in_place(
             problems.append(str(error))
             continue
         version = report["version"] if each.state in ("live", "trash", "outpost") else 0
-        row = {"repo_id": each.name, "id": each.id, "node_id": each.source, "version": version, "state": each.state}
+        row: dict[str, object] = {
+            "repo_id": each.name,
+            "id": each.id,
+            "node_id": each.source,
+            "version": version,
+            "state": each.state,
+        }
         rows.append(row | {"new_id": report["new_id"], "consequences": list(consequences(report, each.source))})
     return rows, problems
 
@@ -148,7 +152,7 @@ def _mirror(best: Best) -> str:
     return f"gitquorum repo mirror --id {best.copy.id} --local --node {best.node}"
 
 
-def _answers(member: Member) -> bool:
+def _answers(member: ListedNode) -> bool:
     """Whether the member is reachable from the queried node or from this machine. A cut link may block just one route."""
     with suppress(NodeSilent):
         return bool(member["reachable"] or get(member["url"], "/livez", ANSWER_S).ok)

@@ -9,6 +9,7 @@ from typing import Annotated
 
 import typer
 
+from node.answers.recovery import RejoinPlan
 from node.command.client import request
 from node.command.cluster.availability import Availability
 from node.command.cluster.waiting import DOCTOR, wait_serving
@@ -47,13 +48,13 @@ def rejoin(
     answer = request(node.url, "POST", "/rejoin", body=wanted)
     if answer.status == 409:
         raise CommandError(f"{node.id}: {answer.reason}", Exit.FAILED)
-    answer.require(f"{node.id} did not accept the request to rejoin")
-    result = {"node": node.id, "from": chosen, "begun": bool(answer.body.get("begun")), "plan": answer.body.get("plan", "")}
+    body = answer.require(f"{node.id} did not accept the request to rejoin", RejoinPlan)
+    result = {"node": node.id, "from": chosen, "begun": body["begun"], "plan": body["plan"]}
     if not yes:
-        output.result(result, f"{node.id}: {result['plan']}\nnothing was changed; to do it, add --yes")
+        output.result(result, f"{node.id}: {body['plan']}\nnothing was changed; to do it, add --yes")
         return
     try:
-        with output.waiting(f"{result['plan']}; waiting for it …"):
+        with output.waiting(f"{body['plan']}; waiting for it …"):
             wait_serving(node, output, lambda: _obstacle(home, node.id, chosen))
         told = f"{node.id} has rejoined"
     except _NeedsNextStep:

@@ -11,6 +11,8 @@ from urllib.parse import quote
 import typer
 
 from node.access.records import ACCESS_REPOSITORY
+from node.answers.recovery import Damage, Repaired
+from node.answers.repositories import Replicas
 from node.command.client import NodeAnswer, get, refuse, request
 from node.command.cluster.stored import stored
 from node.command.local.home import ClusterNode
@@ -37,7 +39,7 @@ def repair(
     if holders and node.id not in holders and repository_name(name).key != ACCESS_REPOSITORY.key:
         raise CommandError(f"{node.id} does not store {name}: use --node with one of {', '.join(holders)}", Exit.NOT_FOUND)
     if not yes:
-        answer = get(node.url, path, TIMEOUT_S).require(f"{name} on {node.id}")
+        answer = get(node.url, path, TIMEOUT_S).require(f"{name} on {node.id}", Damage)
         found, would = answer["found"], answer["would"]
         lines = [
             f"{name} on {node.id}: {would}",
@@ -47,7 +49,7 @@ def repair(
         plan = "\n".join(lines) if would else f"{name} on {node.id} is not damaged"
         output.result({**answer, "node": node.id, "done": False}, plan)
         return
-    report = request(node.url, "POST", path, timeout_s=TIMEOUT_S).require(f"{name} on {node.id}")
+    report = request(node.url, "POST", path, timeout_s=TIMEOUT_S).require(f"{name} on {node.id}", Repaired)
     words = "; ".join(report["actions"]) if report["found"] else _untouched(get(node.url, path, TIMEOUT_S))
     output.result({**report, "node": node.id, "done": True}, f"{name} on {node.id}: {words}")
     if report["problem"]:
@@ -61,7 +63,7 @@ def _holders(node: ClusterNode, name: str) -> list[str]:
         with suppress(CommandError):  # the argument may be a repository ID rather than a name
             return _holders_of_id(node.url, name)
         raise refuse(known, f"{name} on {node.id}")
-    return [each["node_id"] for each in known.body.get("replicas", ())] if known.ok else []
+    return [each["node_id"] for each in known.body_as(Replicas).get("replicas", ())] if known.ok else []
 
 
 def _holders_of_id(url: str, repository: str) -> list[str]:
@@ -71,5 +73,5 @@ def _holders_of_id(url: str, repository: str) -> list[str]:
 
 def _untouched(plan: NodeAnswer) -> str:
     """Explains why nothing was repaired. The replica is either intact, or set aside for a problem that a repair cannot fix."""
-    would = plan.body["would"] if plan.ok else ""
+    would = plan.body_as(Damage)["would"] if plan.ok else ""
     return f"nothing was done; {would}" if would else "not damaged, nothing was done"

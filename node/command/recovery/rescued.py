@@ -10,6 +10,7 @@ from typing import Annotated
 
 import typer
 
+from node.answers.access import AccessPage
 from node.command.access.records import owner_name
 from node.command.client import get
 from node.command.local.home import Home
@@ -50,7 +51,7 @@ def rescue(
 ) -> None:
     """Copy pushes that only this machine's .rescued folders have into new private repositories. It deletes nothing."""
     folders = [each for node in home.load().nodes if node.config.is_file() for each in unsaved(data_dir_of(node))]
-    if folders and owner is None and get(url, f"/access?name={OWNER}").body.get("records", {}).get(OWNER):
+    if folders and owner is None and get(url, f"/access?name={OWNER}").body_as(AccessPage).get("records", {}).get(OWNER):
         raise CommandError(f"{OWNER} is an account or a group, and could read the pushes; choose one with --owner", Exit.USAGE)
     found, lines = [], []
     for folder in folders:

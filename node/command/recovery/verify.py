@@ -8,12 +8,15 @@ import time
 from contextlib import suppress
 from functools import partial
 from itertools import islice
-from typing import Annotated, Any
+from typing import Annotated, Any, TypedDict
 from urllib.parse import quote
 
 import typer
 from rich.console import Group
 
+from node.answers.nodes import Health
+from node.answers.recovery import Repaired, ScrubBegun, ScrubProgress
+from node.answers.repositories import Replicas
 from node.command.client import NodeSilent, at_once, first_alive, get, request
 from node.command.cluster.stored import stored
 from node.command.local.home import ClusterNode
@@ -27,6 +30,37 @@ SHOWN_S = 5.0
 CATCH_UP_S = 10.0
 """How long to wait for lagging replicas, in total across all repositories."""
 DIFFERENCES_SHOWN = 50
+
+
+class Finding(Repaired):
+    reference: str
+    """The repository's name for messages."""
+
+
+class Scrubbed(TypedDict):
+    """The result of one node's scrub."""
+
+    id: str
+    url: str
+    problem: str
+    reports: list[Finding]
+    repositories: int
+    skipped: int
+
+
+class Replica(TypedDict):
+    """What ``verify`` needs of a ``ReplicaState``."""
+
+    node_id: str
+    version: int | None
+    digest: str | None
+    applied: int | None
+
+
+class Compared(TypedDict):
+    repo_id: str
+    agree: bool
+    replicas: list[Replica]
 
 
 def verify(
@@ -53,23 +87,22 @@ def verify(
     found = sum(len(node["reports"]) for node in nodes)
     silent = [node["id"] for node in nodes if node["problem"]]
     clean = not found and not silent and not any(node["skipped"] for node in nodes) and all(r["agree"] for r in replicas)
-    result = {"clean": clean, "nodes": nodes, "repositories": replicas}
-    output.result(result, None if output.as_json else _human(result))
+    output.result({"clean": clean, "nodes": nodes, "repositories": replicas}, None if output.as_json else _human(nodes))
     if not clean:
         raise CommandError(_verdict(nodes, replicas))
 
 
-def _check_one_cluster(nodes: list[dict[str, Any]]) -> None:
+def _check_one_cluster(nodes: list[Scrubbed]) -> None:
     """Refuses nodes of different clusters, because each node compares its replicas only within its own cluster."""
     for node in nodes:
         with suppress(NodeSilent):
-            if others := get(node["url"], "/health").body.get("other_clusters"):
+            if others := get(node["url"], "/health").body_as(Health).get("other_clusters"):
                 raise CommandError(f"{node['id']} and {', '.join(others)} belong to different clusters; run: gitquorum doctor")
 
 
-def _scrub(node: ClusterNode, path: str, output: Output) -> dict[str, Any]:
+def _scrub(node: ClusterNode, path: str, output: Output) -> Scrubbed:
     """Starts a scrub on the node, waits for it to finish, and returns its findings."""
-    result: dict[str, Any] = {"id": node.id, "url": node.url, "problem": "", "reports": [], "repositories": 0, "skipped": 0}
+    result: Scrubbed = {"id": node.id, "url": node.url, "problem": "", "reports": [], "repositories": 0, "skipped": 0}
     try:
         before = get(node.url, "/scrub")
         begun = request(node.url, "POST", path)
@@ -77,28 +110,26 @@ def _scrub(node: ClusterNode, path: str, output: Output) -> dict[str, Any]:
             return {**result, "problem": (before if begun.ok else begun).reason}
         progress = Progress(output, SHOWN_S)
         while True:
-            state = get(node.url, "/scrub").body
-            if state["run"] >= begun.body["run"] and not state["running"]:
+            state = get(node.url, "/scrub").body_as(ScrubProgress)
+            if state["run"] >= begun.body_as(ScrubBegun)["run"] and not state["running"]:
                 break
             progress.report(f"{node.id}: {state['repositories']} repositories, now {state['repository'] or '…'}")
             time.sleep(POLL_S)
     except NodeSilent as error:
         return {**result, "problem": str(error)}
-    new = state["found"] - before.body["found"]
-    reports = state["reports"][-new:] if new > 0 else []
+    new = state["found"] - before.body_as(ScrubProgress)["found"]
+    reports = [Finding(**each, reference=each["repository"]) for each in state["reports"][-new:]] if new > 0 else []
     return {**result, "reports": reports, "repositories": state["repositories"], "skipped": state["skipped"]}
 
 
-def _compare(
-    url: str, name: str | None, answering: set[str], *, by_id: bool = False, keep: bool = True
-) -> list[dict[str, Any]]:
+def _compare(url: str, name: str | None, answering: set[str], *, by_id: bool = False, keep: bool = True) -> list[Compared]:
     """Returns the position of every replica. Repositories whose replicas already agree are included only if ``keep`` is set.
 
     Under load, replicas may never be at the same version. A replica only has to reach the highest version seen at the start.
     """
     replicas_of = _stored_replicas if by_id else _replicas
     listed = iter([str(repository_name(name))]) if name is not None else (repo["repo_id"] for repo in each_listed(url))
-    found, targets = dict[str, list[dict[str, Any]]](), dict[str, int]()
+    found, targets = dict[str, list[Replica]](), dict[str, int]()
 
     def worth_asking_again(repo: str) -> bool:
         """A busy voter may miss one query, so it is asked again. A voter whose scrub failed counts as down."""
@@ -106,7 +137,7 @@ def _compare(
         return _consistent(found[repo]) and not reached(repo) and silent <= answering
 
     def reached(repo: str) -> bool:
-        return all(each["version"] is not None and each["applied"] >= targets[repo] for each in found[repo])
+        return all(each["version"] is not None and (each["applied"] or 0) >= targets[repo] for each in found[repo])
 
     while page := list(islice(listed, LONG_PAGE)):
         for repo, replicas in zip(page, at_once(partial(replicas_of, url), page), strict=True):
@@ -120,23 +151,24 @@ def _compare(
     return [{"repo_id": repo, "agree": _consistent(found[repo]) and reached(repo), "replicas": found[repo]} for repo in found]
 
 
-def _replicas(url: str, repo: str) -> list[dict[str, Any]]:
+def _replicas(url: str, repo: str) -> list[Replica]:
     answer = get(url, f"/repos/{quote(repo)}/replicas", local=True)
     if answer.status == 404:
         with suppress(CommandError):  # the argument may be a repository ID rather than a name
             return _stored_replicas(url, repo)
-    return list(answer.require(repo)["replicas"])
+    return list(answer.require(repo, Replicas)["replicas"])
 
 
-def _stored_replicas(url: str, repository: str) -> list[dict[str, Any]]:
+def _stored_replicas(url: str, repository: str) -> list[Replica]:
     """Like ``_replicas``, but finds the repository by ID, whatever its state."""
     found = stored(url, repository)
-    held = {each.node: {"version": each.version, "digest": each.digest, "applied": each.applied} for each in found.copies}
-    empty, silent = {"version": 0, "digest": "", "applied": 0}, dict.fromkeys(("version", "digest", "applied"))
-    return [{"node_id": node} | held.get(node, empty if node in found.answering else silent) for node in found.voters]
+    known = {node: Replica(node_id=node, version=0, digest="", applied=0) for node in found.answering}
+    for each in found.copies:
+        known[each.node] = Replica(node_id=each.node, version=each.version, digest=each.digest, applied=each.applied)
+    return [known.get(node) or Replica(node_id=node, version=None, digest=None, applied=None) for node in found.voters]
 
 
-def _add_references(url: str, reports: list[dict[str, Any]]) -> None:
+def _add_references(url: str, reports: list[Finding]) -> None:
     """Adds the repository's name to each report, if a node knows the name. The reports themselves contain only IDs."""
     references = {report["repository"]: report["repository"] for report in reports}
     for repository in filter(None, references):
@@ -146,13 +178,13 @@ def _add_references(url: str, reports: list[dict[str, Any]]) -> None:
         report["reference"] = references[report["repository"]]
 
 
-def _consistent(replicas: list[dict[str, Any]]) -> bool:
+def _consistent(replicas: list[Replica]) -> bool:
     """Whether all replicas that are at the same version have the same digest."""
     digests = {each["version"]: each["digest"] for each in replicas}
     return all(digests[each["version"]] == each["digest"] for each in replicas)
 
 
-def _verdict(nodes: list[dict[str, Any]], replicas: list[dict[str, Any]]) -> str:
+def _verdict(nodes: list[Scrubbed], replicas: list[Compared]) -> str:
     parts = [f"{node['id']}: {node['problem']}" for node in nodes if node["problem"]]
     reports = [report for node in nodes for report in node["reports"]]
     unrepaired = [report for report in reports if report["problem"]]
@@ -169,7 +201,7 @@ def _verdict(nodes: list[dict[str, Any]], replicas: list[dict[str, Any]]) -> str
     return "; ".join(parts)
 
 
-def _human(result: dict[str, Any]) -> Group:
+def _human(nodes: list[Scrubbed]) -> Group:
     rows = [
         (
             node["id"],
@@ -178,12 +210,12 @@ def _human(result: dict[str, Any]) -> Group:
             sum(not r["problem"] for r in node["reports"]),
             node["problem"],
         )
-        for node in result["nodes"]
+        for node in nodes
     ]
     parts: list[Any] = [table(("node", "checked", "damaged", "repaired", "problem"), rows)]
     found = [
         (node["id"], report["reference"] or "the journal's file", "; ".join(report["found"]), report["problem"] or "repaired")
-        for node in result["nodes"]
+        for node in nodes
         for report in node["reports"]
     ]
     if found:

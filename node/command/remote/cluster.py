@@ -4,6 +4,7 @@ from functools import cached_property
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from node.answers.nodes import Health
 from node.command.client import get, not_a_node, refuse
 from node.command.credential_store import CredentialStore
 from node.command.local.home import BrokerChoice, Cluster, ClusterNode, Home
@@ -33,8 +34,8 @@ class RemoteHome(Home):
         answer = get(self.url, "/health")
         if answer.status in (401, 403, 429, 503):
             raise refuse(answer, self.url)
-        health = answer.body
-        if not isinstance(health, dict) or "write_ready" not in health:
+        health = answer.body_as(Health)
+        if "write_ready" not in health:
             raise not_a_node(self.url, answer)
         if "node_id" not in health and (who := get(self.url, "/whoami")).status == 401:
             raise refuse(who, self.url)

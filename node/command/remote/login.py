@@ -9,10 +9,12 @@ import os
 import sys
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
+from node.answers.access import WhoAmI
+from node.answers.nodes import Alive
 from node.command.client import authorization, not_a_node, request
 from node.command.credential_store import TOKEN_VARIABLE, clean_token
 from node.command.machine_node import MachineNode
@@ -57,22 +59,22 @@ def login(
     with _ca_file(urls[0], ca_file, ca_fingerprint) as file, trust.trusting(file):
         ca = trust.read_ca(file) if file else ""
         for url in urls:
-            if (answer := request(url, "GET", "/livez", unknown=True)).body != {"status": "alive"}:
+            if (answer := request(url, "GET", "/livez", unknown=True)).body != Alive(status="alive"):
                 raise not_a_node(url, answer)
-        is_open = request(urls[0], "GET", "/whoami", unknown=True).body.get("access") == "open"
+        is_open = request(urls[0], "GET", "/whoami", unknown=True).body_as(WhoAmI).get("access") == "open"
         token = "" if is_open else _read_token(urls[0])
         for url in urls:
             answer = request(url, "GET", "/whoami", headers={"Authorization": f"Bearer {token}"} if token else {}, unknown=True)
             if answer.status == 401:
                 raise CommandError(f"{url} rejected the token: {answer.reason}")
-            answer.require(f"cannot sign in to {url}")
-    store.save(store.Login(urls), answer.body["account"] or "token", token, ca)
-    lines = [f"signed in to {', '.join(urls)} as {_describe(answer.body)}"]
+            who = answer.require(f"cannot sign in to {url}", WhoAmI)
+    store.save(store.Login(urls), who["account"] or "token", token, ca)
+    lines = [f"signed in to {', '.join(urls)} as {_describe(who)}"]
     if problem := store.configure_git():
         output.warning(f"git is not signed in: {problem}; add {store.folder() / 'gitconfig'} to git's include.path")
     else:
         lines.append(f"git is signed in too: git clone {urls[0]}/OWNER/REPO.git")
-    output.result({"url": urls[0], **answer.body, "git": not problem}, "\n".join(lines))
+    output.result({"url": urls[0], **who, "git": not problem}, "\n".join(lines))
     if folder:
         output.warning(f"the cluster folder {folder} takes precedence here; override it with GITQUORUM_NODE")
 
@@ -85,15 +87,15 @@ def whoami(url: NodeUrl, output: Output) -> None:
     """Show your account and token, and the cluster that commands use."""
     own, used = authorization(url, own=True), authorization(url)
     answer = request(url, "GET", "/whoami", headers=own)
-    answer.require(url)
-    if "name" not in answer.body:
+    who = answer.require(url, WhoAmI)
+    if "name" not in who:
         raise not_a_node(url, answer)
-    if not own and not used and answer.body["access"] != "open":
+    if not own and not used and who["access"] != "open":
         raise CommandError(f"not signed in; run: gitquorum login {url}")
-    lines = [f"{_describe(answer.body)} on {url}"]
+    lines = [f"{_describe(who)} on {url}"]
     if own and used and own != used:
         lines.append("commands run as the operator, because a node's private key is readable here")
-    output.result({"url": url, **answer.body}, "\n".join(lines))
+    output.result({"url": url, **who}, "\n".join(lines))
 
 
 def logout(
@@ -131,7 +133,7 @@ def _read_token(url: str) -> str:
     raise CommandError("no token given; an admin can create one with: gitquorum token create laptop --user NAME", Exit.USAGE)
 
 
-def _describe(who: dict[str, Any]) -> str:
+def _describe(who: WhoAmI) -> str:
     details = ["cluster admin" if who["cluster_admin"] else f"token scope: {who['may']}"]
     if who["ends"]:
         details.append(f"expires {who.get('expires_at') or who['ends']}")

@@ -7,6 +7,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from node.answers.nodes import Authorities
 from node.command.client import request
 from node.command.output import CommandError, Exit
 from node.command.remote import trust
@@ -33,7 +34,9 @@ def _authorities(url: str, *, verify: bool) -> dict[str, str]:
     """Returns the certificates by fingerprint. Each is encoded again, so that it holds nothing but what was hashed."""
     answer = request(url, "GET", "/-/ca", unknown=True, verify=verify)
     with suppress(KeyError, TypeError, ValueError, AttributeError):
-        certificates = [ssl.DER_cert_to_PEM_cert(ssl.PEM_cert_to_DER_cert(each)) for each in answer.body["certificates"]]
+        certificates = [
+            ssl.DER_cert_to_PEM_cert(ssl.PEM_cert_to_DER_cert(each)) for each in answer.body_as(Authorities)["certificates"]
+        ]
         if certificates:
             return {trust.fingerprint_of(each): each for each in certificates}
     raise CommandError(f"{url} publishes no CA of its own; omit --ca-fingerprint, or use --ca-file")

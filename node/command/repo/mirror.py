@@ -8,10 +8,11 @@ Large files are downloaded straight from the node. Neither git-lfs nor a committ
 """
 
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
+from node.answers.repositories import Repository
 from node.command.client import LOCAL, authorization, get
 from node.command.options import ById, NodeUrl, RepoName
 from node.command.output import CommandError, Output
@@ -56,9 +57,9 @@ def mirror(
         if not _is_mirror(url, copy, repository, local=local):
             raise CommandError(f"{target} exists and is not a mirror of {repository}: choose another folder")
         if (found := get(url, path_of(repository), local=local)).ok:
-            _follow_format(copy, found.body)
+            _follow_format(copy, found.body_as(Repository))
         source.fetch(copy.path, ["+refs/*:refs/*"])
-    _follow(copy, url, get(url, path_of(repository), local=local).require(f"{target} may lack large files"))
+    _follow(copy, url, get(url, path_of(repository), local=local).require(f"{target} may lack large files", Repository))
     storage = copy.path / "lfs"
     wanted = [each for each in pointers_in(copy, copy.refs().values()) if not each.is_in(storage)]
     lacking = download_all(url, str(repository), headers, wanted, storage, output)
@@ -66,7 +67,7 @@ def mirror(
     report(result, f"{'mirrored' if new else 'updated'} {name}: {target}", lacking, output, accepted=missing_files)
 
 
-def _follow(copy: LocalRepository, url: str, repository: dict[str, Any]) -> None:
+def _follow(copy: LocalRepository, url: str, repository: Repository) -> None:
     """Updates the mirror's default branch, address and description, because a fetch does not update them."""
     copy.run("symbolic-ref", "HEAD", repository["head"])
     if not _origin(copy).lower().endswith(f"/{repository['repo_id'].lower()}.git"):
@@ -77,7 +78,7 @@ def _follow(copy: LocalRepository, url: str, repository: dict[str, Any]) -> None
         copy.run("config", "--", "gitquorum.about", about)
 
 
-def _follow_format(copy: LocalRepository, repository: dict[str, Any]) -> None:
+def _follow_format(copy: LocalRepository, repository: Repository) -> None:
     """Switches an empty mirror to the repository's object format (set by the first push). Raises ``CommandError`` if the
     mirror has objects of another format."""
     present, object_format = copy.object_format(), format_in(repository)
@@ -114,7 +115,7 @@ def _is_mirror(url: str, copy: LocalRepository, repository: RepositoryName, *, l
     if earlier.key == repository.key:
         return True
     one, other = (get(url, path_of(each), local=local) for each in (earlier, repository))
-    return one.ok and other.ok and one.body["repo_id"] == other.body["repo_id"]
+    return one.ok and other.ok and one.body_as(Repository)["repo_id"] == other.body_as(Repository)["repo_id"]
 
 
 def _origin(copy: LocalRepository) -> str:

@@ -1,10 +1,11 @@
 """``gitquorum lfs missing``: lists the large files that were never uploaded. ``--accept`` stops them from being reported."""
 
 import time
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
+from node.answers.repositories import MissingFilePage
 from node.command.access.records import change
 from node.command.client import get
 from node.command.options import NodeUrl
@@ -61,7 +62,7 @@ def _show_all(url: str, output: Output) -> None:
     with output.waiting("searching the repositories for pointers …"):
         for repository in each_listed(url):
             try:
-                found = _summary(_searched(url, repository["repo_id"]))
+                found = _searched(url, repository["repo_id"])
             except CommandError as error:
                 failures.append(str(error))
                 continue
@@ -72,7 +73,7 @@ def _show_all(url: str, output: Output) -> None:
         output.warning(failure)
     rows = [(each["repo_id"], each["count"], each["accepted"]) for each in lacking]
     nothing = f"no large file is missing in {counted(searched, 'repository', 'repositories')}"
-    output.result(lacking, table(("repository", "missing", "accepted as lost"), rows) if rows else nothing)
+    output.result(list(map(_summary, lacking)), table(("repository", "missing", "accepted as lost"), rows) if rows else nothing)
     if any(each["count"] for each in lacking):
         raise CommandError("large files are missing; to list them: gitquorum lfs missing OWNER/NAME")
     if failures:
@@ -93,16 +94,16 @@ def _accept(url: str, name: str, output: Output) -> None:
     output.result(_summary(found) | {"count": 0, "accepted": found["count"] + found["accepted"]}, told)
 
 
-def _searched(url: str, name: str, query: str = "limit=1") -> dict[str, Any]:
+def _searched(url: str, name: str, query: str = "limit=1") -> MissingFilePage:
     """Repeats the request until the node has searched the whole repository. Raises ``CommandError`` and ``NodeSilent``."""
     deadline_at = time.monotonic() + SEARCH_S
     while time.monotonic() < deadline_at:
-        answer = get(url, f"{path_of(repository_name(name))}/missing-files?{query}").require(name)
+        answer = get(url, f"{path_of(repository_name(name))}/missing-files?{query}").require(name, MissingFilePage)
         if answer["complete"]:
             return answer
         time.sleep(PAUSE_S)
     raise CommandError(f"the search of {name} has not finished; try again, or ask an operator", Exit.UNAVAILABLE)
 
 
-def _summary(found: dict[str, Any]) -> dict[str, Any]:
-    return {key: found[key] for key in ("repo_id", "count", "accepted")}
+def _summary(found: MissingFilePage) -> dict[str, object]:
+    return {"repo_id": found["repo_id"], "count": found["count"], "accepted": found["accepted"]}

@@ -1,14 +1,15 @@
 """``gitquorum repo rename | trash | undelete | purge``."""
 
 from collections.abc import Iterator
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
+from node.answers.names import Named, Trashed, TrashPage, TrashSettings
 from node.command.client import get_pages
 from node.command.options import ById, ClientUrl, NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output, table
-from node.command.repo.repositories import clone_url, counted, each_listed, path_of, present_name, repository_name
+from node.command.repo.repositories import clone_url, counted, pages_of_owner, path_of, present_name, repository_name
 from node.command.writes import settled, show_notes, write
 from node.common.text.printable import printable
 
@@ -34,7 +35,7 @@ def rename(
     old, wanted = repository_name(name), repository_name(new)
     asked, last = {"to": new, "keep_access": keep_access}, repository_name(present_name(url, name))
     answer = write(url, "POST", f"{path_of(old)}/rename", asked, check_with=f"gitquorum repo show {new}", timeout_s=WRITE_S)
-    body = settled(answer, f"{name} was not renamed")
+    body = settled(answer, f"{name} was not renamed", Named)
     lines = [f"renamed {name} to {new}", f"update clones with: git remote set-url origin {clone_url(client_url or url, new)}"]
     if last.owner_id != wanted.owner_id and not keep_access:
         lines.insert(1, "any grants, tokens, deploy keys and CI jobs were removed, because the owner has changed")
@@ -43,7 +44,7 @@ def rename(
     show_notes(body, output)
 
 
-def _changes(body: dict[str, Any]) -> list[str]:
+def _changes(body: Named) -> list[str]:
     return [f"  {printable(each['text'])}" for each in body.get("changes", ())]
 
 
@@ -57,7 +58,7 @@ def trash(
     """List the deleted repositories that you may undelete."""
     if days is not None:
         answer = write(url, "PATCH", TRASH, {"days": days}, check_with=LIST_COMMAND, timeout_s=WRITE_S)
-        output.result(settled(answer, "the trash was not configured"), f"from now on, {_policy(days)}")
+        output.result(settled(answer, "the trash was not configured", TrashSettings), f"from now on, {_policy(days)}")
         return
     if output.as_json:
         found = list(_trash_pages(url))
@@ -93,7 +94,7 @@ def undelete(
     )
     if answer.status == 409 and new is None:
         raise CommandError(f"{name} was not undeleted: its name is in use; choose another name with --as OWNER/NAME")
-    body = settled(answer, f"{name} was not undeleted")
+    body = settled(answer, f"{name} was not undeleted", Named)
     output.result(body, "\n".join([f"undeleted {body['repo_id']}", *_changes(body)]))
     show_notes(body, output)
 
@@ -106,17 +107,17 @@ def purge(
     if not confirm(f"Erase {found['repo_id']}, deleted on {_minute(found['deleted_at'])} UTC? This cannot be undone."):
         raise CommandError(f"{name} was not erased")
     answer = write(url, "DELETE", f"{TRASH}/{found['id']}", check_with=LIST_COMMAND, timeout_s=WRITE_S)
-    body = settled(answer, f"{name} was not erased")
+    body = settled(answer, f"{name} was not erased", Named)
     output.result(body, f"erased {found['repo_id']}")
     show_notes(body, output)
 
 
-def _find(url: str, name: str, *, by_id: bool) -> dict[str, Any]:
+def _find(url: str, name: str, *, by_id: bool) -> Trashed:
     owner, _, short = (key := repository_name(name).key).partition("/")
     owner = "" if by_id else owner  # an ID names the original owner, who may have transferred the repository
-    listed = each_listed(url, TRASH, owner)  # the owner may have another name by now
+    listed = _trashed(url, owner)  # the owner may have another name by now
     found = [each for each in listed if (each["id"] == key if by_id else each["repo_id"].lower().endswith(f"/{short}"))]
-    if not found and not by_id and (renamed := [each for each in each_listed(url, TRASH) if each["id"] == key]):
+    if not found and not by_id and (renamed := [each for each in _trashed(url) if each["id"] == key]):
         raise CommandError(f"{name} was renamed to {renamed[0]['repo_id']} and then deleted: use that name", Exit.NOT_FOUND)
     if not found:
         raise CommandError(
@@ -130,11 +131,16 @@ def _find(url: str, name: str, *, by_id: bool) -> dict[str, Any]:
     return found[0]
 
 
-def _trash_pages(url: str) -> Iterator[dict[str, Any]]:
-    return get_pages(url, f"{TRASH}?limit={PAGE}", "the trash cannot be listed")
+def _trashed(url: str, owner: str = "") -> Iterator[Trashed]:
+    for page, prefix in pages_of_owner(url, TRASH, "the trash cannot be listed", TrashPage, owner):
+        yield from (each for each in page.get("repositories", ()) if each["repo_id"].lower().startswith(prefix))
 
 
-def _trash_row(each: dict[str, Any]) -> tuple[str, ...]:
+def _trash_pages(url: str) -> Iterator[TrashPage]:
+    return get_pages(url, f"{TRASH}?limit={PAGE}", "the trash cannot be listed", TrashPage)
+
+
+def _trash_row(each: Trashed) -> tuple[str, ...]:
     return each["repo_id"], each["id"], _minute(each["deleted_at"]), each["deleted_by"], _minute(each["expires_at"])
 
 

@@ -4,11 +4,12 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from shlex import join
-from typing import Any
 from urllib.parse import quote
 
 from rich.table import Table
 
+from node.answers.nodes import Health
+from node.answers.outposts import Conflict, ConflictPage, OutpostInfo, OutpostPage
 from node.command.client import NodeSilent, get, get_pages
 from node.command.options import NodeUrl, RepoName
 from node.command.output import CommandError, Exit, Output, table
@@ -19,9 +20,8 @@ WAIT_S, POLL_S = 30.0, 0.2
 """How long the command waits for the outpost, and how often it polls. A timeout does not cancel the operation."""
 WRITE_S = 60.0
 
+_LATER_PAGES = "?limit=1000&cursor="
 _AT_HOME = ("-c", "http.extraHeader=X-Gitquorum-Consistency: linearizable")
-
-Shown = Mapping[str, Any]
 
 
 def check_options(outpost: str | None, no_outpost: str | None, *, tuned: bool, accept_loss: bool, others: bool) -> None:
@@ -40,7 +40,7 @@ def configure(url: str, name: str, region: str, output: Output, *, writes: str |
     answer = write(
         url, "PUT", f"{_path(name)}/{quote(region, safe='')}", asked, check_with=_show_command(name), timeout_s=WRITE_S
     )
-    body = settled(answer, f"the outposts of {name} were not changed")
+    body = settled(answer, f"the outposts of {name} were not changed", OutpostPage)
     found = _wait(url, name, region, body, lambda found: found is None or found["state"] != "starting")
     if found is None:
         raise CommandError(f"{name}@{region} was removed while this command was running")
@@ -54,7 +54,9 @@ def configure(url: str, name: str, region: str, output: Output, *, writes: str |
 def remove(url: str, name: str, region: str, output: Output, *, accept_loss: bool) -> None:
     path = f"{_path(name)}/{quote(region, safe='')}{'?accept_loss=true' if accept_loss else ''}"
     body = settled(
-        write(url, "DELETE", path, check_with=_show_command(name), timeout_s=WRITE_S), f"{name}@{region} was not removed"
+        write(url, "DELETE", path, check_with=_show_command(name), timeout_s=WRITE_S),
+        f"{name}@{region} was not removed",
+        OutpostPage,
     )
     if found := _wait(url, name, region, body, lambda found: found is None):
         text = f"{name}@{region} is removed once its pushes are home ({_state(found)}); see: {_show_command(name)}"
@@ -65,37 +67,40 @@ def remove(url: str, name: str, region: str, output: Output, *, accept_loss: boo
 
 def show(url: NodeUrl, name: RepoName, output: Output) -> None:
     """Show a repository's outposts and their pushes that have not reached home."""
-    found = pages(url, _path(name), "outposts", f"the outposts of {name} cannot be listed")
+    found = listed(url, _path(name), f"the outposts of {name} cannot be listed")
     output.result({"outposts": found}, table_of(found) if found else f"{name} has no outposts")
 
 
-def survey(nodes: Sequence[Shown], count_max: int) -> list[Shown]:
+def survey(reports: Mapping[str, Health], count_max: int) -> list[OutpostInfo]:
     """Lists outposts for ``status``. Queries one node per region, because a partitioned region knows only its own outposts."""
-    urls = {region: node["url"] for node in nodes if (region := (node["health"] or {}).get("region"))}
-    found: dict[str, Shown] = {}
+    urls = {region: url for url, health in reports.items() if (region := health.get("region"))}
+    found: dict[str, OutpostInfo] = {}
     for region, url in urls.items():
         with suppress(NodeSilent):
             answer = get(url, f"/-/outposts?limit={max(1, min(count_max, 1000))}")
-            listed = answer.body["outposts"] if answer.ok else ()
-            found |= {each["id"]: each for each in listed if each["region"] == region or each["id"] not in found}
+            known = answer.body_as(OutpostPage)["outposts"] if answer.ok else ()
+            found |= {each["id"]: each for each in known if each["region"] == region or each["id"] not in found}
     return [found[key] for key in sorted(found)]
 
 
-def table_of(outposts: Sequence[Shown]) -> Table:
+def table_of(outposts: Sequence[OutpostInfo]) -> Table:
     rows = [(f"{each['repo_id']}@{each['region']}", each["writes"], each["policy"], _state(each)) for each in outposts]
     return table(("outpost", "writes", "policy", "state"), rows)
 
 
 def conflicts(url: NodeUrl, name: RepoName, output: Output) -> None:
     """List the ref values overridden in conflicts between home and an outpost, and show the commands to merge them."""
-    found = pages(url, f"{path_of(repository_name(name))}/conflicts", "conflicts", f"the conflicts of {name} cannot be listed")
-    found = [{**each, "commands": _commands(each)} for each in found]
-    lines = [line for each in found for line in (each["name"], *(f"  {command}" for command in each["commands"]))]
+    path, failed = f"{path_of(repository_name(name))}/conflicts", f"the conflicts of {name} cannot be listed"
+    found = [each for page in get_pages(url, path, failed, ConflictPage, _LATER_PAGES) for each in page["conflicts"]]
+    lines = [line for each in found for line in (each["name"], *(f"  {command}" for command in _commands(each)))]
     heading = f"{name} has {counted(len(found), 'conflict')}. To merge one, check out its branch and run:"
-    output.result({"conflicts": found}, "\n".join((heading, *lines)) if found else f"{name} has no conflicts")
+    output.result(
+        {"conflicts": [{**each, "commands": _commands(each)} for each in found]},
+        "\n".join((heading, *lines)) if found else f"{name} has no conflicts",
+    )
 
 
-def _commands(conflict: Shown) -> list[str]:
+def _commands(conflict: Conflict) -> list[str]:
     """Returns git commands that resolve a conflict. Only branches are merged. The clone may come from home or the outpost."""
     git, kept, ref = ("git", *_AT_HOME) if conflict["held"] else ("git",), conflict["name"], conflict["ref"] or ""
     if not ref.startswith("refs/heads/"):
@@ -107,8 +112,8 @@ def _commands(conflict: Shown) -> list[str]:
     return [join(pull), join((*git, "push", "--atomic", "origin", f"HEAD:{ref}", f":{kept}"))]
 
 
-def _state(outpost: Shown) -> str:
-    facts = [] if outpost["state"] == "active" else [outpost["state"]]
+def _state(outpost: OutpostInfo) -> str:
+    facts: list[str] = [] if outpost["state"] == "active" else [outpost["state"]]
     if not outpost["reachable"]:
         return ", ".join((*facts, "not reachable from this node"))
     if outpost["unsent_refs"]:
@@ -118,16 +123,18 @@ def _state(outpost: Shown) -> str:
     return ", ".join(filter(None, (*facts, outpost["problem"]))) or "all pushes are home"
 
 
-def _wait(url: str, name: str, region: str, body: Shown, done: Callable[[Shown | None], bool]) -> Shown | None:
+def _wait(
+    url: str, name: str, region: str, body: OutpostPage, done: Callable[[OutpostInfo | None], bool]
+) -> OutpostInfo | None:
     until, outposts = time.monotonic() + WAIT_S, body["outposts"]
     while not done(found := next((each for each in outposts if each["region"] == region), None)) and time.monotonic() < until:
         time.sleep(POLL_S)
-        outposts = pages(url, _path(name), "outposts", f"the change is recorded, but {name} cannot be read")
+        outposts = listed(url, _path(name), f"the change is recorded, but {name} cannot be read")
     return found
 
 
-def pages(url: str, path: str, field: str, failed: str) -> list[Shown]:
-    return [each for page in get_pages(url, path, failed, "?limit=1000&cursor=") for each in page[field]]
+def listed(url: str, path: str, failed: str) -> list[OutpostInfo]:
+    return [each for page in get_pages(url, path, failed, OutpostPage, _LATER_PAGES) for each in page["outposts"]]
 
 
 def _path(name: str) -> str:

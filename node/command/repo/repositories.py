@@ -2,15 +2,18 @@
 
 import re
 from base64 import urlsafe_b64encode
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, TypeVar
 from urllib.parse import quote, urlencode
 
 import typer
 from rich.console import Group
 
-from node.command.client import get
+from node.answers.common import Page
+from node.answers.outcomes import CommittedChange, Created, Deleted
+from node.answers.repositories import Listed, MissingFilePage, Replicas, Repository, RepositoryPage
+from node.command.client import Body, get
 from node.command.options import ClientUrl, NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output, facts, table
 from node.command.writes import settled, show_notes, write
@@ -40,14 +43,14 @@ def create(
     ] = None,
     *,
     client_url: ClientUrl = "",
-) -> dict[str, Any]:
+) -> Created:
     """Create an empty repository on a quorum of nodes."""
     repository = repository_name(name)
     asked = {"repo_id": str(repository)} | ({} if home is None else {"home": home}) | format_field(object_format)
     answer = write(url, "POST", "/repos", asked, check_with=f"gitquorum repo show {name}")
     if answer.status == 409:
         raise CommandError(f"{name} exists already")
-    body = settled(answer, f"{name} was not created")
+    body = settled(answer, f"{name} was not created", Created)
     output.result(body, f"created {name}: {_where(body)}\nclone it with: git clone {clone_url(client_url or url, name)}")
     return body
 
@@ -57,7 +60,7 @@ def format_field(object_format: ObjectFormat | None) -> dict[str, str]:
     return {"object_format": object_format.value} if object_format else {}
 
 
-def format_in(repository: Mapping[str, Any]) -> ObjectFormat:
+def format_in(repository: Repository) -> ObjectFormat:
     """Returns the object format in a node's description of a repository. Nodes up to 0.3.0 have only SHA-1 repositories."""
     return ObjectFormat(repository.get("object_format", ObjectFormat.SHA1.value))
 
@@ -82,10 +85,11 @@ def fork(
         )
     if answer.status == 404:
         raise CommandError(f"{parent} was not found; see: gitquorum repo list", Exit.NOT_FOUND)
-    body = settled(answer, f"{parent} was not forked")
+    body = settled(answer, f"{parent} was not forked", Created)
     got = body["parent"]
+    assert got is not None, "a fork has a parent"
     counts = [counted(got["branches"], "branch", "branches")]
-    counts += (counted(got[key], noun) for key, noun in (("tags", "tag"), ("large_files", "large file")) if got[key])
+    counts += (counted(count, noun) for count, noun in ((got["tags"], "tag"), (got["large_files"], "large file")) if count)
     told = f"{', '.join(counts)}, {counted(got['copied_bytes'], 'byte')} copied"
     output.result(body, f"created {name} from version {got['version']} of {parent}: {told}")
 
@@ -101,16 +105,16 @@ def delete(
     confirm: Annotated[Question, always_ask("delete")],
     *,
     permanent: Annotated[bool, typer.Option("--permanent", help="Bypass the trash. This cannot be undone.")] = False,
-) -> dict[str, Any]:
+) -> Deleted:
     """Delete a repository, into the trash if the cluster has one, where its wiki follows. Asks for confirmation."""
     repository = repository_name(name)
-    found = get(url, path_of(repository)).require(name)
+    found = get(url, path_of(repository)).require(name, Repository)
     if (present := found.get("repo_id", name)).lower() != repository.key:
         raise CommandError(f"{name} was renamed to {present}, and can be deleted only by that name", Exit.NOT_FOUND)
     if not confirm(f"Delete {name} (version {found.get('version')}) on every node?"):
         raise CommandError(f"{name} was not deleted")
     answer = write(url, "DELETE", path_of(repository) + "?permanent=true" * permanent, check_with=f"gitquorum repo show {name}")
-    body = settled(answer, f"{name} was not deleted")
+    body = settled(answer, f"{name} was not deleted", Deleted)
     until = body.get("expires_at")
     kept = f"\nit is in the trash until {until[:10]}; to undo: gitquorum repo undelete {name}" if until else ""
     output.result(body, f"deleted {name}: {_where(body)}{kept}")
@@ -121,23 +125,24 @@ def delete(
 def show(url: NodeUrl, name: RepoName, output: Output) -> None:
     """Show a repository and the state of each replica."""
     repository = repository_name(name)
-    found = get(url, path_of(repository)).require(name)
-    replicas = get(url, path_of(repository) + "/replicas", local=True)
-    body = {**found, "replicas": replicas.body.get("replicas", []) if replicas.ok else []}
+    found = get(url, path_of(repository)).require(name, Repository)
+    replicas = get(url, path_of(repository) + "/replicas", local=True).body_as(Replicas).get("replicas", [])
+    body = {**found, "replicas": replicas}
     rows = [
         (each.get("node_id"), each.get("state"), each.get("version"), each.get("applied"), each.get("digest"))
-        for each in body["replicas"]
+        for each in replicas
     ]
     plain = {key: value for key, value in found.items() if not isinstance(value, dict | list)}
-    if (missing := get(url, path_of(repository) + "/missing-files?limit=1")).ok:  # nodes up to 0.3.0 lack this route
-        count, complete = missing.body["count"], missing.body["complete"]
-        body |= {"large_files_missing": count if complete else None, "large_files_lost": missing.body["accepted"]}
+    if (answer := get(url, path_of(repository) + "/missing-files?limit=1")).ok:  # nodes up to 0.3.0 lack this route
+        missing = answer.body_as(MissingFilePage)
+        count, complete = missing["count"], missing["complete"]
+        body |= {"large_files_missing": count if complete else None, "large_files_lost": missing["accepted"]}
         if count or not complete:
             plain["large_files_missing"] = (
                 f"{count if complete else 'not counted yet'}; see: gitquorum lfs missing {repository}"
             )
-        if missing.body["accepted"]:
-            plain["large_files_lost"] = missing.body["accepted"]
+        if missing["accepted"]:
+            plain["large_files_lost"] = missing["accepted"]
     output.result(body, Group(facts(plain), table(("node", "state", "version", "applied", "digest"), rows)))
 
 
@@ -151,7 +156,7 @@ def show_list(
     owner = "" if owner is None else parsed_name(lambda typed: check_owner(typed.lower()), owner)
     if owner or after is not None:
         cursor = "" if after is None else urlsafe_b64encode(repository_name(after).key.encode()).decode().rstrip("=")
-        found = list(islice(each_listed(url, "/repos", owner, cursor), LIST_MAX + 1))
+        found = list(islice(each_listed(url, owner, cursor), LIST_MAX + 1))
         found, more = found[:LIST_MAX], len(found) > LIST_MAX
     else:
         found, more = list_repos(url, LIST_MAX)
@@ -160,33 +165,38 @@ def show_list(
         output.warning(f"only the first {LIST_MAX} are shown; to continue, add: --after {found[-1]['repo_id']}")
 
 
-def each_listed(url: str, path: str = "/repos", owner: str = "", cursor: str = "") -> Iterator[dict[str, Any]]:
-    """Yields live or trashed repositories, with one page in memory. ``owner`` is lower case. Raises like ``list_repos``."""
+def each_listed(url: str, owner: str = "", cursor: str = "") -> Iterator[Listed]:
+    """Yields repositories, with one page in memory. ``owner`` is lower case. Raises like ``list_repos``."""
+    for page, prefix in pages_of_owner(url, "/repos", "repositories cannot be listed", RepositoryPage, owner, cursor):
+        yield from (each for each in page.get("repositories", ()) if each["repo_id"].lower().startswith(prefix))
+
+
+def pages_of_owner(
+    url: str, path: str, failed: str, shape: type[Body], owner: str, cursor: str | None = ""
+) -> Iterator[tuple[Body, str]]:
+    """Yields each page with the prefix by which its names must still be filtered. The node's own filter follows a rename."""
     query: dict[str, object] = {"limit": LONG_PAGE, "owner": owner} if owner else {"limit": LONG_PAGE}
     while True:
         answer = get(url, f"{path}?{urlencode(query | ({'cursor': cursor} if cursor else {}))}")
         if answer.status == 422 and query.pop("owner", None):  # releases before 0.4.0 cannot filter by owner
             continue
-        failed = "repositories cannot be listed" if path == "/repos" else "the trash cannot be listed"
-        page = answer.require(failed).get("repositories", [])
-        prefix = f"{owner}/" if owner and "owner" not in query else ""  # the node's own filter also follows a rename
-        yield from (each for each in page if each["repo_id"].lower().startswith(prefix))
-        if not (cursor := answer.body.get("next")):
+        yield answer.require(failed, shape), f"{owner}/" if owner and "owner" not in query else ""
+        if not (cursor := answer.body_as(Page).get("next")):
             return
 
 
-def list_repos(url: str, count_max: int) -> tuple[list[dict[str, Any]], bool]:
+def list_repos(url: str, count_max: int) -> tuple[list[Listed], bool]:
     """Returns the repositories, and whether there are more than ``count_max``. Follows ``Link: rel="next"``.
 
     Raises:
         NodeSilent: the node stopped answering.
         CommandError: the node refused.
     """
-    found: list[dict[str, Any]] = []
+    found: list[Listed] = []
     path: str | None = f"/repos?limit={min(PAGE, count_max)}"
     while path is not None and len(found) < count_max:
         answer = get(url, path)
-        found += answer.require("repositories cannot be listed").get("repositories", [])
+        found += answer.require("repositories cannot be listed", RepositoryPage).get("repositories", [])
         following = next_page(answer.link)  # use only the query: behind a proxy, the path would repeat the prefix in ``url``
         path = following and f"/repos?{following.partition('?')[2]}"
     return found[:count_max], path is not None or len(found) > count_max
@@ -219,18 +229,17 @@ def parsed_name(parse: Callable[[str], Name], text: str) -> Name:
 
 def present_name(url: str, name: str) -> str:
     """Follows a repository's renames. Returns ``name`` itself if the node does not show such a repository."""
-    return str(get(url, path_of(repository_name(name))).body.get("repo_id", name))
+    return get(url, path_of(repository_name(name))).body_as(Repository).get("repo_id", name)
 
 
 def path_of(repository: RepositoryName) -> str:
     return f"/repos/{quote(repository.owner)}/{quote(repository.name)}"
 
 
-def _where(body: dict[str, Any]) -> str:
-    on = body.get("committed_on")
-    nodes = f" on {', '.join(on)}" if isinstance(on, list) else ""
+def _where(body: CommittedChange) -> str:
+    nodes = f" on {', '.join(body['committed_on'])}" if "committed_on" in body else ""
     return f"version {body.get('version')}{nodes} (quorum {body.get('quorum')}), transaction {body.get('transaction_id')}"
 
 
-def _row(repo: dict[str, Any]) -> tuple[Any, ...]:
+def _row(repo: Listed) -> tuple[object, ...]:
     return repo.get("repo_id"), repo.get("version"), repo.get("head")

@@ -5,6 +5,7 @@ from urllib.parse import urlencode
 
 import typer
 
+from node.answers.repositories import SearchResult
 from node.command.client import request
 from node.command.options import NodeUrl, RepoName
 from node.command.output import Output
@@ -30,7 +31,7 @@ def search(
     options = {"q": text, "rev": rev, "path": path, "regex": regex, "ignore_case": ignore_case, "limit": limit}
     query = urlencode(options, errors="surrogateescape")
     answer = request(url, "GET", f"{path_of(repository_name(name))}/search?{query}", timeout_s=SEARCH_S)
-    found = answer.require(f"{name} was not searched")
+    found = answer.require(f"{name} was not searched", SearchResult)
     lines = [printable(f"{each['path']}:{each['line']}:{each['text'].expandtabs(4)}") for each in found["matches"]]
     output.result(found, "\n".join(lines) or None)
     if not found["complete"]:

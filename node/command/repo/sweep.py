@@ -3,10 +3,12 @@
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
+from node.answers.outcomes import Marked
+from node.answers.repositories import SweepState
 from node.command.client import NodeSilent, get, refuse
 from node.command.options import NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output
@@ -39,15 +41,13 @@ def sweep(
 ) -> None:
     """Garbage-collect objects that have been unreachable for 14 days. Does not block pushes."""
     path = f"{path_of(repository_name(name))}/sweep"
-    if not (before := get(url, path)).ok:
-        raise refuse(before, f"{name} was not swept")
+    size = get(url, path).require(f"{name} was not swept", SweepState)["size"]
     if now and not confirm(f"Remove from {name}, permanently, all objects that are unreachable now?"):
         raise CommandError(f"{name} was not swept")
     check_with = f"gitquorum audit --repo {name} as an operator, or just repeat the sweep"
-    marked = settled(write(url, "POST", path, {"now": now}, check_with=check_with), f"{name} was not swept")
+    marked = settled(write(url, "POST", path, {"now": now}, check_with=check_with), f"{name} was not swept", Marked)
     lately = f"everything that was reachable within sweep_days (since version {marked['keeps_from']})"
     kept = "only what branches and tags reach now" if now else lately
-    size = before.body["size"]
     slow = f"; nodes pack and check all of its {_size(size)}, which takes minutes" if size >= LARGE_BYTES else ""
     with output.waiting(f"sweeping {name}; it keeps {kept}{slow} …"):
         after = _ended(url, path, name, wait_s, lambda done: output.progress(f"{name}: {_size(done)} of {_size(size)} swept"))
@@ -63,18 +63,18 @@ def sweep(
     output.result(result, f"{said}\n{AFTER_NOW}" if now else said)
 
 
-def _ended(url: str, path: str, name: str, wait_s: float, progress: Callable[[int], None]) -> dict[str, Any] | None:
+def _ended(url: str, path: str, name: str, wait_s: float, progress: Callable[[int], None]) -> SweepState | None:
     began_at, shown_bytes = time.monotonic(), 0
     while (spent_s := time.monotonic() - began_at) < wait_s:
         time.sleep(min(max(POLL_S, spent_s / 10), POLL_S_MAX, wait_s - spent_s))
         with suppress(NodeSilent):  # the node may be restarting
-            state = get(url, path)
-            if state.ok and not state.body["running"]:
-                return dict(state.body)
-            if state.ok and (done_bytes := state.body.get("done_bytes", 0)) >= shown_bytes + LARGE_BYTES:
+            state = (answer := get(url, path)).body_as(SweepState)
+            if answer.ok and not state["running"]:
+                return state
+            if answer.ok and (done_bytes := state.get("done_bytes", 0)) >= shown_bytes + LARGE_BYTES:
                 progress(shown_bytes := done_bytes)
-            if not state.ok and state.status < 429:
-                raise refuse(state, name)
+            if not answer.ok and answer.status < 429:
+                raise refuse(answer, name)
     return None
 
 

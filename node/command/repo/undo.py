@@ -1,14 +1,15 @@
 """``gitquorum repo reflog`` and ``repo restore-ref``."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 from itertools import islice
 from shlex import quote
-from typing import Annotated, Any
+from typing import Annotated
 from urllib.parse import urlencode
 
 import typer
 
+from node.answers.undo import RefChange, Reflog, RefRestored
 from node.command.client import get
 from node.command.options import Confirm, NodeUrl, RepoName
 from node.command.output import CommandError, Exit, Output, table
@@ -18,8 +19,6 @@ from node.command.writes import settled, write
 RESTORE_TIMEOUT_S = 600.0
 """The timeout is long because, during a sweep, the node has to repack the restored objects."""
 
-Entry = dict[str, Any]
-
 
 def reflog(
     url: NodeUrl,
@@ -27,7 +26,7 @@ def reflog(
     output: Output,
     ref: Annotated[str, typer.Argument(help="A branch, tag or full ref name. Default: all.", show_default=False)] = "",
     limit: Annotated[int, typer.Option(min=1, max=1_000_000, help="Number of updates to show.")] = 50,
-) -> list[Entry]:
+) -> list[RefChange]:
     """Show who created, moved and deleted refs, newest first."""
     found = list(islice(_entries(url, name, ref), limit + 1))
     entries = found[:limit]
@@ -49,25 +48,27 @@ def restore_ref(
         int | None, typer.Option(min=1, metavar="VERSION", help="The version in repo reflog to undo. Default: the last.")
     ] = None,
     as_: Annotated[str, typer.Option("--as", metavar="NAME", help="Create this ref instead, and leave REF unchanged.")] = "",
-) -> dict[str, Any]:
+) -> Mapping[str, object]:
     """Restore a deleted or overwritten branch or tag. The same protection rules apply as for a push."""
     latest = _latest(url, name, ref)
     ref, check_with = latest["ref"], f"gitquorum repo reflog {name} {quote(latest['ref'])}"
     entry = next((each for each in _entries(url, name, ref, before or latest["version"]) if each["old"]), None)
-    if entry is None or before not in (None, entry["version"]):
+    if entry is None or entry["old"] is None or before not in (None, entry["version"]):
         when = f"in version {before}" if before else "since it was created"
         raise CommandError(f"{ref} was not moved or deleted {when}; see: {check_with}", Exit.NOT_FOUND)
     current, wanted = latest["new"], entry["old"]
     if as_:
         ref, current = as_ if as_.startswith("refs/") else f"refs/{ref.split('/')[1]}/{as_}", None
     if current == wanted:
-        result = {"repo_id": name, "ref": ref, "old": current, "new": wanted}
-        output.result(result, f"{ref} already points to {wanted[:10]}")
-        return result
+        unchanged = {"repo_id": name, "ref": ref, "old": current, "new": wanted}
+        output.result(unchanged, f"{ref} already points to {wanted[:10]}")
+        return unchanged
     if current:
         confirm(f"Move {ref} from {current[:10]} back to {wanted[:10]}, like a force push?")
     path, body = f"{path_of(repository_name(name))}/restore-ref", {"ref": ref, "to": wanted, "expected": current}
-    result = settled(write(url, "POST", path, body, check_with=check_with, timeout_s=RESTORE_TIMEOUT_S), "nothing was restored")
+    result = settled(
+        write(url, "POST", path, body, check_with=check_with, timeout_s=RESTORE_TIMEOUT_S), "nothing was restored", RefRestored
+    )
     message = f"restored {ref} to {wanted[:10]}, the value before version {entry['version']}"
     if current:
         message += f"\nto undo this: gitquorum repo restore-ref {name} {quote(ref)} --before {result['version']}"
@@ -75,7 +76,7 @@ def restore_ref(
     return result
 
 
-def _latest(url: str, name: str, ref: str) -> Entry:
+def _latest(url: str, name: str, ref: str) -> RefChange:
     """Returns the ref's latest update. ``ref`` may be a short name, but it must match exactly one ref in the history."""
     names = [ref] if ref.startswith("refs/") else [f"refs/heads/{ref}", f"refs/tags/{ref}", *[f"refs/{ref}"] * ("/" in ref)]
     found = [entry for each in names for entry in islice(_entries(url, name, each), 1)]
@@ -86,15 +87,17 @@ def _latest(url: str, name: str, ref: str) -> Entry:
     return found[0]
 
 
-def _entries(url: str, name: str, ref: str, until: int | None = None) -> Iterator[Entry]:
+def _entries(url: str, name: str, ref: str, until: int | None = None) -> Iterator[RefChange]:
     while True:
         query = urlencode({"ref": ref, **({"until": until} if until else {})}, errors="replace")
-        answer = get(url, f"{path_of(repository_name(name))}/reflog?{query}").require(f"cannot read the reflog of {name}")
+        answer = get(url, f"{path_of(repository_name(name))}/reflog?{query}").require(
+            f"cannot read the reflog of {name}", Reflog
+        )
         yield from answer["entries"]
         if (until := answer["next"]) is None:
             return
 
 
-def _row(entry: Entry) -> tuple[object, ...]:
+def _row(entry: RefChange) -> tuple[object, ...]:
     at = datetime.fromtimestamp(entry["at_ms"] / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S")
     return entry["version"], at, entry["ref"], (entry["old"] or "")[:10], (entry["new"] or "deleted")[:10], entry["actor"]

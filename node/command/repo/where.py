@@ -2,6 +2,7 @@
 
 import msgspec
 
+from node.answers.repositories import Voters
 from node.command.client import get
 from node.command.cluster.stored import stored
 from node.command.options import ById, NodeUrl, RepoName
@@ -14,7 +15,7 @@ def where(url: NodeUrl, name: RepoName, output: Output, by_id: ById = False) -> 
     if by_id:
         _where_by_id(url, name, output)
         return
-    body = get(url, f"{path_of(repository_name(name))}/voters").require(name)
+    body = get(url, f"{path_of(repository_name(name))}/voters").require(name, Voters)
     voters = (f"{node} (unreachable)" if node in body["unreachable"] else node for node in body["voters"])
     moving = "" if body["target"] == body["voters"] else f"; moving to {', '.join(body['target'])}"
     moving += f"; read replicas on {', '.join(body['read_replicas'])}" if body["read_replicas"] else ""

@@ -3,9 +3,10 @@
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 from node.access.hooks import ALL, Hook, hook_name
+from node.answers.hooks import HookShown
 from node.command.access.hooks import listed
 from node.command.access.records import records
 from node.command.client import NodeSilent, first_alive
@@ -63,20 +64,26 @@ def describe(kind: Kind, keys: Sequence[SharedKey], survey: Survey, files: Seque
     return {name: clients}, [*lines, f"the clients with {known}: {', '.join(clients[:NAMES_MAX]) or 'none'}{more}"]
 
 
-def _clients(url: str, field: str) -> list[str]:
+def _clients(url: str, field: Literal["keys", "tokens"]) -> list[str]:
     return sorted(f"{holder}/{name}" for holder, record in records(url).items() for name in record.get(field, ()))
 
 
 def _hooks(url: str, key: bytes) -> list[dict[str, str]]:
     """Derives hook secrets locally, so that no node has to send them. Skips Slack hooks and hooks with a custom secret."""
     return [
-        {**{field: each[field] for field in ("name", "target", "format", "by")}, "secret": _secret(each, key)}
+        {
+            "name": each["name"],
+            "target": each["target"],
+            "format": each["format"],
+            "by": each["by"],
+            "secret": _secret(each, key),
+        }
         for each in listed(url)
         if each["format"] != "slack" and not each.get("chosen_secret")
     ]
 
 
-def _secret(shown: Mapping[str, Any], key: bytes) -> str:
+def _secret(shown: HookShown, key: bytes) -> str:
     since_ms = round(datetime.fromisoformat(shown["since"]).timestamp() * 1000)
     return secret_of(key, id_of(hook_name(shown["name"]), Hook(shown["target"], (ALL,), shown["by"], since_ms)))
 

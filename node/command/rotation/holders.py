@@ -14,6 +14,7 @@ from typing import Literal
 import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from node.answers.members import NodeWelcome
 from node.command.client import NodeSilent, at_once, request
 from node.command.local.authority import CERTIFICATE, KEY
 from node.command.local.home import ClusterNode, Home, NoCluster
@@ -135,7 +136,7 @@ class _Caller:
         if not answer.ok:
             raise KeyRefused(answer.reason)
         try:
-            sealed = b64decode(answer.body["sealed"])
+            sealed = b64decode(answer.body_as(NodeWelcome)["sealed"])
         except (KeyError, TypeError, ValueError) as error:
             raise KeyRefused(f"no gitquorum node answers at {address.url}") from error
         return KeyAnswer.open(sealed, question, address.public_keys, once)

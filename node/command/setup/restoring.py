@@ -6,6 +6,7 @@ from typing import Any
 
 from rich.console import RenderableType
 
+from node.answers.members import NodeInvitation
 from node.command.backup.restore import restore
 from node.command.cluster.nodes import call, survey
 from node.command.local.home import ClusterNode
@@ -33,11 +34,18 @@ def restore_backup(node: ClusterNode, record: Record) -> CommandError | None:
     return None
 
 
-def invite_others(node: ClusterNode, record: Record) -> list[dict[str, Any]]:
+class Invited(NodeInvitation):
+    url: str
+
+
+def invite_others(node: ClusterNode, record: Record) -> list[Invited]:
     """Invites the machines of the lost cluster that have not joined yet."""
     listed = {value for each in survey(node.url)["nodes"] for value in (each["node_id"], each["url"])}
     return [
-        call(node.url, "POST", "/-/invitations", f"cannot invite {name}", {"node_id": name, "url": url}) | {"url": url}
+        Invited(
+            **call(node.url, "POST", "/-/invitations", f"cannot invite {name}", NodeInvitation, {"node_id": name, "url": url}),
+            url=url,
+        )
         for name, url in record.others.items()
         if listed.isdisjoint((name, url))
     ]

@@ -6,6 +6,8 @@ from urllib.parse import urlsplit
 
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from node.answers.access import AccessPage
+from node.answers.nodes import Ssh
 from node.command.access import tokens
 from node.command.access.records import change
 from node.command.client import get
@@ -16,6 +18,7 @@ from node.command.local.home import ClusterNode
 from node.command.output import Output
 from node.command.remote.trust import fingerprint_of
 from node.command.setup.folder import Record
+from node.command.setup.restoring import Invited
 from node.common.platform.installation import NODE_FOLDER
 from node.crypto.authority import read_authorities, read_certificates
 from node.storage.reset import FORMER
@@ -23,14 +26,14 @@ from node.storage.reset import FORMER
 EXAMPLE = "web"
 
 
-def summarize(node: ClusterNode, record: Record, notes: list[str], output: Output, invited: list[dict[str, Any]]) -> None:
+def summarize(node: ClusterNode, record: Record, notes: list[str], output: Output, invited: list[Invited]) -> None:
     """The token is made last and printed at once. If a run ends between the two, the next run replaces the token."""
     listed = survey(node.url)
     nodes, copies = listed["nodes"], copies_of(listed)
     peers = [each["url"] for each in nodes if each["state"] == "active" and each["reachable"] and each["node_id"] != node.id]
     urls = [node.url, *peers]  # login fetches the CA from the first, and a peer's release may be too old for that
     admin, fingerprint = record.arguments.get("--admin") or _first_admin(node.url), _fingerprint(node)
-    ssh = get(node.url, "/-/ssh").body.get("url")
+    ssh = get(node.url, "/-/ssh").body_as(Ssh).get("url")
     result = {
         "node_id": node.id,
         "url": node.url,
@@ -54,11 +57,11 @@ def summarize(node: ClusterNode, record: Record, notes: list[str], output: Outpu
 def _make_admin(url: str, name: str) -> str:
     again = "gitquorum setup"
     change(url, {name: {"kind": "user", "admin": True}}, f"{name} was not added; try again with: {again}", check_with=again)
-    return str(tokens.issue(url, name, tokens.FIRST, "all", tokens.ACCOUNT_DAYS, replace=True)["token"])
+    return tokens.issue(url, name, tokens.FIRST, "all", tokens.ACCOUNT_DAYS, replace=True)["token"]
 
 
 def _first_admin(url: str) -> str:
-    records = get(url, "/access?limit=100").body.get("records", {})
+    records = get(url, "/access?limit=100").body_as(AccessPage).get("records", {})
     return next((name for name, each in records.items() if each.get("admin") and not each.get("disabled")), "OWNER")
 
 
@@ -71,7 +74,7 @@ def _fingerprint(node: ClusterNode) -> str | None:
     return fingerprint_of(issuer.certificate.public_bytes(Encoding.PEM).decode())
 
 
-def _joins(invited: list[dict[str, Any]], *, force: bool) -> str:
+def _joins(invited: list[Invited], *, force: bool) -> str:
     """If this machine had a node of the lost cluster, the others probably have one too."""
     lines = (
         f"# on {urlsplit(each['url']).hostname}\ngitquorum setup --join {each['invitation']}{' --force' * force}"

@@ -4,6 +4,8 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
+from node.answers.nodes import Health
+from node.answers.recovery import RejoinPlan
 from node.command.client import NodeSilent, get, request
 from node.command.cluster.availability import Availability
 from node.command.cluster.nodes import JOIN_TIMEOUT_S, survey
@@ -63,7 +65,9 @@ def _rejoin(home: Home, node: ClusterNode, sources: Sequence[str], output: Outpu
             return ""
         if not is_forced and cluster.working and cluster.cannot_rejoin(node.id):
             body = {"sources": sources, "accept_loss": True, "dry_run": False}
-            output.progress(request(node.url, "POST", "/rejoin", body=body).require(f"{node.id} cannot rejoin")["plan"])
+            output.progress(
+                request(node.url, "POST", "/rejoin", body=body).require(f"{node.id} cannot rejoin", RejoinPlan)["plan"]
+            )
             is_forced = True
         return why_not_ready(node, "/readyz") or "it is rejoining"
 
@@ -119,5 +123,5 @@ def _moves(node: ClusterNode) -> str:
 
 
 def _why_no_broker(node: ClusterNode) -> str:
-    broker = get(node.url, "/health").body.get("broker") or {}
-    return f"{node.id} cannot use RabbitMQ: {broker['detail']}" if broker.get("state") == "down" else ""
+    broker = get(node.url, "/health").body_as(Health).get("broker")
+    return f"{node.id} cannot use RabbitMQ: {broker['detail']}" if broker and broker["state"] == "down" else ""

@@ -1,21 +1,20 @@
 """Describes records and their changes in words, for the command line and the web UI. A record is given as its JSON."""
 
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict
-from typing import Any
+from typing import Any, cast
 
 from node.access.changes import SettingChange
 from node.access.ssh_keys import fingerprint_of_line
+from node.answers import access as answers
+from node.answers.records import ShownKey, ShownToken
 from node.common.text.printable import printable
-
-Record = Mapping[str, Any]
 
 ANY_REPORTER = "every writer's reports count"
 
 ONE_OF = {"keys": "key", "members": "member", "grants": "grant", "links": "login", "jobs": "job"}
 
 
-def words(before: Record | None, after: Record | None) -> Iterator[str]:
+def words(before: Mapping[str, Any] | None, after: Mapping[str, Any] | None) -> Iterator[str]:
     """Describes the change to a record, one setting at a time."""
     if after is None or after.get("kind") == "removed":
         yield f"renamed to {after['renamed_to']}" if after and "renamed_to" in after else "removed"
@@ -33,9 +32,17 @@ def words(before: Record | None, after: Record | None) -> Iterator[str]:
             yield f"{name}: a new secret" if was == now else f"{name}: {was} → {now}"
 
 
-def shown_change(change: SettingChange) -> dict[str, Any]:
+def shown_change(change: SettingChange) -> answers.SettingChange:
     """Returns a change as REST and ``--json`` show it."""
-    return asdict(change) | {"text": sentence_of(change)}
+    return answers.SettingChange(
+        record=change.record,
+        setting=change.setting,
+        name=change.name,
+        before=change.before,
+        after=change.after,
+        trashed=change.trashed,
+        text=sentence_of(change),
+    )
 
 
 def sentence_of(change: SettingChange) -> str:
@@ -56,7 +63,7 @@ def sentence_of(change: SettingChange) -> str:
     return f"{record}: {what}: {f'attributed to {printable(heir)}' if heir else 'replaced'}"
 
 
-def _settings(record: Record) -> dict[str, Any]:
+def _settings(record: Mapping[str, Any]) -> dict[str, Any]:
     """Flattens a record into a dict of settings. Each entry of a nested dict, such as a grant, becomes a separate setting."""
     found: dict[str, Any] = {}
     for name, value in record.items():
@@ -85,18 +92,19 @@ def _text(value: Any) -> str:
             claims = "".join(f" {name}={_text(claim)}" for name, claim in value.get("claims", {}).items())
             return f"{value.get('may', 'write')} by {value['issuer']} {_text(value['sub'])}{claims}"
         case dict() if "key" in value:
-            terms = {"may": scope_of(value), "ends": value.get("ends")}
+            terms = {"may": scope_of(cast("ShownKey", value)), "ends": value.get("ends")}
             return f"{_text(terms)}, {fingerprint_of_line(value['key'])}"
         case dict():
-            return printable(f"{scope_of(value)} until {expiry_of(value)}" if expiry_of(value) else scope_of(value))
+            token = cast("ShownToken", value)
+            return printable(f"{scope_of(token)} until {expiry_of(token)}" if expiry_of(token) else scope_of(token))
     return printable(str(value))
 
 
-def expiry_of(token: Record) -> str:
+def expiry_of(token: ShownToken | answers.TokenMade) -> str:
     """Returns the expiry time or day, or an empty string if the token never expires."""
     return token.get("expires_at") or token.get("ends") or ""
 
 
-def scope_of(token: Record) -> str:
+def scope_of(token: ShownToken | ShownKey) -> str:
     """Formats the scope of a token or a key, such as ``write refs/heads/bot/*``."""
     return " ".join((token.get("may", "write"), *token.get("refs", ())))

@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from node.command.client import NodeAnswer
 from node.command.output import Output
 from node.command.repo import sweep
 
@@ -13,12 +14,12 @@ def test_the_command_polls_infrequently_during_a_long_sweep(
 ) -> None:
     pauses: list[float] = []
 
-    def get(url: str, path: str) -> SimpleNamespace:
-        return SimpleNamespace(ok=True, body={"running": sum(pauses) < 600, "size": 324_500_000})
+    def get(url: str, path: str) -> NodeAnswer:
+        return NodeAnswer(200, {"running": sum(pauses) < 600, "size": 324_500_000})
 
     monkeypatch.setattr(sweep, "time", SimpleNamespace(monotonic=lambda: sum(pauses), sleep=pauses.append))
     monkeypatch.setattr(sweep, "get", get)
-    monkeypatch.setattr(sweep, "write", lambda *_, **__: SimpleNamespace(ok=True, status=200, body={"keeps_from": 4}))
+    monkeypatch.setattr(sweep, "write", lambda *_, **__: NodeAnswer(200, {"keeps_from": 4}))
     sweep.sweep("http://node", "git/git", Output(), lambda _: True, now=True, wait_s=3600)
     said = capsys.readouterr()
     assert "324.5 MB, which takes minutes" in said.err

@@ -1,10 +1,10 @@
 """Tests ``gitquorum upgrade`` while some nodes still run the previous release, which does not support the new level."""
 
 import json
-from types import SimpleNamespace
 
 import pytest
 
+from node.command.client import NodeAnswer
 from node.command.cluster import upgrade
 from node.command.output import CommandError, Output
 from node.protocol.levels import HIGHEST
@@ -26,7 +26,7 @@ def answer(state, *supported):
         }
         for number, level in enumerate(supported, start=1)
     ]
-    return SimpleNamespace(ok=True, body={"state": state, "level": OLD, "supported_level": supported[0], "members": members})
+    return NodeAnswer(200, {"state": state, "level": OLD, "supported_level": supported[0], "members": members})
 
 
 def test_finalize_fails_even_if_an_old_node_reports_the_cluster_as_finalized(monkeypatch):

@@ -23,7 +23,7 @@ QUICK = 0.001
 
 async def shown(cluster: InProcessCluster, outcome: Outcome) -> dict[str, Any]:
     """Fetches the transaction record from node B, and returns it as the API would show it."""
-    return state_of(await cluster[B].service.outcomes.transaction(outcome.txn, by=Credential())).model_dump()
+    return state_of(await cluster[B].service.outcomes.transaction(outcome.txn, by=Credential()))
 
 
 async def ready(cluster: InProcessCluster) -> None:

@@ -9,6 +9,7 @@ import hashlib
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 from urllib.parse import unquote, urlsplit
 
 from node.command.client import NodeAnswer, refuse, request
@@ -34,9 +35,11 @@ def absent_from(url: str, name: str, pointers: Sequence[Pointer]) -> list[Pointe
         batch = pointers[first : first + BATCH_FILES]
         # Prefer an upload query, which also reveals files that the nodes have lost. Archived repositories allow only downloads.
         if (answer := _ask(url, name, "upload", batch)).ok:
-            absent.update(each["oid"] for each in answer.body["objects"] if "actions" in each or "error" in each)
+            absent.update(
+                each["oid"] for each in answer.body_as(dict[str, Any])["objects"] if "actions" in each or "error" in each
+            )
         elif answer.status == 403 and (answer := _ask(url, name, "download", batch)).ok:
-            absent.update(each["oid"] for each in answer.body["objects"] if "error" in each)
+            absent.update(each["oid"] for each in answer.body_as(dict[str, Any])["objects"] if "error" in each)
         else:
             raise refuse(answer, f"the large files of {name} cannot be listed")
     return [pointer for pointer in pointers if pointer.sha256 in absent]

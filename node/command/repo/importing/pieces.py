@@ -4,13 +4,15 @@ Temporary refs point to the pieces already sent (``node/protocol/model/incomplet
 garbage collection, and let a rerun resume. They also mark the repository as incomplete until ``Sender.finish`` deletes them.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, Literal
+from typing import Literal, TypeVar
 from urllib.parse import quote
 
-from node.command.client import get, get_even_if_incomplete, refuse
+from node.answers.history import HistoryAnswer
+from node.answers.repositories import RefPage, Repository
+from node.command.client import get, get_even_if_incomplete
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.importing.local import LocalRepository
 from node.command.repo.importing.push import MEGABYTE
@@ -26,6 +28,8 @@ REFS_PAGE = 1000
 PACK_BYTES_MAX = 2 * 1024**3
 """The default pack size limit, used if an older node does not report its own limit."""
 
+Listing = TypeVar("Listing", RefPage, HistoryAnswer)
+
 
 class Sender:
     """Methods raise ``CommandError`` and ``NodeSilent``."""
@@ -35,8 +39,8 @@ class Sender:
     ) -> None:
         """The repository must exist. If ``live`` is set, the repository is already complete and is never marked incomplete."""
         path = path_of(repository_name(name))
-        found = get(url, path).require(name)
-        self.limits: Mapping[str, int] = found.get("limits", {})
+        found = get(url, path).require(name, Repository)
+        self.limits = found.get("limits", {})
         self.refs = refs_of(url, name)
         """The repository's refs, including the changes that this sender has made."""
         self.changes = 0
@@ -132,15 +136,17 @@ class Sender:
 
 def refs_of(url: str, name: str) -> dict[str, str]:
     path = f"{path_of(repository_name(name))}/refs?limit={REFS_PAGE}"
-    return {each["name"]: each["oid"] for each in all_pages(url, path, "refs", "cursor", f"the refs of {name} cannot be read")}
+    return {
+        each["name"]: each["oid"]
+        for page in all_pages(url, path, "cursor", f"the refs of {name} cannot be read", RefPage)
+        for each in page["refs"]
+    }
 
 
-def all_pages(url: str, path: str, field: str, parameter: str, failed: str) -> list[dict[str, Any]]:
-    found: list[dict[str, Any]] = []
+def all_pages(url: str, path: str, parameter: str, failed: str, shape: type[Listing]) -> Iterator[Listing]:
     following = ""
-    while (answer := get_even_if_incomplete(url, path + following)).ok:
-        found += answer.body[field]
-        if answer.body["next"] is None:
-            return found
-        following = f"&{parameter}={quote(str(answer.body['next']))}"
-    raise refuse(answer, failed)
+    while True:
+        yield (page := get_even_if_incomplete(url, path + following).require(failed, shape))
+        if page["next"] is None:
+            return
+        following = f"&{parameter}={quote(str(page['next']))}"

@@ -21,6 +21,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.access.records import ABOUT_MAX, SHORT_ABOUT_MAX
+from node.answers.outcomes import Created, Edited
+from node.answers.repositories import PushLimits, Repository
 from node.command.client import NodeSilent, authorization, get, request
 from node.command.lfs import upload_all
 from node.command.output import CommandError, Exit, Output
@@ -109,7 +111,7 @@ class _Import:
         """The version at which this run created the repository."""
         self._changes = 0
         """The number of changes that this run has committed to mark the repository as incomplete or to upload files."""
-        self._limits: Mapping[str, int] = {}
+        self._limits = PushLimits()
         self._format = ObjectFormat.SHA1
         self._sender: Sender | None = None
 
@@ -121,7 +123,7 @@ class _Import:
         head = next((ref for ref in (self._job.head, branch_in(listing)) if ref in selected.refs), None)
         if not (self._job.update and get(self._url, self._path).ok):
             self._create(head, selected.object_format)
-        found = get(self._url, self._path).require(self._name)
+        found = get(self._url, self._path).require(self._name, Repository)
         if (present := found.get("repo_id", self._name)).lower() != self._repository.key:
             raise CommandError(f"{self._name} was renamed to {present}; use that name", Exit.NOT_FOUND)
         self._limits = found.get("limits", {})
@@ -140,7 +142,7 @@ class _Import:
         body |= format_field(None if object_format is ObjectFormat.SHA1 else object_format)
         answer = write(self._url, "POST", "/repos", body, check_with=self._check_with, key=creation_key(self._source.url))
         if answer.status != 409:
-            self._created_version = settled(answer, f"{self._name} was not created")["version"]
+            self._created_version = settled(answer, f"{self._name} was not created", Created)["version"]
 
     def _existing_refs(self, selection: Selection, head: str | None) -> dict[str, str]:
         """Returns the refs of a pre-existing repository. Raises ``CommandError`` if the import must not modify it."""
@@ -181,7 +183,7 @@ class _Import:
         self._sender = sender = Sender(self._url, self._name, self._folder.copy, self._output, purpose="import", live=live)
         steps = plan(there, sender.refs, prune=job.prune, is_imported=selection.accepts, is_ancestor=self._is_ancestor)
         sender.missing_files = len(files) < len(absent)
-        moves_head = head is not None and get(self._url, self._path).body.get("head", head) != head
+        moves_head = head is not None and get(self._url, self._path).body_as(Repository).get("head", head) != head
         may_be_archived = job.archived is not None and self._created_version is None
         with unarchived(self._url, self._name) if may_be_archived and (steps or files or moves_head) else nullcontext():
             upload_all(self._url, self._name, files, self._output, self._count_upload)
@@ -292,7 +294,7 @@ class _Import:
         if moves_head and head in sender.refs:
             answer = write(self._url, "PATCH", self._path, {"head": head}, check_with=self._check_with)
             try:
-                settled(answer, f"the default branch of {self._name} was not changed to {head}")
+                settled(answer, f"the default branch of {self._name} was not changed to {head}", Edited)
                 self._output.progress(f"the default branch of {self._name} is now {head}, as in the source")
             except CommandError as error:
                 problem = str(error)
@@ -345,8 +347,10 @@ class _Import:
             return False
         try:
             found = get(self._url, self._path)
-            untouched = found.ok and found.body.get("version") == self._created_version + written
-            has_trash = untouched and Feature.REPOSITORY_LIST.allowed_at(found.body.get("limits", {}).get("level", LOWEST))
+            untouched = found.ok and found.body_as(Repository).get("version") == self._created_version + written
+            has_trash = untouched and Feature.REPOSITORY_LIST.allowed_at(
+                found.body_as(Repository).get("limits", {}).get("level", LOWEST)
+            )
             return untouched and request(self._url, "DELETE", self._path + "?permanent=true" * has_trash).ok
         except (NodeSilent, CommandError):
             return False

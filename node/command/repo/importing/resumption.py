@@ -9,8 +9,8 @@ An update or a resumed import must not mix two projects. So the repository must 
 """
 
 from collections.abc import Iterable, Mapping
-from typing import Any
 
+from node.answers.history import Entry, HistoryAnswer, Submission
 from node.command.client import get_even_if_incomplete
 from node.command.output import CommandError
 from node.command.repo.importing.local import LocalRepository
@@ -37,9 +37,9 @@ def check_resumable(
     if is_half("import", here) or here == there:
         return
     if head is not None and here.items() <= there.items():
-        created, *later = _changes(url, repository)
+        created, later = _changes(url, repository)
         updates = sum(request["update_count"] for change in later for request in change["requests"])
-        if created.get("kind") == "create" and created["requests"][0]["head"] == head and updates == len(here):
+        if created and created["head"] == head and updates == len(here):
             return
     raise CommandError(f"{repository} exists already; import into a new name, or add --update to bring it up to date")
 
@@ -83,7 +83,7 @@ def came_from(url: str, repository: RepositoryName, sources: Iterable[str]) -> s
     """Returns the one of ``sources`` that the repository was imported from. Most others cost only one request."""
     by_digest = {source_digest(source): source for source in sources}
     first = get_even_if_incomplete(url, f"{path_of(repository)}/history?limit={HISTORY_PAGE}")
-    creations = (change for change in first.body.get("changes", ()) if change["kind"] == "create")
+    creations = (change for change in first.body_as(HistoryAnswer).get("changes", ()) if change["kind"] == "create")
     if not any(change["requests"][0].get("import_source") in by_digest for change in creations):
         return None
     return by_digest.get(_source_of(url, repository) or "")
@@ -91,13 +91,14 @@ def came_from(url: str, repository: RepositoryName, sources: Iterable[str]) -> s
 
 def _source_of(url: str, repository: RepositoryName) -> str | None:
     """Returns the digest of the repository's import source, if one is recorded in its history."""
-    created = _changes(url, repository)[0]
-    return created["requests"][0].get("import_source") if created.get("kind") == "create" else None
+    created, _ = _changes(url, repository)
+    return created.get("import_source") if created else None
 
 
-def _changes(url: str, repository: RepositoryName) -> list[dict[str, Any]]:
-    """Returns the changes from the latest creation on. Earlier changes are handovers, or belong to an erased repository."""
+def _changes(url: str, repository: RepositoryName) -> tuple[Submission | None, list[Entry]]:
+    """Returns the latest creation and all later changes. Earlier changes are handovers, or belong to an erased repository."""
     path = f"{path_of(repository)}/history?limit={HISTORY_PAGE}"
-    changes = all_pages(url, path, "changes", "since", "the repository exists already, and cannot be read")
-    start = max((at for at, change in enumerate(changes) if change["kind"] == "create"), default=0)
-    return changes[start:] or [{}]
+    pages = all_pages(url, path, "since", "the repository exists already, and cannot be read", HistoryAnswer)
+    changes = [change for page in pages for change in page["changes"]]
+    start = max((at for at, change in enumerate(changes) if change["kind"] == "create"), default=None)
+    return (None, []) if start is None else (changes[start]["requests"][0], changes[start + 1 :])

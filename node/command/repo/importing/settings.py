@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
 from node.access.visibility import Visibility
+from node.answers.access import RepositoryAccess
 from node.command.access.records import change, record
 from node.command.client import get
 from node.command.repo.repositories import path_of, repository_name
@@ -18,7 +19,7 @@ def set_settings(url: str, name: str, settings: Mapping[str, object]) -> None:
 
 def visibility_of(url: str, name: str) -> Visibility:
     answer = get(url, f"{path_of(repository_name(name))}/access")
-    roles = answer.require("the repository exists already, and its settings cannot be read")["access"]
+    roles = answer.require("the repository exists already, and its settings cannot be read", RepositoryAccess)["access"]
     readers = {role["who"] for role in roles}
     return "public" if "everybody" in readers else "internal" if "all" in readers else "private"
 

@@ -40,7 +40,7 @@ async def steps(cluster: InProcessCluster, node: NodeId, txn: TxnId, base: Base 
     if record is None:
         return None, asked
     # The ballot in ``settled_by`` increases with each query.
-    return state_of(record).model_dump(exclude={"transaction_id", "settled_by"}) | {"by": record.settled_by[:40]}, asked
+    return state_of(record) | {"transaction_id": "", "settled_by": record.settled_by[:40]}, asked
 
 
 @pytest.mark.parametrize("node", [A, B], ids=["its own node", "another node"])

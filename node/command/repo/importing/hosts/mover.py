@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
+from node.answers.repositories import Repository
 from node.command.client import get, refuse
 from node.command.output import CommandError, Output
 from node.command.repo.importing.hosts import states, topics
@@ -57,7 +58,7 @@ class Mover:
         found = get(self._url, path_of(repository_name(move.name)))
         if not found.ok and found.status not in (404, 410):
             raise refuse(found, "nothing was imported")
-        if found.ok and (present := found.body["repo_id"]).lower() != move.name.lower():
+        if found.ok and (present := found.body_as(Repository)["repo_id"]).lower() != move.name.lower():
             move.refuse(f"it is a former name of {present}")
             return
         job = replace(self._wanted, source=move.source, name=move.name, retry=partial(self._retry, move))
@@ -120,7 +121,9 @@ class Mover:
     def compare(self, move: Move) -> None:
         """Compares refs, topics and releases again. The large files were already checked during the import."""
         assert move.report is not None
-        found = get(self._url, path_of(repository_name(move.name))).require("the repository cannot be compared with its source")
+        found = get(self._url, path_of(repository_name(move.name))).require(
+            "the repository cannot be compared with its source", Repository
+        )
         listing = Remote(move.source, self._wanted.git_settings, quiet=True, retry=partial(self._retry, move)).listing()
         selected = select(listing, found.get("limits", {}).get("level", LOWEST), skip_invalid=self._wanted.skip_invalid_refs)
         there, here = {str(recovered_ref(ref)): oid for ref, oid in selected.refs.items()}, refs_of(self._url, move.name)

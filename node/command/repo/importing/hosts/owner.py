@@ -19,6 +19,7 @@ from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
 
+from node.answers.access import WhoAmI
 from node.command.client import NodeSilent, get
 from node.command.credential_store import clean_token
 from node.command.output import CommandError, Exit, Output
@@ -41,7 +42,7 @@ def import_all(url: str, wanted: Job, output: Output, *, jobs: int, exclude: Seq
     hosts, stopping = hosts_for(wanted.source), threading.Event()
     if wanted.name:
         _check_owner(wanted.name)
-    caller = get(url, "/whoami").require("nothing was imported")
+    caller = get(url, "/whoami").require("nothing was imported", WhoAmI)
     api = SourceApi(clean_token(os.environ.get(TOKEN_VARIABLE, ""), TOKEN_VARIABLE), output, stopping)
     if not api.token:
         output.warning(f"{TOKEN_VARIABLE} is not set, so private repositories are not listed")

@@ -6,6 +6,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from node.answers.repositories import Repository
 from node.command.access.records import record
 from node.command.client import get
 from node.command.repo.importing.hosts.api import SourceApi
@@ -34,7 +35,7 @@ def copy(url: str, host: Host, api: SourceApi, move: Move, *, prune: bool) -> bo
         move.left_behind["topics"] = len(dropped)
     if (new := set(wanted) if prune else {*wanted, *here}) == here:
         return False
-    level = get(url, path_of(repository_name(move.name))).require(move.name).get("limits", {}).get("level", LOWEST)
+    level = get(url, path_of(repository_name(move.name))).require(move.name, Repository).get("limits", {}).get("level", LOWEST)
     if refusal := Feature.GITHUB_SETTINGS.refusal("a topic", level):
         move.fail(refusal)
     elif len(new) > TOPICS_MAX:

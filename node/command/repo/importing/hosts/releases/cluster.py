@@ -10,6 +10,7 @@ from urllib.parse import urlencode
 import msgspec
 from msgspec import Struct
 
+from node.answers.repositories import Repository
 from node.command.client import Connection, NodeAnswer, NodeSilent, authorization, get
 from node.command.lfs import SILENCE_S
 from node.command.output import CommandError, Exit
@@ -65,10 +66,10 @@ class ClusterReleases:
 
     def __init__(self, url: str, name: str) -> None:
         path = path_of(repository_name(name))
-        limits = get(url, path).require(name).get("limits", {})
+        limits = get(url, path).require(name, Repository).get("limits", {})
         self._url, self._name, self._path = url, name, f"/api/v3{path}/releases"
-        self.level: int = limits.get("level", LOWEST)
-        self.file_bytes_max: int = limits.get("lfs_file_bytes_max", FILE_BYTES_MAX)
+        self.level = limits.get("level", LOWEST)
+        self.file_bytes_max = limits.get("lfs_file_bytes_max", FILE_BYTES_MAX)
         self.keeps_origins = Feature.IMPORTED_RELEASES.allowed_at(self.level)
         self.writes = 0
         self._prepare: Callable[[], object] | None = None
@@ -90,7 +91,7 @@ class ClusterReleases:
 
     def latest_id(self) -> int | None:
         answer = get(self._url, f"{self._path}/latest")
-        return None if answer.status == 404 else answer.require("the latest release here cannot be read")["id"]
+        return None if answer.status == 404 else answer.require("the latest release here cannot be read", dict[str, Any])["id"]
 
     def save(self, release: Release, old: Stored | None, *, make_latest: bool | None) -> Stored:
         body = msgspec.to_builtins(release.text) | {"target_commitish": release.target, "make_latest": make_latest}
@@ -139,7 +140,7 @@ class ClusterReleases:
         repeats = Repeats()
         while (answer := send()).status in (429, 503) and repeats.again(answer.reason):
             pass
-        body = settled(answer, "the cluster refused it")
+        body = settled(answer, "the cluster refused it", dict[str, Any])
         self.writes += 1
         return body
 

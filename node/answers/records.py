@@ -1,0 +1,97 @@
+"""Access records as JSON, which is how ``GET /access``, an export and a backup have them.
+
+``node/access/records.py`` defines the records and explains their fields. A field that has its default value is absent.
+"""
+
+from typing import Literal, Required, TypedDict
+
+from node.answers.common import Day, Time
+
+
+class ShownToken(TypedDict, total=False):
+    sha256: str
+    may: str
+    ends: Day | None
+    by: str
+    expires_at: Time
+    refs: list[str]
+
+
+class ShownKey(TypedDict, total=False):
+    key: Required[str]
+    may: str
+    ends: Day | None
+    by: str
+    refs: list[str]
+    title: str
+
+
+class ShownJob(TypedDict, total=False):
+    issuer: Required[str]
+    sub: Required[str]
+    claims: dict[str, str]
+    may: str
+    by: str
+
+
+class ShownRule(TypedDict, total=False):
+    push: list[str]
+    force: list[str]
+    statuses: list[str]
+    strict: bool
+    bypass: list[str]
+    terraform: str
+    reporters: list[str]
+
+
+class ShownDeletion(TypedDict, total=False):
+    name: Required[str]
+    version: Required[int]
+    erased_ms: int
+
+
+class ShownRecord(TypedDict, total=False):
+    """A record of any kind. Only a repository's record has no ``kind``."""
+
+    kind: Literal["user", "group", "removed", "hook"]
+    quota_bytes: int
+    protect: dict[str, ShownRule]
+    tokens: dict[str, ShownToken]
+    keys: dict[str, ShownKey]
+
+    # An account
+    admin: bool
+    disabled: bool
+    links: dict[str, str]
+
+    # A group
+    members: dict[str, str]
+    team: dict[str, str]
+    writers_create: bool
+
+    # A removed account or group
+    renamed_to: str
+
+    # A repository
+    about: str
+    topics: list[str]
+    public: bool
+    internal: bool
+    archived: bool
+    grants: dict[str, str]
+    jobs: dict[str, ShownJob]
+    archive_lfs: bool
+    lost_files: list[str]
+
+    # A hook
+    url: str
+    repos: list[str]
+    by: str
+    since: int
+    format: str
+    secret: str
+    content_type: str
+    active: bool
+    owned: bool
+    refs: list[str]
+    deleted: list[ShownDeletion]
