@@ -9,11 +9,11 @@ peer, including pings:
                                                  └──────a failure or a slow one, twice the pause┘
 
 OPEN means that the peer is not waited for, as if it were suspected (C8). This is only a hint: the quorum does not shrink, and
-no safety rule depends on it. Heartbeats continue, so recovery is always noticed. HALF_OPEN admits only a few concurrent
-requests.
+no safety rule depends on it. Heartbeats continue, so recovery is always noticed. After failures, HALF_OPEN admits only a few
+concurrent requests, provided that the healthy peers form a write quorum.
 
-Slowness is relative: a peer is slow if another peer answered meanwhile, and it is skipped only while the others still form a
-write quorum. An overloaded node finds all its peers slow, and must not cut itself off as a result. The same applies to
+Slowness is relative: a peer is slow if a much faster one answered meanwhile, and it is skipped only while the others still form
+a write quorum. An overloaded node finds all its peers slow, and must not cut itself off as a result. The same applies to
 recovery. If the write quorum needs a peer, its slow answers count as quick ones. Any other peer that answers slowly after the
 pause receives requests again, but is not waited for. Without this rule, a distant peer would never be used again.
 """
@@ -38,6 +38,10 @@ SLOW_S = 0.3
 SLOW_MAX = 2
 """The circuit opens after this many slow answers in a row, provided that some other peer answered during the wait.
 A pending request counts as one slow answer for every ``SLOW_S`` seconds that it remains unanswered."""
+
+SLOW_FACTOR = 3
+"""The other peer must be this many times as fast. On an overloaded cluster, all answers are late, and skipping a peer would
+only add the work of its catch-up."""
 
 RETRY = Backoff(0.5, 8.0)
 """Bounds on how long the circuit stays open before a trial. The time doubles with each failed trial."""
@@ -65,12 +69,16 @@ class _PeerCircuit:
     circuit: Circuit = Circuit.CLOSED
     reason: str = ""
     failures: int = 0
+    was_failing: bool = False
+    """Whether failures, and not only slow answers, have opened the circuit since it was last closed."""
     slow: int = 0
     good: int = 0
     trials: int = 0
     pause_s: float = RETRY.first_s
     open_until: float = 0.0
     answered_at: float = float("-inf")
+    took_s: float = 0.0
+    """How long the peer took for its last timed answer."""
     spoke_at: float = float("-inf")
     """When the peer last answered a request other than a ping."""
     opened: int = 0
@@ -136,13 +144,14 @@ class Breakers:
         return self._peers[node].opened
 
     def admits(self, node: NodeId) -> bool:
-        """Whether a request may be sent to ``node`` now. During a trial, only a few may be in flight. Requests to slow peers
-        are admitted, although callers normally skip those peers."""
+        """Whether a request may be sent to ``node`` now. A peer that was only slow gets every request, because
+        a dropped prepare would fail a push or cost the peer a catch-up."""
         peer = self._peers.get(node)
         if peer is None:
             return True
         failing = peer.circuit is Circuit.OPEN and peer.failures >= FAILURES_MAX
-        crowded = peer.circuit is Circuit.HALF_OPEN and peer.trials >= TRIALS_MAX
+        crowded = peer.circuit is Circuit.HALF_OPEN and peer.was_failing and peer.trials >= TRIALS_MAX
+        crowded = crowded and self._enough_without(frozenset(self._unclosed))
         peer.refused += failing or crowded
         return not (failing or crowded)
 
@@ -163,6 +172,8 @@ class Breakers:
         if peer is None:
             return
         peer.answered_at = now
+        if ping or took_s:
+            peer.took_s = took_s
         if not ping:
             peer.spoke_at = now
         if took_s > SLOW_S and self._spared(node):
@@ -191,7 +202,7 @@ class Breakers:
             return
         peer.failures += 1
         if peer.circuit is Circuit.HALF_OPEN or (peer.circuit is Circuit.CLOSED and peer.failures >= FAILURES_MAX):
-            peer.failures = max(peer.failures, FAILURES_MAX)
+            peer.failures, peer.was_failing = max(peer.failures, FAILURES_MAX), True
             self._open(node, peer, f"{FAILURES_MAX} requests in a row failed, the last one: {reason}", now)
 
     def slow(self, node: NodeId, began_at: float, now: float) -> None:
@@ -200,8 +211,8 @@ class Breakers:
         if peer is None or peer.circuit is Circuit.OPEN:
             return
         others = [other for name, other in self._peers.items() if name != node]
-        if not any(other.answered_at > began_at for other in others):
-            return  # no other peer has answered either, so the delay may be this node's own fault
+        if not any(other.answered_at > began_at and SLOW_FACTOR * other.took_s <= now - began_at for other in others):
+            return  # no other peer is much faster, so the delay may be this node's own fault
         peer.slow += 1
         if (peer.slow >= SLOW_MAX or peer.circuit is Circuit.HALF_OPEN) and self._spared(node):
             self._open(node, peer, f"slower than {SLOW_S:g} s while others answer", now)
@@ -225,7 +236,7 @@ class Breakers:
         self._on_change()
 
     def _close(self, node: NodeId, peer: _PeerCircuit) -> None:
-        peer.circuit, peer.reason = Circuit.CLOSED, ""
+        peer.circuit, peer.reason, peer.was_failing = Circuit.CLOSED, "", False
         peer.failures = peer.slow = 0
         self._unclosed.discard(node)
         log.info("circuit closed", peer=node)

@@ -115,6 +115,31 @@ def test_the_circuit_closes_after_a_fast_ping_and_successful_trial_requests() ->
     assert "node-2 closed" in repr(changes.breakers)
 
 
+def test_no_peer_is_skipped_while_all_peers_are_about_equally_slow() -> None:
+    changes = Changes()
+    changes.breakers.answered(C, 0.5, 1.1)
+    changes.breakers.answered(C, 0.0, 1.2)  # a vote, which is not timed
+    for now in (1.3, 1.6, 1.9, 2.2):
+        changes.breakers.slow(B, 1.0, now)
+    assert not changes.breakers.open
+    for now in (2.5, 2.8):
+        changes.breakers.slow(B, 1.0, now)
+    assert changes.breakers.open == {B}
+
+
+@pytest.mark.parametrize("why", ["it was only slow", "the quorum needs it"])
+def test_a_recovering_peer_gets_any_number_of_requests(why: str) -> None:
+    changes = Changes(suspected=frozenset({C} if why == "the quorum needs it" else ()))
+    changes.breakers.answered(C, 0.01, 0.1)
+    for _ in range(FAILURES_MAX):
+        changes.breakers.slow(B, 0.0, 0.6) if why == "it was only slow" else changes.breakers.failed(B, "refused", 0.0, 0.6)
+    changes.breakers.answered(B, 0.01, 2.0, ping=True)
+    assert "node-2 half-open" in repr(changes.breakers)
+    for _ in range(10 * TRIALS_MAX):
+        assert changes.breakers.admits(B)
+        changes.breakers.began(B)
+
+
 def test_the_circuit_stays_open_twice_as_long_after_each_failed_trial_up_to_a_limit() -> None:
     changes, now = Changes(), 0.0
     for _ in range(FAILURES_MAX):
