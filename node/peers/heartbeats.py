@@ -3,7 +3,8 @@
 Each peer is pinged over direct HTTP at every heartbeat. It is suspected if it does not answer, refuses the connection, has lost
 a broker that it needs, or is not a member (new, rejoining). One good answer ends the suspicion. The quorum never shrinks.
 
-A healthy, idle cluster sends heartbeats less often. A change, a failed request or a ``/health`` check restores the full rate.
+A healthy, idle cluster sends heartbeats less often. While it makes changes, two nodes take turns, because a ping shows that its
+sender is alive, just as an answer does. A late or failed request, or a ``/health`` check, restores the full rate.
 
 In a cluster of more than five nodes, only two *neighbors* are pinged in that way, so a node's traffic does not depend on the
 size of the cluster. The neighbors witness the node's journal epoch (R4). The other peers are pinged for these reasons:
@@ -21,7 +22,7 @@ import asyncio
 import math
 from collections import deque
 from collections.abc import Callable, Container, Iterable
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
@@ -52,6 +53,8 @@ IDLE_BEATS = 20
 """The node is idle after this many heartbeats without activity."""
 IDLE_SLOWER = 10
 """The factor by which an idle node's heartbeat interval grows."""
+TURN_SHARE = 0.9
+"""Nodes that take turns ping this share of the interval after each other, so that a ping arrives before the next is due."""
 
 FULL_RATE_PEERS = 4
 """A node with at most this many peers treats all of them as neighbors. In a larger cluster, this number limits ping traffic.
@@ -98,6 +101,8 @@ class _Peer:
     reason: str = "not reached yet"
     round_trips_s: deque[float] = field(default_factory=lambda: deque(maxlen=ROUND_TRIPS))
     pinged_at: float = -math.inf
+    pinged_back_at: float = -math.inf
+    """When the peer last pinged this node."""
     asked_at: Instant = _NEVER
     """The time of the last ping. Unlike ``pinged_at``, it uses the two clocks that measure a confirmation's age (B2)."""
     told: tuple[Levels, int] | None = None
@@ -147,9 +152,12 @@ class Heartbeats:
         self._announced_at = -math.inf
         self._nodes = nodes
         self._active_at: float | None = None
+        self._full_rate_until = -math.inf
         self._sequence = journal.sequence
         self._idle: set[NodeId] = set()
         """The neighbors that are on the longer, idle heartbeat interval."""
+        self._postponed: set[NodeId] = set()
+        """The neighbors whose next heartbeat is postponed, because they have sent one themselves."""
         self._supervisor = supervisor
         self._journal = journal
         self._seen = seen
@@ -183,6 +191,7 @@ class Heartbeats:
         self._ring = (*self._members[own + 1 :], *self._members[:own])
         self._hurry = {node: self._hurry.get(node) or asyncio.Event() for node in self._table}
         self._idle.intersection_update(self._table)
+        self._postponed.intersection_update(self._table)
         for node in self._watchers.keys() - self._table.keys():
             self._watchers.pop(node).cancel()
         self._peers_changed.set()
@@ -285,7 +294,14 @@ class Heartbeats:
             self._hurry[node].set()
 
     def mark_active(self) -> None:
-        """Records activity, which ends the idle state."""
+        """Restores the full rate for a while, because something may be wrong or someone needs current verdicts."""
+        self._full_rate_until = self._clock.now() + IDLE_BEATS * self._heartbeat_s
+        while self._postponed:
+            self._hurry[self._postponed.pop()].set()
+        self.end_idle()
+
+    def end_idle(self) -> None:
+        """Records ordinary work, which ends the idle state."""
         self._active_at = self._clock.now()
         while self._idle:
             self._hurry[self._idle.pop()].set()
@@ -321,6 +337,7 @@ class Heartbeats:
         """Pings the nodes that the sender newly reports as lost."""
         if (reporter := self._table.get(sender)) is None:
             return
+        reporter.pinged_back_at = self._clock.now()
         before, reporter.lost = reporter.lost, frozenset(self._table.keys() & (ping.lost or ()))
         for node in reporter.lost - before:
             self._table[node].reported_at = self._clock.now()
@@ -350,9 +367,11 @@ class Heartbeats:
         return 2 * len(self._table) * self._turn_s  # a fallback, in case a clock jump skips the peer's turn in the rotation
 
     def _neighbor_pause_s(self, node: NodeId) -> float:
-        if self._active_at is None or self._journal.sequence != self._sequence or self.suspected or not self._peers.well:
-            self._sequence = self._journal.sequence
+        changed, self._sequence = self._journal.sequence != self._sequence, self._journal.sequence
+        if self._active_at is None or self.suspected or not self._peers.well:
             self.mark_active()
+        elif changed:
+            self.end_idle()
         elif self._clock.now() - self._active_at >= IDLE_BEATS * self._heartbeat_s:
             self._idle.add(node)
             return IDLE_SLOWER * self._heartbeat_s
@@ -391,13 +410,28 @@ class Heartbeats:
                 return
             self._hurry[node].clear()
             self._idle.discard(node)
-            try:
-                # Avoid ``wait_for``: in Python 3.11 it loses a cancellation that arrives just after the event was set.
-                async with asyncio.timeout(self._pause_s(node)):
-                    await self._hurry[node].wait()
-            except TimeoutError:
-                continue
-            await asyncio.sleep(0.05)  # at most 20 pings a second, however often ``doubt`` is called
+            if await self._is_hurried(node, self._pause_s(node)) or await self._postpone(node):
+                await asyncio.sleep(0.05)  # at most 20 pings a second, however often ``doubt`` is called
+
+    async def _is_hurried(self, node: NodeId, pause_s: float) -> bool:
+        with suppress(TimeoutError):
+            # Avoid ``wait_for``: in Python 3.11 it loses a cancellation that arrives just after the event was set.
+            async with asyncio.timeout(pause_s):
+                return await self._hurry[node].wait()
+        return False
+
+    async def _postpone(self, node: NodeId) -> bool:
+        """Waits for this node's turn if a neighbor has just pinged it. Returns whether the wait was cut short. The next ping
+        is still due within one interval of the last sign of life, so a dead peer is noticed as early as without turns."""
+        now = self._clock.now()
+        wait_s = self._table[node].pinged_back_at + TURN_SHARE * self._heartbeat_s - now
+        if wait_s <= 0 or now < self._full_rate_until or node not in self.neighbors:
+            return False
+        self._postponed.add(node)
+        try:
+            return await self._is_hurried(node, wait_s)
+        finally:
+            self._postponed.discard(node)
 
     async def _send_ping(self, node: NodeId) -> None:
         async with nullcontext() if node in self.neighbors else self._limiter.slot(node):

@@ -175,7 +175,7 @@ class Outbox:
 
     def _put(self, boxes: dict[NodeId, list[TaggedMessage]], to: NodeId, tagged: TaggedMessage) -> None:
         if not (self._requests or self._replies):
-            self._heartbeats.mark_active()
+            self._heartbeats.end_idle()
             asyncio.get_running_loop().call_soon(self._flush)
         boxes.setdefault(to, []).append(tagged)
 

@@ -83,7 +83,7 @@ class Desk:
         epochs: Any = SimpleNamespace(epoch=JournalEpoch(1, "journal", 1, "start", 1), incarnations=(), seen={})
         self.breakers = Breakers([TWO, THREE], needed=2, suspected=frozenset, on_change=lambda: None)
         detector = SimpleNamespace(
-            mark_active=lambda: None, watch=lambda node: None, doubt=lambda node, urgent: self.doubted.append(node)
+            end_idle=lambda: None, watch=lambda node: None, doubt=lambda node, urgent: self.doubted.append(node)
         )
         clock, heartbeats = LoopClock(), cast(Heartbeats, detector)
         router = Router(clock, [TWO, THREE], self.post, None)
