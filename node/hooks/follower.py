@@ -90,7 +90,7 @@ class Follower:
         self._rewind()
         if self._saved and self._sequence < self._saved.sequence:
             await self.save()
-        more = self._sequence < journal.sequence
+        more = self._sequence < journal.sequence or journal.has_queued_commits
         while more:
             sequence, rows = await journal.changed(self._sequence, PAGE)
             await self._catalog.refresh()  # the records must be as recent as these rows; a later rename adds its own row

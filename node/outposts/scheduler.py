@@ -115,7 +115,7 @@ class Scheduler:
         if self._read[0] != incarnation:
             self._read = incarnation, journal.sequence
             self._due |= dict.fromkeys(self._here)
-        while self._read[1] < journal.sequence:
+        while self._read[1] < journal.sequence or journal.has_queued_commits:
             try:
                 sequence, rows = await journal.changed(self._read[1], SUMMARY_PAGE)
             except NodeError:  # the journal's failures are reported where they happen

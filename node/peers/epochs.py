@@ -20,7 +20,8 @@ from node.protocol.recovery.incarnations import Incarnations, merged
 
 log = structlog.get_logger()
 
-KEEP_EVERY_S = 5.0
+KEEP_EVERY_S = 3.5
+"""The write then waits up to 1.5 s to share the sync of another."""
 
 
 class SeenEpochs:
@@ -118,19 +119,19 @@ class SeenEpochs:
         """Writes new epochs to disk periodically, until cancelled."""
         while True:
             await asyncio.sleep(KEEP_EVERY_S)
-            await self.keep()
+            await self.keep(unhurried=True)
 
     async def keep_all(self) -> None:
         """Writes all epochs to disk. Called before a rejoin flag is cleared. Raises ``StorageError``."""
         if self._seen:
             await self._epochs.keep_seen(dict(self._seen))
 
-    async def keep(self) -> None:
+    async def keep(self, *, unhurried: bool = False) -> None:
         unkept, self._unkept = self._unkept, set()
         if not unkept:
             return
         try:
-            await self._epochs.keep_seen({node: self._seen[node] for node in sorted(unkept)})
+            await self._epochs.keep_seen({node: self._seen[node] for node in sorted(unkept)}, unhurried=unhurried)
         except Exception as error:
             self._unkept |= unkept
             if not isinstance(error, StorageError):

@@ -63,7 +63,9 @@ class Epochs(Protocol):
         """Stores a newer incarnation of ``node``. A repeated request from the same epoch is granted again."""
         ...
 
-    async def keep_seen(self, seen: Mapping[NodeId, JournalEpoch]) -> None: ...
+    async def keep_seen(self, seen: Mapping[NodeId, JournalEpoch], *, unhurried: bool = False) -> None:
+        """Stores the epochs durably. An ``unhurried`` write waits for a while to share the sync of another."""
+        ...
 
     async def records(self, after: str, limit: int, members: VoterSet) -> tuple[Sequence[HeldRecord], bool]:
         """Returns a page of acceptor records by repository, including promise-only records, and whether more pages follow.

@@ -132,6 +132,11 @@ class Journal(Protocol):
         ...
 
     @property
+    def has_queued_commits(self) -> bool:
+        """Whether a commit has taken effect that ``sequence`` does not count yet (J1)."""
+        ...
+
+    @property
     def write_delay_s(self) -> float:
         """How long a durable write takes now: the smoothed time of recent syncs, or the age of the running one if that is
         longer. An idle journal keeps its last value."""
@@ -284,8 +289,9 @@ class Journal(Protocol):
         """Summarizes a page of repositories that changed after ``since``. Also returns the page's last sequence number."""
         ...
 
-    async def changed(self, since: int, limit: int) -> tuple[int, Sequence[Held]]:
-        """Like ``summaries``, but also reports each repository's voters, and whether the repository has left this node."""
+    async def changed(self, since: int, limit: int, *, flush: bool = True) -> tuple[int, Sequence[Held]]:
+        """Like ``summaries``, but also reports each repository's voters, and whether the repository has left this node. Without
+        ``flush``, queued commits are left for a later call."""
         ...
 
     async def held(self, after: str, limit: int) -> Sequence[Held]:

@@ -2,7 +2,8 @@
 
     applied      Reads see the change's refs, which are served from memory. This happens at once.
     written out  The change's files exist. Writes are batched for a second or more, unless git needs the files (F2).
-    synced       The change's files are durable. Until then, the journal keeps its small packs (F3).
+    synced       The change's files are durable. Until then, the journal keeps its small packs (F3). The syncs of small pushes
+                 are deferred, so that many pushes share those of the folders and refs.
 
 The journal is authoritative, and the repository on disk follows it. Only objects may be written before their commit is in the
 journal (F1). As long as a change cannot be written, reads see the value on disk, which git can serve.
@@ -33,6 +34,7 @@ from node.protocol.model.change import ADMINISTRATIVE, REPLACING, Change, Change
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 from node.protocol.model.table import SMALL_MAX
+from node.protocol.repack import size_of
 from node.protocol.timing import Timing
 from node.replica.alarms import Alarms
 from node.replica.parts import Storage
@@ -48,6 +50,12 @@ SYNC_DELAY_S = 1.0
 """The delay before changes are written out and synced."""
 SYNC_DELAY_SYNCS, SYNC_DELAY_S_MAX = 20, 10.0
 """On a slow disk, the delay is as long as this many syncs, up to a limit. Most of the disk's time is then left for votes."""
+DEFERRED_DELAYS = 20
+"""A sync is deferred for at most this many delays. After 30 s, Linux writes the files back by itself. It may then forget an
+error before the sync can report it."""
+DEFERRED_PACKS_MAX, DEFERRED_BYTES_MAX = 32, 1024**2
+DEFERRED_REPOSITORIES_MAX = 64
+"""These limits bound the small packs that deferred syncs keep in the journal, and the replay after a crash."""
 SYNC_RETRY = Backoff(SYNC_DELAY_S, 60.0)
 
 APPLY_TRIES = 5
@@ -118,6 +126,10 @@ class Applier:
         self._loaded = loaded.register
         """The value at the end of the gap."""
         self._syncing = False
+        self._sync_wanted = False
+        """Whether the next sync may not be deferred."""
+        self._hurry = asyncio.Event()
+        self._unsynced_packs = self._unsynced_bytes = 0
         self._rewrite_first = False
         """Whether the last sync failed. If so, its changes are written again, into new files, before the next sync."""
         self._synced = self._disk_version
@@ -151,6 +163,11 @@ class Applier:
         room = len(self._waiting) < RUN_MAX and change.update_count <= SMALL_MAX
         if not (accepted_here and small and room) or self._gap or self._refusals:
             self._want(version)
+            self._sync_wanted = True
+        self._unsynced_packs += len(change.packs)
+        self._unsynced_bytes += sum(map(size_of, change.packs))
+        full = self._unsynced_packs >= DEFERRED_PACKS_MAX or self._unsynced_bytes >= DEFERRED_BYTES_MAX
+        self._sync_wanted |= full or change.kind is not ChangeKind.UPDATE
         self._show()
         self._sync_soon()
 
@@ -199,6 +216,16 @@ class Applier:
                         lambda: self._disk_version >= version or not self.busy or (self._refusals > 0 and not patient)
                     )
         return self._disk_version >= version
+
+    async def sync(self, timeout_s: float) -> None:
+        """Write out and sync all changes now. Return when that is done or has been given up, or after ``timeout_s``."""
+        if self._syncing:
+            version, self._sync_wanted = self.applied, True
+            self._hurry.set()
+            self._notify()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(timeout_s):
+                    await self._until(lambda: self._synced >= version or not self._syncing)
 
     def write_out_soon(self) -> None:
         """Start writing out the waiting changes, because a git process will probably need them (F2)."""
@@ -258,6 +285,9 @@ class Applier:
             self.applied = self.register.position.version
         else:
             self.register, self.applied = self.disk_register, self._disk_version
+        self._notify()
+
+    def _notify(self) -> None:
         if self._changed is not None:
             changed, self._changed = self._changed, None
             changed.set()
@@ -406,6 +436,7 @@ class Applier:
                     raise NotReady(problem) from error
                 await write_register(self._storage.journal, self._storage.store, loaded, self._disk_version)
             self.disk_register, self._disk_version = loaded, loaded.position.version
+        self._sync_wanted = True
         self._gap = self._loaded is not loaded  # another snapshot may have arrived meanwhile
         while self._skipped:
             await self._storage.store.discard(self._skipped.pop())
@@ -433,15 +464,42 @@ class Applier:
             await self._sync_all()
         finally:
             self._syncing = False
+            self._storage.deferred_syncs.discard(self._repository)
+            self._notify()
+
+    async def _wait_for_sync(self, pause_s: float) -> None:
+        """Wait until a sync is due. Meanwhile, write out the changes whose commits have reached the journal. A commit that is
+        still queued two delays later is flushed, which shows whether the disk is full."""
+        deferred, now = self._storage.deferred_syncs, asyncio.get_running_loop().time
+        due_at, earlier = now() + DEFERRED_DELAYS * SYNC_DELAY_S, deque([0, 0], maxlen=2)
+        while True:
+            delay_s = max(pause_s, min(SYNC_DELAY_SYNCS * self._storage.journal.write_delay_s, SYNC_DELAY_S_MAX))
+            with suppress(TimeoutError):
+                async with asyncio.timeout(delay_s):
+                    await self._hurry.wait()
+            crowded = self._repository not in deferred and len(deferred) >= DEFERRED_REPOSITORIES_MAX
+            if self._sync_wanted or self._rewrite_first or self._denied or self._stuck or crowded or now() >= due_at:
+                break
+            deferred.add(self._repository)
+            written = next((version - 1 for version, commit in self._pending_commits if not commit.done()), self.applied)
+            self._want(max(written, earlier[0]))
+            earlier.append(self.applied)
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(due_at - delay_s):
+                    await self._until(lambda: bool(self._waiting) or self._sync_wanted)
+        deferred.discard(self._repository)
+        self._hurry.clear()
+        self._sync_wanted, self._unsynced_packs, self._unsynced_bytes = False, 0, 0
 
     async def _sync_all(self) -> None:
         pause_s = SYNC_DELAY_S
         while True:
-            await asyncio.sleep(max(pause_s, min(SYNC_DELAY_SYNCS * self._storage.journal.write_delay_s, SYNC_DELAY_S_MAX)))
+            await self._wait_for_sync(pause_s)
             if self._waiting:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(SYNC_DELAY_S):
                         await self.write_out(self._waiting[-1][1].position.version, SYNC_DELAY_S)
+                self._sync_wanted |= self._due
             if self._storage.journal.failed:
                 return  # the journal accepts no more writes; the next start replays it
             if self._disk_version == self._synced and not self._rewrite_first:
@@ -469,6 +527,7 @@ class Applier:
                 pause_s, self._rewrite_first = SYNC_RETRY.after(pause_s), True
                 continue
             pause_s, self._rewrite_first, self._synced = SYNC_DELAY_S, False, version
+            self._notify()
             if self._denied and not self._refusals:
                 self._alarms.withdraw(self._repository, self._denied)
                 self._denied = ""

@@ -461,6 +461,10 @@ class ReplicaHost:
         """Calls ``Packs.is_swept`` with the value on disk."""
         return await self.packs.is_swept(self.disk_register, lambda: self.register)
 
+    async def sync(self, timeout_s: float = WRITE_OUT_S) -> None:
+        """Ends the deferral of a sync, and waits for that sync. ``synced`` shows whether it has succeeded."""
+        await self._applier.sync(timeout_s)
+
     def write_out_soon(self) -> None:
         self._applier.write_out_soon()
 

@@ -4,7 +4,7 @@ A class or function takes a whole group if it needs several of its parts. Otherw
 """
 
 import asyncio
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from node.common.fault_points import Faults
 from node.config import Config
@@ -19,6 +19,7 @@ from node.peers.peers import Peers
 from node.ports.journal import Journal
 from node.ports.objects import ObjectStore
 from node.ports.system import Entropy, Signer
+from node.protocol.model.ids import RepoId
 from node.replica.alarms import Alarms
 from node.replica.damage_signs import DamageSigns
 from node.replica.dirty_set import DirtySet
@@ -50,6 +51,8 @@ class Storage:
     dirty: DirtySet
     skipped: asyncio.Event
     """Set when a snapshot has skipped history, to wake ``maintenance/repair/backfill.py``."""
+    deferred_syncs: set[RepoId] = field(default_factory=set)
+    """The repositories that are deferring a sync (``applier.py``)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,6 +23,7 @@ from node.replica.replay import replay
 
 REPLICAS_MAX = 1024
 """How many replicas are kept in memory. Each takes 10 KB plus its refs. Above this limit, idle replicas are evicted."""
+LAST_SYNCS_S, LAST_SYNCS_AT_ONCE = 2.0, 8
 
 log = structlog.get_logger()
 
@@ -181,8 +182,17 @@ class Replicas:
             loading.cancel()
         await asyncio.gather(*self._loading.values(), *self._closing, return_exceptions=True)
         await asyncio.gather(*(replica.write_out() for replica in self._loaded.values() if replica.busy))  # git reads files
+        await self._sync_deferred()
         for replica in list(self._loaded.values()):
             await replica.close()
+
+    async def _sync_deferred(self) -> None:
+        """Syncs for a limited time, so that the next start has little to replay. A sync that has begun cannot be cancelled."""
+        unsynced = [replica for replica in self._loaded.values() if replica.synced < replica.applied]
+        with suppress(TimeoutError):
+            async with asyncio.timeout(LAST_SYNCS_S):
+                for first in range(0, len(unsynced), LAST_SYNCS_AT_ONCE):
+                    await asyncio.gather(*(replica.sync() for replica in unsynced[first : first + LAST_SYNCS_AT_ONCE]))
 
     def _load_by(self, repository: RepoId, work: Coroutine[None, None, ReplicaHost]) -> asyncio.Task[ReplicaHost]:
         """Make all later requests for this repository wait until ``work`` has finished."""

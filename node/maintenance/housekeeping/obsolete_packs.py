@@ -23,7 +23,7 @@ PAGES_S = 5.0
 
 BITMAP_LATER_S = 2.0
 SWEPT_MAX = 4096
-SYNC_POLL_S, SYNC_POLLS = 0.25, 40
+SYNC_S = 10.0
 
 log = structlog.get_logger()
 
@@ -103,11 +103,10 @@ class ObsoletePackRemoval:
 
     async def _durable(self, register: Register) -> None:
         """Waits until the packs in ``register`` are synced, and checks that they exist. They contain every needed object."""
-        for _ in range(SYNC_POLLS):
-            if (await self._replicas.get(register.repository)).synced >= register.position.version:
-                break
-            await asyncio.sleep(SYNC_POLL_S)
-        else:
+        replica = await self._replicas.get(register.repository)
+        if replica.synced < register.position.version:
+            await replica.sync(SYNC_S)
+        if replica.synced < register.position.version:
             raise RemovalDeferred(f"version {register.position.version} is not synced to disk yet")
         if absent := await self._storage.store.checker.verify_presence(register.name, register.needs(0).packs):
             self._storage.damage_signs.add(register, absent[0].detail)

@@ -1,6 +1,6 @@
 """Anti-entropy (R3): two nodes compare all their stored data. Idle repositories add nothing to the cost.
 
-The node keeps a hash tree over all positions (``protocol.hash_tree``) in its journal, and updates it once a second. Each
+The node keeps a hash tree over all positions (``protocol.hash_tree``) in its journal, and updates it in batches. Each
 heartbeat carries the latest root, without waiting for an update. If the roots are equal, the comparison is done. Otherwise the
 node requests only the differing subtrees, at most once per ``anti_entropy_interval_s`` from each peer. If the cluster has a
 list of nodes, there is one tree for each peer, which covers the repositories that both nodes vote on.
@@ -33,7 +33,8 @@ from node.replica.host import ReplicaHost
 from node.replica.parts import ClusterView, Environment
 from node.replica.replicas import Replicas
 
-REFRESH_S = 1.0
+REFRESH_S = 10.0
+"""The pause between routine updates of the tree. A comparison updates it first, so an old root costs only a query."""
 REFRESH_PAGE = 128
 """The number of repositories per journal transaction. A push may have to wait for one such transaction."""
 QUERY_TIMEOUT_S = 5.0
@@ -108,7 +109,7 @@ class AntiEntropy:
         except NodeError as error:
             log.debug("the hash tree is updated later", error=str(error))
         finally:
-            self._refresh_at = self._clock.now() + REFRESH_S
+            self._refresh_at = self._clock.now() + min(REFRESH_S, self._interval_s)
 
     async def _refresh(self) -> None:
         """Updates the tree with the changes since the last refresh."""

@@ -123,7 +123,7 @@ class PeerHistory:
             nonlocal pong
             try:
                 with suppress(NodeError):
-                    changes = await self.summaries(sender, since, CHANGES_MAX)
+                    changes = await self.summaries(sender, since, CHANGES_MAX, flush=False)
                     pong = structs.replace(pong, changes=changes)
             finally:
                 self._reading.discard(sender)
@@ -132,11 +132,11 @@ class PeerHistory:
         await asyncio.wait([self._tasks.spawn(read())], timeout=CHANGES_WAIT_S)
         return pong
 
-    async def summaries(self, sender: NodeId, since: int, limit: int) -> SummaryPage:
+    async def summaries(self, sender: NodeId, since: int, limit: int, *, flush: bool = True) -> SummaryPage:
         """Return summaries of the repositories that the sender should store. All nodes store ``gitquorum/access``."""
         self._replicas.check()
         journal = self._storage.journal
-        sequence, page = await journal.changed(since, limit)
+        sequence, page = await journal.changed(since, limit, flush=flush)
         if self._cluster.nodes.from_list:
             page = [each for each in page if self._follows(sender, each)]
         summaries = tuple(Summary(each.repository, each.position) for each in page if each.position.version)

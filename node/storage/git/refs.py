@@ -101,11 +101,10 @@ class RefFiles:
         (self._folder / "refs" / "heads").mkdir(parents=True, exist_ok=True)
 
     def point_head(self, ref: RefName, *, anew: bool = False) -> None:
-        """Points HEAD at ``ref``, and marks it for syncing. Skips the write if HEAD is correct, unless ``anew`` is true."""
+        """Points HEAD at ``ref``. Skips the write if HEAD is correct, unless ``anew`` is true, as it must be in a replay."""
         path, text = f"{self._folder}/HEAD", f"ref: {ref}\n".encode()
         if anew or not _says(path, text):
             self._write(path, text)
-        self._touched.file(path, written=False)
 
     def _packed(self, refs: list[RefName]) -> bool:
         if not refs:

@@ -46,12 +46,12 @@ Work = Callable[[sqlite3.Connection], T]
 
 WAITING_MAX = 10_000
 WAITING_BYTES_MAX = 256 * 1024**2
-LINGER_S = 0.25
+LINGER_S = 1.5
 """How long a low-priority write (a note, a commit or bookkeeping) waits to join a transaction before it gets its own."""
 LINGER_SYNCS, LINGER_S_MAX = 10, 3.0
 """On a slow disk, it waits as long as this many syncs, up to a limit. So a vote seldom has to wait for its sync."""
 RETRY_S = 1.0
-"""After a failed transaction, low-priority writes wait this long instead of ``LINGER_S``."""
+"""After a failed transaction, low-priority writes wait at least this long."""
 ALONE_S_MAX = 900.0
 PROGRESS_OPS = 20_000
 """An ``alone`` job checks whether it should stop each time SQLite has run this many VM instructions."""
@@ -128,6 +128,10 @@ class GroupCommit:
         """The age of the running transaction, including its checkpoint. It is 0 while the thread is idle."""
         since = self._busy_since
         return 0.0 if since is None else time.monotonic() - since
+
+    @property
+    def has_queued(self) -> bool:
+        return bool(self._writes)
 
     @property
     def write_delay_s(self) -> float:

@@ -125,7 +125,7 @@ class SqliteJournal:
             linger_s=linger_s,
         )
         self.levels.begin(self._writer.submit)
-        self.epochs.begin(self._writer.submit, self._query_history, self._list.dropping)
+        self.epochs.begin(self._writer.submit, self._writer.submit_unhurried, self._query_history, self._list.dropping)
 
         self._integrity = SqliteIntegrity(
             self._file, self._writer.submit, self._alone, self._wal_guard.erase, untouched=untouched
@@ -198,6 +198,10 @@ class SqliteJournal:
         return self._sequence
 
     @property
+    def has_queued_commits(self) -> bool:
+        return self._waits(None)
+
+    @property
     def commits(self) -> int:
         """Transactions written since the journal was opened. Each cost one fsync, not counting checkpoints."""
         return self._writer.commits
@@ -226,6 +230,8 @@ class SqliteJournal:
         return self._writer.gone
 
     async def check_gone(self) -> None:
+        if self._writer.has_queued and not self.failed:
+            return  # the transaction of the queued writes checks the files, and hurrying it would cost a sync
         with suppress(StorageError):  # the writer records the failure
             await self._writer.submit(lambda db: None)  # the writer checks the files after every transaction, even an empty one
             return
@@ -395,8 +401,8 @@ class SqliteJournal:
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
         return await self._query_history(lambda db: reads.summaries(db, since, limit))
 
-    async def changed(self, since: int, limit: int) -> tuple[int, Sequence[Held]]:
-        return await self._query_history(lambda db: reads.changed(db, since, limit))
+    async def changed(self, since: int, limit: int, *, flush: bool = True) -> tuple[int, Sequence[Held]]:
+        return await (self._query_history if flush else self._query)(lambda db: reads.changed(db, since, limit))
 
     async def held(self, after: str, limit: int) -> Sequence[Held]:
         return await self._query_history(lambda db: reads.held(db, after, limit))

@@ -439,7 +439,6 @@ def test_a_push_that_was_not_synced_is_replayed_from_the_journal(direct: Cluster
     work.git("push", direct.url(1, name), "HEAD:main")
     for version in range(3, 8):  # retry, because on a busy machine the node may sync before it is killed
         synced = set((direct.bare(1, name) / "objects" / "pack").iterdir())
-        time.sleep(1.6)  # waits for the sync (replica.SYNC_DELAY_S)
         second = work.commit()
         work.git("push", direct.url(1, name), "HEAD:main", "HEAD:refs/heads/new")
         bare = direct.bare(1, name)

@@ -35,7 +35,6 @@ LARGE: dict[str, Any] = {"bitmap_objects": 600, "replaced_packs_keep_s": 0.05}
 def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(applier, "SYNC_DELAY_S", 0.02)
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
-    monkeypatch.setattr(obsolete_packs, "SYNC_POLL_S", 0.02)
     monkeypatch.setattr(obsolete_packs, "BITMAP_LATER_S", 0.02)
     monkeypatch.setattr(repacker, "NICE", 0)
 

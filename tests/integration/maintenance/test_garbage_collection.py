@@ -61,7 +61,6 @@ def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(applier, "SYNC_DELAY_S", 0.02)
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
     monkeypatch.setattr(pack_scheduler, "RETRY", Backoff(0.05, 3600.0))
-    monkeypatch.setattr(obsolete_packs, "SYNC_POLL_S", 0.02)
     monkeypatch.setattr(repacker, "NICE", 0)  # at low priority, git would take seconds while other tests run
 
 

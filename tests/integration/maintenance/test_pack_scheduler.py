@@ -15,7 +15,7 @@ from node.command.audit import audit
 from node.command.recovery import dataloss
 from node.common.counts import Load
 from node.hooks import events
-from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
+from node.maintenance.housekeeping import pack_scheduler
 from node.placement.moves import handovers, rebalancer
 from node.protocol.messages import Commit, Stage, Vote
 from node.protocol.model.change import Change, ChangeKind, PackRef
@@ -40,7 +40,6 @@ SOON: dict[str, Any] = {"join_packs": 4, "replaced_packs_keep_s": 0.05}
 def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(applier, "SYNC_DELAY_S", 0.02)
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
-    monkeypatch.setattr(obsolete_packs, "SYNC_POLL_S", 0.02)
     monkeypatch.setattr(repacker, "NICE", 0)  # at low priority, git would take seconds while other tests run
 
 

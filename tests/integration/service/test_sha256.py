@@ -70,7 +70,7 @@ def prepare_client(folder, name):
 
 @pytest.fixture
 def _quick_maintenance(monkeypatch):
-    for module, name in ((applier, "SYNC_DELAY_S"), (pack_scheduler, "TICK_S"), (obsolete_packs, "SYNC_POLL_S")):
+    for module, name in ((applier, "SYNC_DELAY_S"), (pack_scheduler, "TICK_S")):
         monkeypatch.setattr(module, name, 0.05)
     monkeypatch.setattr(obsolete_packs, "BITMAP_LATER_S", 0.05)
     monkeypatch.setattr(repacker, "NICE", 0)

@@ -69,11 +69,8 @@ def hurry() -> None:
     for name, value in HURRY.items():
         setattr(applier, name, value)
     repacker.NICE = 0
-    pack_scheduler.TICK_S, obsolete_packs.SYNC_POLL_S, obsolete_packs.SYNC_POLLS = (
-        3600.0,
-        0.01,
-        300,
-    )  # the script triggers these steps itself
+    pack_scheduler.TICK_S = 3600.0  # the script triggers these steps itself
+    obsolete_packs.SYNC_S = 3.0
 
 
 class Source:

@@ -103,7 +103,10 @@ class Flips:
         cluster.cli("repo", "delete", gone, "--yes")
         for name in self.names:
             cluster.agree(name)
-        time.sleep(1.5)  # wait until everything is synced, so that the journal holds no packs
+        for node in NODES:  # a node syncs everything when it stops, so that its journal holds no packs
+            self.stop(node, kill=False)
+            assert self.start(node)
+        cluster.wait_ready()
         for node in NODES:
             folder_ = cluster.folder_of(node, self.names[0])
             git("multi-pack-index", "write", cwd=folder_)

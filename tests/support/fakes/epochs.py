@@ -92,7 +92,7 @@ class MemoryEpochs:
         await self._turn()
         self._drop(repository)
 
-    async def keep_seen(self, seen: Mapping[NodeId, JournalEpoch]) -> None:
+    async def keep_seen(self, seen: Mapping[NodeId, JournalEpoch], *, unhurried: bool = False) -> None:
         await self._turn()
         self.seen = {**self.seen, **seen}
 

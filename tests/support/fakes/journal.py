@@ -86,6 +86,10 @@ class MemoryJournal:
         return self._sequence
 
     @property
+    def has_queued_commits(self) -> bool:
+        return any(write.later for write in self._queue)
+
+    @property
     def write_delay_s(self) -> float:
         ages = (write.future.get_loop().time() - write.queued_at for write in self._queue if not write.later)
         return max(self._last_write_s, next(ages, 0.0))
@@ -343,8 +347,9 @@ class MemoryJournal:
         page = [each for each in newer if each[2].version][:limit]
         return page[-1][0] if page else self._sequence, [Summary(name, position) for _, name, position in page]
 
-    async def changed(self, since: int, limit: int) -> tuple[int, Sequence[Held]]:
-        self._read_history()
+    async def changed(self, since: int, limit: int, *, flush: bool = True) -> tuple[int, Sequence[Held]]:
+        if flush:
+            self._read_history()
         page = sorted((row.sequence, name) for name, row in self._rows.items() if row.sequence > since)[:limit]
         return page[-1][0] if page else self._sequence, [self._held(name) for _, name in page]
 

@@ -182,7 +182,8 @@ async def test_a_reloaded_replica_rewrites_its_files_after_a_failed_sync() -> No
         box.store.write_objects, box.store.sync = laid, synced  # type: ignore[method-assign]
         box.store.failures["sync"] = DiskFull("disk full")
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
-        await cluster.settle(1.5)
+        await cluster.settle(0.1)
+        await (await box.replica()).sync(0.5)
         assert calls == ["sync failed"]
         box.runtime.membership.lose("a test says so")
         await cluster.settle(1)

@@ -12,9 +12,10 @@ from node.protocol.consensus.acceptor import CommitOp
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Commit, History, Message, Vote
 from node.protocol.model.ids import NodeId, Oid, RefName
-from node.replica.applier import SYNC_DELAY_S
+from node.replica.applier import DEFERRED_DELAYS, SYNC_DELAY_S
 from node.service.read.reads import Consistency
 from node.service.read.upload_pack import UploadPackRequest
+from node.storage.journal.group_commit import LINGER_S
 from tests.support.in_process.insides import rows
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, oid, simulated
 
@@ -58,7 +59,7 @@ async def test_j1_consecutive_pushes_cost_each_node_one_transaction() -> None:
             assert written(cluster, A) == number, "the client has not waited for its commit"
             assert await cluster.main(B) == number
         assert all(cluster[node].journal.commits - then <= 20 for node, then in zip(NODES, before, strict=True))
-        await cluster.settle(0.3)
+        await cluster.settle(LINGER_S + 0.05)
         assert [written(cluster, node) for node in NODES] == [11] * 3
 
 
@@ -193,7 +194,7 @@ async def test_f3_the_journal_keeps_packs_until_the_repository_is_synced() -> No
         store.apply, store.failures["sync"] = counted, DiskFull("disk full")
         outcomes = [await cluster.push(A, number, number - 1, content=b"%d" % number) for number in range(1, 6)]
         packs = [outcome.change.packs[0] for outcome in outcomes]
-        await cluster.settle(SYNC_DELAY_S + 0.5)
+        await cluster.settle(DEFERRED_DELAYS * SYNC_DELAY_S + 0.5)
         assert runs == [5]
         assert all([await cluster[B].journal.inline_pack(pack) for pack in packs])
         store.failures.clear()

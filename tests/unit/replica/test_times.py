@@ -29,7 +29,7 @@ async def shown(cluster: InProcessCluster, outcome: Outcome) -> dict[str, Any]:
 async def ready(cluster: InProcessCluster) -> None:
     cluster.network.rule = lambda sender, to, message: QUICK
     await cluster.create(A)
-    await cluster.settle(1)
+    await cluster.settle(2)
 
 
 @pytest.mark.parametrize("slow", [A, B, C])

@@ -150,11 +150,13 @@ class SqliteEpochs:
         self._written = False  # whether the current transaction raised the write count; writer thread only
         self.forgot = False  # whether the current transaction deleted history; writer thread only
 
-    def begin(self, submit: Submit, run: Run, dropping: Callable[[sqlite3.Connection, RepoId], None]) -> None:
+    def begin(
+        self, submit: Submit, submit_unhurried: Submit, run: Run, dropping: Callable[[sqlite3.Connection, RepoId], None]
+    ) -> None:
         """Sets the functions that run writes and reads on the journal's own threads. The ``dropping`` callback runs before a
         repository's rows are deleted."""
         self._dropping = dropping
-        self._submit = submit
+        self._submit, self._submit_unhurried = submit, submit_unhurried
         self._run = run
 
     @property
@@ -196,10 +198,11 @@ class SqliteEpochs:
             self.count(db)
         return known
 
-    async def keep_seen(self, seen: Mapping[NodeId, JournalEpoch]) -> None:
+    async def keep_seen(self, seen: Mapping[NodeId, JournalEpoch], *, unhurried: bool = False) -> None:
+        submit = self._submit_unhurried if unhurried else self._submit
         texts = [(str(node), epoch_to_text(epoch)) for node, epoch in seen.items()]
         rows = [(*row, row_sum("seen", *row)) for row in texts]
-        await self._submit(lambda db: db.executemany("INSERT OR REPLACE INTO seen VALUES (?, ?, ?)", rows).rowcount)
+        await submit(lambda db: db.executemany("INSERT OR REPLACE INTO seen VALUES (?, ?, ?)", rows).rowcount)
         self.seen = {**self.seen, **seen}
 
     async def records(self, after: str, limit: int, members: VoterSet) -> tuple[Sequence[HeldRecord], bool]:

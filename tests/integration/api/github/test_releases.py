@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 
 from api.server.middleware import as_problem
 from node.command.backup.source import Source
-from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
+from node.maintenance.housekeeping import pack_scheduler
 from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import ArchiveRefused, EditRefused, QuotaExceeded, RepositoryIncomplete
 from node.protocol.features import Feature
@@ -110,7 +110,7 @@ async def test_a_release_is_drafted_published_edited_and_deleted(tmp_path):
 
 
 async def test_statuses_and_releases_survive_maintenance_and_a_restore(tmp_path, capsys, monkeypatch):
-    for module, name in (applier, "SYNC_DELAY_S"), (pack_scheduler, "TICK_S"), (obsolete_packs, "SYNC_POLL_S"):
+    for module, name in (applier, "SYNC_DELAY_S"), (pack_scheduler, "TICK_S"):
         monkeypatch.setattr(module, name, 0.02)
     monkeypatch.setattr(repacker, "NICE", 0)
     monkeypatch.setattr("node.protocol.messages.INLINE_PACK_BYTES_MAX", 64 * 1024)

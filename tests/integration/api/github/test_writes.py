@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 
 from api.github.request import BODY_BYTES_MAX
 from node.command.audit import audit
-from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
+from node.maintenance.housekeeping import pack_scheduler
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
@@ -265,7 +265,7 @@ async def test_an_idempotency_key_still_works_after_the_repository_is_renamed(tm
 
 
 async def test_unreferenced_objects_survive_sweeps_until_they_expire(tmp_path, monkeypatch):
-    for module, name in (applier, "SYNC_DELAY_S"), (pack_scheduler, "TICK_S"), (obsolete_packs, "SYNC_POLL_S"):
+    for module, name in (applier, "SYNC_DELAY_S"), (pack_scheduler, "TICK_S"):
         monkeypatch.setattr(module, name, 0.02)
     monkeypatch.setattr(repacker, "NICE", 0)
     async with site(tmp_path, access="open", replaced_packs_keep_s=0.05) as here:
