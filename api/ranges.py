@@ -9,7 +9,7 @@ from http import HTTPStatus
 
 from api.problems import Problem, ProblemType
 from node.ports.errors import FetchFailed
-from node.ports.objects import Stored
+from node.ports.stored import Stored
 
 BAD_RANGE = ProblemType("bad-range", 416, "Range not satisfiable", "the range begins after the end of the file")
 

@@ -27,7 +27,7 @@ from api.site import chosen_site
 from node.common.tasks import cancel_all
 from node.common.text.printable import printable_lines
 from node.config import Config
-from node.ports.objects import Stored
+from node.ports.stored import Stored
 from node.protocol.model.ids import Position, TxnId
 from node.service.read.reads import ReadConsistency
 

@@ -18,7 +18,7 @@ from api.request_log import RequestLogEntry, RequestResult
 from node.config import Config
 from node.facade import Service
 from node.ports.errors import FetchFailed, FetchRefused, NodeError, RepositoryAbsent, TooSlow
-from node.ports.objects import Stored
+from node.ports.stored import Stored
 from node.protocol.model.register import Register
 from node.service.read.shared_answer import Waiting
 from node.service.read.upload_pack import UploadPackRequest

@@ -13,7 +13,7 @@ from api.git.pkt import FLUSH_PKT, PACKET_BYTES_MAX, packets, pkt
 from api.ssh.call import Call
 from node.ports.errors import FetchFailed
 from node.ports.object_reader import RemoteArchive
-from node.ports.objects import Stored
+from node.ports.stored import Stored
 from node.protocol.model.names import HIDDEN_PREFIX
 from node.protocol.model.register import Register
 from node.service.lfs.archive_formats import Form

@@ -16,7 +16,7 @@ from api.git.pkt import FLUSH_PKT, PktParser, Special, pkt
 from api.git.upload_pack import parse_request
 from api.ssh.call import Call
 from node.ports.errors import TooSlow
-from node.ports.objects import Stored
+from node.ports.stored import Stored
 from node.protocol.model.object_format import OID_PATTERN
 from node.protocol.model.register import Register
 from node.service.read.shared_answer import Waiting

@@ -18,7 +18,8 @@ from node.access.records import SYSTEM
 from node.maintenance.repair.read_repair import HEAL_S
 from node.outposts.decisions import Push
 from node.ports.errors import ReadUnavailable
-from node.ports.objects import EMPTY_PACK, ObjectStore, Quarantine, as_bytes
+from node.ports.objects import EMPTY_PACK, ObjectStore, Quarantine
+from node.ports.stored import as_bytes
 from node.protocol import repack
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX

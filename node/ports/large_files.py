@@ -2,13 +2,11 @@
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractContextManager, aclosing, suppress
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from node.ports.errors import NodeError
+from node.ports.stored import Stored
 from node.protocol.model.lfs import LargeFile
-
-if TYPE_CHECKING:
-    from node.ports.objects import Stored
 
 SYNC_BYTES = 64 * 1024**2
 """A file is synced each time this many bytes are written. An upload runs at most this far ahead of a quorum's disks (L2)."""
@@ -50,7 +48,7 @@ class FileStore(Protocol):
 
     async def begin(self, file: LargeFile) -> IncomingFile: ...
 
-    def read(self, file: LargeFile, offset: int) -> AsyncGenerator["bytes | Stored", None]:
+    def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored, None]:
         """Streams a file. If a read from offset 0 finds damage, it removes the file and raises ``FileRefused`` before the last
         chunk. A ``Stored`` chunk is valid until the next chunk is requested."""
         ...

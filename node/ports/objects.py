@@ -1,18 +1,15 @@
 """Object storage: the quarantines of pushes, the staging area for packs, and the bare repositories that git reads."""
 
-import asyncio
-import os
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import aclosing
-from dataclasses import dataclass
 from pathlib import Path
 from types import TracebackType
-from typing import IO, Protocol
+from typing import Protocol
 
 from node.ports.large_files import FileStore
 from node.ports.object_checker import IntegrityChecker
 from node.ports.object_reader import ObjectReader
 from node.ports.packing import ObsoletePacks, Repacker
+from node.ports.stored import Stored
 from node.protocol.messages import TINY_PACK_BYTES_MAX, InlinePack
 from node.protocol.model.change import Change, Needs, PackRef, RefUpdate
 from node.protocol.model.ids import Digest, Oid, RefName, RepoId, TxnId
@@ -298,35 +295,6 @@ class ObjectStore(Protocol):
     def free_bytes(self) -> int:
         """Returns a recent value for the free space on the data directory's disk. It never waits for the disk."""
         ...
-
-
-COPIED_BYTES = 256 * 1024
-"""How much of a ``Stored`` piece is copied into memory at a time."""
-
-
-@dataclass(frozen=True, slots=True)
-class Stored:
-    """A byte range of a file in the page cache. The range is sent directly, without being read into this process."""
-
-    file: IO[bytes]
-    """The open file. If the reader loses its slot, the file is closed and the response is truncated."""
-    at: int
-    size: int
-
-    def __len__(self) -> int:
-        return self.size
-
-
-async def as_bytes(pieces: AsyncGenerator[bytes | Stored, None]) -> AsyncGenerator[bytes, None]:
-    """Copies ``Stored`` pieces into memory, for a reader that needs their content. Closes ``pieces``."""
-    async with aclosing(pieces):
-        async for piece in pieces:
-            if isinstance(piece, Stored):
-                for at in range(piece.at, end := piece.at + piece.size, COPIED_BYTES):
-                    await asyncio.sleep(0)  # nothing else may make a fast reader yield to other tasks
-                    yield os.pread(piece.file.fileno(), min(COPIED_BYTES, end - at), at)
-            else:
-                yield piece
 
 
 class Spool(Protocol):

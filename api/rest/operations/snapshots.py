@@ -19,7 +19,7 @@ from api.rest.parameters import HistoryLimit, Name, Since, only
 from api.streams import ByteStream
 from node.facade import Service
 from node.ports.large_files import truncated_on_error
-from node.ports.objects import as_bytes
+from node.ports.stored import as_bytes
 from node.protocol.model.ids import Digest, NodeId
 from node.protocol.model.refs import RefTable
 from node.protocol.recovery.snapshot import REFS_PER_PAGE, Snapshot

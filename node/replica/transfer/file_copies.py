@@ -15,7 +15,7 @@ from node.config import Config
 from node.peers.peers import Peers
 from node.ports.errors import FileRefused, NoAnswer, ReadUnavailable, StorageError, TransportError
 from node.ports.large_files import FileStore, IncomingFile
-from node.ports.objects import Stored
+from node.ports.stored import Stored
 from node.protocol.messages import DownloadFile, StageFile
 from node.protocol.model.change import Change, Request
 from node.protocol.model.ids import NodeId

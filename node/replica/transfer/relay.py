@@ -12,7 +12,8 @@ from node.common.tasks import Tasks
 from node.config import Config
 from node.ports.errors import NodeError, TransportError
 from node.ports.large_files import SYNC_BYTES, IncomingFile
-from node.ports.objects import ObjectStore, as_bytes
+from node.ports.objects import ObjectStore
+from node.ports.stored import as_bytes
 from node.protocol.messages import DownloadFile, StageFile
 from node.protocol.model.ids import NodeId, TxnId
 from node.protocol.model.lfs import LargeFile

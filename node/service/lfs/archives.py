@@ -13,7 +13,7 @@ from tarfile import BLOCKSIZE, XGLTYPE, XHDTYPE, HeaderError, TarInfo
 from node.access.rules import Credential
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.ports.errors import ArchiveRefused, FetchFailed, TooSlow
-from node.ports.objects import Stored, as_bytes
+from node.ports.stored import Stored, as_bytes
 from node.protocol.model.ids import Digest, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.lfs_pointers import SIZES, file_named_by

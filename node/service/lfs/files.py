@@ -10,7 +10,8 @@ from node.access.rules import Credential, Right
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.ports.errors import DiskFailed, DiskFull, FileTooLarge, NodeError, QuotaExceeded
 from node.ports.large_files import Bucket
-from node.ports.objects import Spool, Stored, as_bytes
+from node.ports.objects import Spool
+from node.ports.stored import Stored, as_bytes
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import Digest, RepoId

@@ -18,7 +18,8 @@ from node.common.tasks import Tasks
 from node.maintenance.repair.read_repair import ReadRepair
 from node.peers.nodes import Nodes
 from node.ports.errors import DiskFull, DiskRefused, NodeError
-from node.ports.objects import ObjectStore, Spool, Stored
+from node.ports.objects import ObjectStore, Spool
+from node.ports.stored import Stored
 from node.protocol.model.ids import NodeId, Oid, RefName, RepoId
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register

@@ -8,7 +8,7 @@ from pathlib import Path
 from node.maintenance.repair.read_repair import HEAL_S, ReadRepair
 from node.ports.errors import FetchFailed, FetchRefused, ReadUnavailable, RepositoryAbsent
 from node.ports.object_reader import Export, RemoteArchive
-from node.ports.objects import Stored
+from node.ports.stored import Stored
 from node.protocol.model.register import Register
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.replicas import Replicas

@@ -21,7 +21,8 @@ from operator import attrgetter, itemgetter
 import structlog
 
 from node.ports.errors import DiskRefused, TooSlow
-from node.ports.objects import Spool, Stored
+from node.ports.objects import Spool
+from node.ports.stored import Stored
 from node.ports.system import Clock
 
 MEMORY_BYTES = 1024**2

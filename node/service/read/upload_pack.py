@@ -6,7 +6,8 @@ from dataclasses import dataclass
 
 from node.maintenance.repair.read_repair import HEAL_S, ReadRepair
 from node.ports.errors import FetchFailed, ReadUnavailable, RepositoryAbsent
-from node.ports.objects import ObjectStore, Stored
+from node.ports.objects import ObjectStore
+from node.ports.stored import Stored
 from node.protocol.model.register import Register
 from node.replica.replicas import Replicas
 from node.service.read.shared_answer import Waiting

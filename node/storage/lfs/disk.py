@@ -20,7 +20,7 @@ from itertools import count
 from pathlib import Path
 
 from node.ports.errors import DiskFull
-from node.ports.objects import Stored
+from node.ports.stored import Stored
 from node.protocol.model.lfs import LargeFile
 from node.storage.files import fsync
 from node.storage.lfs.incoming import DiskIncomingFile

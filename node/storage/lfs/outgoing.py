@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import IO
 
 from node.ports.errors import FileRefused
-from node.ports.objects import Stored
+from node.ports.stored import Stored
 from node.protocol.model.lfs import LargeFile
 from node.storage.lfs.incoming import PIECE_BYTES
 from node.storage.page_cache import is_cached

@@ -4,7 +4,7 @@ from hashlib import sha256
 from typing import Any
 
 from node.access.rules import Credential
-from node.ports.objects import as_bytes
+from node.ports.stored import as_bytes
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.ids import Digest, NodeId
 from node.protocol.model.lfs import LargeFile

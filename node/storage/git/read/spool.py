@@ -8,7 +8,7 @@ import tempfile
 from pathlib import Path
 from typing import IO
 
-from node.ports.objects import Stored
+from node.ports.stored import Stored
 from node.storage.files import write_all
 from node.storage.page_cache import is_cached
 from node.storage.threads import Threads

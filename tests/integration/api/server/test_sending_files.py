@@ -10,7 +10,7 @@ from typing import IO, Any
 
 import pytest
 
-from node.ports.objects import Stored
+from node.ports.stored import Stored
 from node.storage.git.read.spool import DiskSpool
 from node.storage.threads import Threads
 from tests.support.in_process.front_end import Client, Server, lifespan, serving

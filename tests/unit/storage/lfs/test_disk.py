@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from node.ports.errors import DiskFailed, DiskFull, FileRefused
-from node.ports.objects import as_bytes
+from node.ports.stored import as_bytes
 from node.storage import page_cache
 from node.storage.lfs import incoming, outgoing
 from node.storage.lfs.disk import DiskFiles

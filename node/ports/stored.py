@@ -1,0 +1,36 @@
+"""Bytes that stay in the page cache until they are sent, so that they take none of this process's memory."""
+
+import asyncio
+import os
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from dataclasses import dataclass
+from typing import IO
+
+COPIED_BYTES = 256 * 1024
+"""How much of a ``Stored`` piece is copied into memory at a time."""
+
+
+@dataclass(frozen=True, slots=True)
+class Stored:
+    """A byte range of a file in the page cache. The range is sent directly, without being read into this process."""
+
+    file: IO[bytes]
+    """The open file. If the reader loses its slot, the file is closed and the response is truncated."""
+    at: int
+    size: int
+
+    def __len__(self) -> int:
+        return self.size
+
+
+async def as_bytes(pieces: AsyncGenerator[bytes | Stored, None]) -> AsyncGenerator[bytes, None]:
+    """Copies ``Stored`` pieces into memory, for a reader that needs their content. Closes ``pieces``."""
+    async with aclosing(pieces):
+        async for piece in pieces:
+            if isinstance(piece, Stored):
+                for at in range(piece.at, end := piece.at + piece.size, COPIED_BYTES):
+                    await asyncio.sleep(0)  # nothing else may make a fast reader yield to other tasks
+                    yield os.pread(piece.file.fileno(), min(COPIED_BYTES, end - at), at)
+            else:
+                yield piece
