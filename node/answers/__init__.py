@@ -1,6 +1,6 @@
-"""The JSON bodies of the REST API's answers: one ``TypedDict`` each, which the route builds and the commands read.
+"""The types of the REST API's answers, shared by routes and commands.
 
-At run time an answer is a plain ``dict``. So a command needs no decoder, and passes on the fields of a newer node unchanged.
+Each is a ``TypedDict``, and so a plain ``dict`` at run time. A command needs no decoder, and passes on a newer node's fields.
 A field that some answers or earlier releases lack is ``NotRequired``, and commands read it with ``get``.
 
 ``Annotated`` adds what the OpenAPI document says about a field: a description, a ``Default``, or a type to show instead,
