@@ -296,15 +296,18 @@ class Heartbeats:
     def mark_active(self) -> None:
         """Restores the full rate for a while, because something may be wrong or someone needs current verdicts."""
         self._full_rate_until = self._clock.now() + IDLE_BEATS * self._heartbeat_s
-        while self._postponed:
-            self._hurry[self._postponed.pop()].set()
+        self._wake(self._postponed)
         self.end_idle()
 
     def end_idle(self) -> None:
         """Records ordinary work, which ends the idle state."""
         self._active_at = self._clock.now()
-        while self._idle:
-            self._hurry[self._idle.pop()].set()
+        self._wake(self._idle)
+
+    def _wake(self, waiting: set[NodeId]) -> None:
+        for node in sorted(waiting):  # a fixed order keeps runs on simulated time repeatable
+            self._hurry[node].set()
+        waiting.clear()
 
     def watch(self, node: NodeId) -> None:
         """Keeps pinging ``node`` for a while, for example because this node has asked it for a vote."""

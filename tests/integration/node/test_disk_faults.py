@@ -21,6 +21,7 @@ from node.protocol.model.change import Needs
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.replica.applier import DEFERRED_DELAYS, SYNC_DELAY_S
 from node.storage import files
 from node.storage.errors import refusal
 from node.storage.files import rewrite_all, write_all
@@ -34,6 +35,8 @@ from tests.support.fakes.journal import MemoryJournal
 from tests.support.in_process.runtime import A, B, C, InProcessCluster, cluster_with_repository, simulated
 from tests.support.values.git import MAIN, NAME, change_of, created, git, history, moved, pack_of, pushed, receive
 
+SYNCED_S = (DEFERRED_DELAYS + 2) * SYNC_DELAY_S
+
 COMMITTED, ABORTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED
 
 
@@ -45,7 +48,7 @@ async def test_a_node_stops_voting_and_reports_the_error_after_a_failed_fsync() 
     async with cluster_with_repository(settle_s=3) as cluster:
         cluster[B].store.failures["sync"] = DiskFailed("disk failure: Input/output error")
         assert (await cluster.push(A, 1, content=b"x")).kind is COMMITTED
-        await cluster.settle(3)
+        await cluster.settle(SYNCED_S)
         cluster[B].store.failures.clear()
         state = cluster[B].service.status.state()
         assert (state.ready, state.write_ready, state.failed) == (False, False, True)
@@ -66,7 +69,8 @@ async def test_a_node_with_a_disk_failure_votes_again_after_a_restart() -> None:
     async with cluster_with_repository(settle_s=3) as cluster:
         cluster[B].store.failures["sync"] = DiskFailed("disk failure: Input/output error")
         await cluster.push(A, 1, content=b"x")
-        await cluster.settle(3)
+        await cluster.settle(SYNCED_S)
+        assert cluster[B].journal.failed
         cluster[B].store.failures.clear()
         await cluster[B].crash()
         await cluster[B].start()
@@ -83,7 +87,7 @@ async def test_files_are_rewritten_if_a_sync_fails_on_a_full_disk() -> None:
         store = cluster[A].store
         store.failures["sync"] = DiskFull("disk full")
         await cluster.push(A, 1, content=b"x")
-        await cluster.settle(2)
+        await cluster.settle(SYNCED_S)
         placed: list[str] = []
         lay, write_refs = store.write_objects, store.write_refs
 
@@ -109,10 +113,10 @@ async def test_a_bug_in_one_sync_does_not_stop_later_syncs() -> None:
     async with cluster_with_repository(settle_s=3) as cluster:
         cluster[A].store.failures["sync"] = KeyError("a fault of ours")
         await cluster.push(A, 1, content=b"x")
-        await cluster.settle(3)
+        await cluster.settle(SYNCED_S)
         cluster[A].store.failures.clear()
         await cluster.push(A, 2, 1, content=b"y")
-        await cluster.settle(5)
+        await cluster.settle(SYNCED_S)
         await cluster[A].journal.flush()
         assert not await cluster[A].journal.unsynced()
 

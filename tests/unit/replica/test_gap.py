@@ -223,6 +223,7 @@ async def test_a_missing_pack_is_fetched_before_it_is_rewritten() -> None:
         box.store.failures["sync"] = DiskFull("disk full")
         assert (await cluster.push(A, 1, content=b"L" * 200_000)).kind is COMMITTED
         await cluster.settle(2)
+        await (await box.replica()).sync(0.1)
         box.store.repositories[str(NAME)].packs.clear()
         box.store.staged.clear()
         box.store.failures.clear()
