@@ -146,6 +146,7 @@ def test_a_lagging_node_accepts_a_push_right_after_it_resumes(cluster: Cluster, 
     while not behind and rounds < 60:  # the push races with node 2's catch-up
         number, rounds = rounds, rounds + 1
         cluster.pause(2)
+        wait(lambda: cluster.get(1, "/health").body["peers"][0]["state"] != "alive", PATIENCE_S, "node 1 sends node 2 nothing")
         seen = work.commit(f"seen on node 1, {number}")
         assert "committed on 2/3" in work.git("push", cluster.url(1, name), "HEAD:main").err
         new = work.commit(f"on top, {number}")

@@ -550,7 +550,7 @@ class Cluster:
     # ------------------------------------------------------------ the disk
 
     def bare(self, node: int, name: str) -> Path:
-        """Returns the repository's folder. First makes the node update the folder, which may otherwise lag by a second (F2)."""
+        """Returns the repository's folder. First makes the node update the folder, which may otherwise lag by seconds (F2)."""
         if self._tainted.get(node) != "paused":
             with suppress(NodeSilent):
                 self.local(node, f"/repos/{name}")

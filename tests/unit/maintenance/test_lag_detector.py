@@ -111,9 +111,9 @@ async def test_heartbeats_reveal_a_missed_push_even_if_the_disk_is_slow(read_s: 
             asked.extend([to] * isinstance(message, Summaries))
             return to == cluster.leaver and isinstance(message, Prepare | Commit)
 
-        async def slowly(since, limit, changed=cluster[cluster.first].journal.changed):
+        async def slowly(since, limit, changed=cluster[cluster.first].journal.changed, **options):
             await asyncio.sleep(read_s)
-            return await changed(since, limit)
+            return await changed(since, limit, **options)
 
         cluster[cluster.first].journal.changed = slowly
         lost, late = cluster.lose(missed), await cluster[cluster.leaver].replica()
