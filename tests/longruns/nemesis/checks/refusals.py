@@ -35,7 +35,7 @@ _AMBIGUOUS = re.compile("an identical push was committed|the name has just passe
 """These outcomes are unknown by rule, however well the nodes are (D2, D3, D5)."""
 _NO_QUORUM = re.compile("quorum not reach|sent this push twice")
 """These reasons may quote old values."""
-_NEEDS_ONE_NODE = re.compile(r"(?:^|not listed: |returned error: |HTTP )502\b|sent this push twice")
+_NEEDS_ONE_NODE = re.compile(r"(?:^|not listed: |returned error: |HTTP )502\b|sent this push twice|, stopped answering")
 
 
 @dataclass(frozen=True, slots=True)

@@ -93,3 +93,9 @@ def test_a_push_through_the_balancer_may_fail_with_its_answer_or_with_the_node_o
     dropped, repeated = request(posts=(Post(1, dropped="drop-part"),)), request(posts=(Post(1), Post(2)))
     assert check_refusals([dropped, repeated], []).unjustified == [repeated]
     assert check_refusals([repeated], [down(2)]).justified == 1
+
+
+def test_a_forwarded_push_may_be_unknown_if_one_node_had_an_outage():
+    forwarded = request(Outcome.UNKNOWN, "outcome unknown (node-3, which stores this repository, stopped answering)")
+    assert check_refusals([forwarded], [down(3)]).justified == 1
+    assert check_refusals([forwarded], []).unjustified == [forwarded]
