@@ -6,14 +6,14 @@ from math import inf
 from node.access.log import RecordChange, makers_of
 from node.access.records import Name
 from node.access.rules import CLUSTER, Right, Who, right_of, right_to_record
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.facade import Service
 from node.protocol.model.names import RepositoryName
 
 
 async def visible_changes(service: Service, who: Who, changes: Sequence[RecordChange]) -> Sequence[RecordChange]:
     """Returns the changes of the records that the client may edit now. A cluster admin sees all changes."""
-    access = service.access.snapshot
+    access = service.access.state
     if right_of(access, who, CLUSTER) >= Right.ADMIN:
         return changes
     changes = [each for each in changes if makers_of(each) <= {*access.names_of(who.holder)}]  # users may reuse hook names
@@ -23,7 +23,7 @@ async def visible_changes(service: Service, who: Who, changes: Sequence[RecordCh
     return [each for each, name in named if name and each.at_ms >= created[name]]
 
 
-def _present_name(access: Snapshot, change: RecordChange) -> Name | None:
+def _present_name(access: AccessState, change: RecordChange) -> Name | None:
     """Returns the name that the changed record has now. Returns ``None`` if its repository was deleted, or had another owner
     then: a transfer does not reveal whom the previous owner gave access."""
     if "/" not in change.name or not access.lists.enabled:
@@ -38,5 +38,5 @@ async def _created_ms(service: Service, name: Name) -> float:
     """Returns when the repository with this name was created. An erased one may have had the same ID before."""
     if "/" not in name:
         return 0
-    first = await service.inspector.history(service.access.snapshot.lists.resolve(RepositoryName.parse(name)), 0, 1)
+    first = await service.inspector.history(service.access.state.lists.resolve(RepositoryName.parse(name)), 0, 1)
     return first[0].change.requests[0].at_ms if first else inf

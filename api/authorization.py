@@ -185,10 +185,10 @@ class Authorizer:
             if needs.on is On.REPOSITORY:
                 found = await access.resolve(named(request), by)
                 name = request.state.name = nearest(access, found, request.scope) if has_outpost_route(path) else found
-            elif path.startswith(("/scrub/", "/repair/")) and access.snapshot.lists.enabled:
-                lists, typed = access.snapshot.lists, named(request)
+            elif path.startswith(("/scrub/", "/repair/")) and access.state.lists.enabled:
+                lists, typed = access.state.lists, named(request)
                 is_id = lists.get(typed.key) and not lists.holder(typed.key)  # alarms print ids; a name wins over an id
-                by_name = lists.resolve(typed, access.snapshot.detour(typed.key))
+                by_name = lists.resolve(typed, access.state.detour(typed.key))
                 request.state.name = typed if is_id or "id" in request.query_params else by_name
             who = request.state.who = await admitted(access, by, needs.right, name, request.scope, self._rate_limiter)
             self._rate_limiter.count(client_of(access, who, request.scope))
@@ -238,7 +238,7 @@ def note(access: Access, who: Who, what: str, repository: str, scope: Scope, *, 
     """Logs operator requests and reads of non-public repositories. Repository history does not record these accesses."""
     if access.open:
         return
-    if who.holder == CLUSTER or (reads and repository and not access.snapshot.repository(repository).public):
+    if who.holder == CLUSTER or (reads and repository and not access.state.repository(repository).public):
         log.info(
             "access",
             account=who.name,
@@ -272,7 +272,7 @@ async def sees_all(access: Access, credential: Credential) -> bool:
 
 def is_admin(access: Access, request: Request) -> bool:
     """Whether the admitted caller is also a cluster admin."""
-    return right_of(access.snapshot, request.state.who, CLUSTER) >= Right.ADMIN
+    return right_of(access.state, request.state.who, CLUSTER) >= Right.ADMIN
 
 
 def by(request: Request) -> Credential:

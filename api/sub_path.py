@@ -67,4 +67,4 @@ class SubPath:
             return False
         if following.endswith(".git") or any(name == b"x-forwarded-prefix" for name, _ in scope["headers"]):
             return True
-        return owner != SYSTEM and owner in self._service.access.snapshot.records
+        return owner != SYSTEM and owner in self._service.access.state.records

@@ -31,7 +31,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.model.times import Now
 from node.service.metadata import chains, retention
-from node.service.metadata.commits import Commit, PackBuilder
+from node.service.metadata.commits import MetadataCommit, PackBuilder
 from node.service.metadata.edits import Attempt
 from node.service.metadata.statuses import Status, adding
 from tests.support.cluster.lab import keeping_logs, lab, machine, tell
@@ -125,10 +125,10 @@ WORKLOADS: dict[str, tuple[Callable[[str, str, int], tuple[Repository, Iterator[
 """Each workload with its smaller size and its number of rounds."""
 
 
-def _status_logs(commits: Sequence[str], size: int) -> tuple[bytes, Mapping[RefName, Commit]]:
+def _status_logs(commits: Sequence[str], size: int) -> tuple[bytes, Mapping[RefName, MetadataCommit]]:
     """Builds the pack and the refs that ``size`` writes would leave. Sending each status to a node would take minutes."""
     now, register = Now.exactly(time.time_ns() // 10**6 - size), Register(RepoId("bench/any"), VoterSet((NodeId("any"),)))
-    builder, tips = PackBuilder(register.object_format, now.best_ms), dict[RefName, Commit]()
+    builder, tips = PackBuilder(register.object_format, now.best_ms), dict[RefName, MetadataCommit]()
     for number, commit in zip(range(size), cycle(commits)):
         edit = adding(Status(commit, "success", _context(number), None, _job_url(), "operator"))
         if chains.has_doubled(tip := tips.get(edit.ref)):

@@ -60,12 +60,12 @@ def filter_of(req: ApiRequest) -> Filter:
         raise problem("invalid-request", "Cannot filter repositories by time: omit the 'since' and 'before' parameters.")
 
     def matches(name: RepoId) -> bool:
-        settings, holder = req.snapshot.named(name), req.who.holder
+        settings, holder = req.access_state.named(name), req.who.holder
         is_visible = visibilities <= {settings.visibility}
         if not is_visible or not (wanted or only_own):
             return is_visible
-        owner, groups = req.snapshot.present_owner(name.partition("/")[0]), req.snapshot.groups_of(holder)
-        granted = partial(req.snapshot.role_among, settings.grants)
+        owner, groups = req.access_state.present_owner(name.partition("/")[0]), req.access_state.groups_of(holder)
+        granted = partial(req.access_state.role_among, settings.grants)
         affiliated = {"owner": owner == holder or req.service.access.open, "collaborator": bool(granted(holder))}
         affiliated["organization_member"] = any(group == owner or granted(group) for group in groups)
         return (affiliated["owner"] or not only_own) and (not wanted or any(affiliated[each] for each in wanted))
@@ -73,13 +73,13 @@ def filter_of(req: ApiRequest) -> Filter:
     if visibilities - {"private"}:
         return Filter(matches, having(req, Term.INTERNAL if "internal" in visibilities else Term.PUBLIC))
     is_related = (wanted or only_own) and not req.service.access.open
-    return Filter(matches, Reach.of(req.snapshot, req.who.holder) if is_related else None)
+    return Filter(matches, Reach.of(req.access_state, req.who.holder) if is_related else None)
 
 
 def having(req: ApiRequest, visibility: Term) -> Reach | None:
     """Returns the public or the internal repositories, unless they are hidden from the caller, who must not scan them."""
-    is_hidden = visibility is Term.INTERNAL and req.who.holder != CLUSTER and not req.snapshot.user(req.who.holder)
-    return None if is_hidden else Reach.having(req.snapshot, visibility)
+    is_hidden = visibility is Term.INTERNAL and req.who.holder != CLUSTER and not req.access_state.user(req.who.holder)
+    return None if is_hidden else Reach.having(req.access_state, visibility)
 
 
 async def select(req: ApiRequest, owner: str, wanted: Filter, window: slice, cursor: str) -> Selected:
@@ -106,14 +106,14 @@ async def name_of(req: ApiRequest, number: str) -> str:
     """Returns the name of the readable repository with this numeric ID, or an empty string. The number is a hash of the
     repository's ID and cannot be reversed. So all names are scanned, unless the number is cached from a recent response."""
     known = req.backend.numbers.get(number)
-    if known and req.snapshot.lists.complete and req.snapshot.lists.is_live(known) and req.may(Right.FETCH, known):
-        return req.snapshot.lists.name_of(known)
+    if known and req.access_state.lists.complete and req.access_state.lists.is_live(known) and req.may(Right.FETCH, known):
+        return req.access_state.lists.name_of(known)
     async with _turn(req), aclosing(_names(req, "", None, "")) as pages:
         async for page in pages:
             for _, each in page:
                 if str(number_of(each)) == number and req.may(Right.FETCH, each):
                     req.backend.numbers[number] = each
-                    return req.snapshot.lists.name_of(each)
+                    return req.access_state.lists.name_of(each)
     return ""
 
 
@@ -130,7 +130,7 @@ async def _readable(req: ApiRequest, owner: str, wanted: Filter, after: str) -> 
     """Yields the IDs of matching repositories in pages, sorted by name. Omits repositories that the caller may not read."""
 
     def may_read(name: RepoId) -> bool:  # checking by name avoids reading the repository list
-        return right_to_record(req.snapshot, req.who, name) >= Right.FETCH
+        return right_to_record(req.access_state, req.who, name) >= Right.FETCH
 
     async with aclosing(_names(req, owner, wanted.within, after)) as pages:
         async for page in pages:
@@ -140,7 +140,7 @@ async def _readable(req: ApiRequest, owner: str, wanted: Filter, after: str) -> 
 async def _names(
     req: ApiRequest, owner: str, within: Reach | None, after: str
 ) -> AsyncGenerator[list[tuple[RepoId, RepoId]], None]:
-    access, directory = req.snapshot, req.service.directory
+    access, directory = req.access_state, req.service.directory
     unlisted = (
         ACCESS_REPOSITORY.key if req.service.access.open and access.lists.enabled else None
     )  # also hidden in the native API

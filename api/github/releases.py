@@ -234,7 +234,7 @@ def _check_right(req: ApiRequest, *releases: Release) -> None:
     access, register = req.service.access, req.register
     creations = [RefUpdate(ref, ZERO_OID, register.object_format.empty_tree) for ref in set(map(_tag_ref, releases))]
     if not access.open:
-        for ref, reason in protect.refused(access.snapshot, req.who, register.repository, register.head, creations)[0].items():
+        for ref, reason in protect.refused(access.state, req.who, register.repository, register.head, creations)[0].items():
             raise problem("forbidden", f"The tag {ref.removeprefix('refs/tags/')} is {reason}.")
 
 

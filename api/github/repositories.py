@@ -60,10 +60,10 @@ async def user(req: ApiRequest) -> Response:
     named, access = "owner" in req.parts, req.service.access
     await req.identify()
     login = owner_in_path(req) if named else req.login
-    if req.signed_in and login != req.login and login not in access.snapshot.records:
+    if req.signed_in and login != req.login and login not in access.state.records:
         await access.try_refresh()  # another node may just have created the account
     shown = owner_of(req, login)
-    if login == req.login or not (req.signed_in or isinstance(access.snapshot.records.get(login), Group)):
+    if login == req.login or not (req.signed_in or isinstance(access.state.records.get(login), Group)):
         shown = github.user(_config(req), login)
     unknown = dict.fromkeys(("company", "blog", "location", "email", "hireable", "bio"))
     return req.answer(shown | _PROFILE | unknown | {"site_admin": not named and req.may(Right.ADMIN, CLUSTER)})
@@ -77,7 +77,7 @@ async def organization(req: ApiRequest) -> Response:
 
 async def organizations(req: ApiRequest) -> Response:
     """Lists the groups that the caller is a member of, except teams."""
-    access = req.snapshot
+    access = req.access_state
     groups = [each for each in access.groups_of(req.who.holder) if not getattr(access.records[each], "team", None)]
     return req.answer([organization_of(req, each) for each in req.page_of(groups)])
 
@@ -182,7 +182,7 @@ async def delete(req: ApiRequest) -> Response:
 def owner_in_path(req: ApiRequest) -> OwnerId:
     """Returns the present name of the owner in the path. A guest learns a new name only if the owner has a public repository.
     The caller must be identified first."""
-    access, asked = req.snapshot, check_owner(req.parts["owner"].lower())
+    access, asked = req.access_state, check_owner(req.parts["owner"].lower())
     present = OwnerId(access.present_owner(asked))
     if req.signed_in or present == asked:
         return present
@@ -190,7 +190,7 @@ def owner_in_path(req: ApiRequest) -> OwnerId:
 
 
 def _own_name(req: ApiRequest) -> str:
-    if not req.service.access.snapshot.user(req.who.holder):
+    if not req.service.access.state.user(req.who.holder):
         raise problem("invalid-request", "Specify an organization as the owner, because the caller is not an account.")
     return req.who.holder
 
@@ -201,11 +201,11 @@ def _created(req: ApiRequest, name: RepositoryName, outcome: Outcome) -> ApiRequ
         error = {"resource": "Repository", "code": "custom", "field": "name", "message": "name already exists on this account"}
         raise problem("invalid-request", f"Repository creation failed: {outcome.reason}.", errors=[error])
     require_committed(req, outcome)
-    return replace(req, parts={"owner": name.owner, "repo": name.name}, created=req.service.access.snapshot.lists.resolve(name))
+    return replace(req, parts={"owner": name.owner, "repo": name.name}, created=req.service.access.state.lists.resolve(name))
 
 
 def owner_of(req: ApiRequest, login: str) -> Json:
-    return github.owner(_config(req), login, req.service.access.snapshot)
+    return github.owner(_config(req), login, req.service.access.state)
 
 
 def role_of(right: Right) -> Json:
@@ -227,7 +227,7 @@ def organization_of(req: ApiRequest, login: str) -> Json:
 
 def organization_in_detail(req: ApiRequest, login: OwnerId) -> Json:
     """Adds a group's settings, if the caller has a role in it."""
-    shown, record = organization_of(req, login), req.snapshot.records.get(login)
+    shown, record = organization_of(req, login), req.access_state.records.get(login)
     if isinstance(record, Group) and req.may(Right.READ, login):
         shown["members_can_create_repositories"] = record.writers_create
     return shown
@@ -238,7 +238,7 @@ def summary(req: ApiRequest, register: Register) -> Json:
     permissions = {name: req.may(right, register.repository) for name, right in PERMISSIONS.items()}
     name = req.full_name(register)
     req.backend.numbers[str(number_of(register.repository))] = register.repository
-    return github.repository(_config(req), register.repository, name, register.head, req.service.access.snapshot, 0) | {
+    return github.repository(_config(req), register.repository, name, register.head, req.service.access.state, 0) | {
         "url": f"{req.site_url}{PREFIX}/repos/{name}",
         "permissions": permissions,
         **fixed.REPOSITORY,

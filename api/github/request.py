@@ -29,7 +29,7 @@ from node.access import rules
 from node.access.protect import Rule, rules_of
 from node.access.records import RepositoryRecord
 from node.access.rules import ANONYMOUS, Right
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.common.bounded_dict import BoundedDict
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.offload import offloaded
@@ -138,15 +138,15 @@ class ApiRequest(PageRequest):
 
     def full_name(self, register: Register) -> str:
         """Returns the repository's name as shown to clients."""
-        return self.snapshot.lists.shown(register)
+        return self.access_state.lists.shown(register)
 
     def settings(self, register: Register) -> RepositoryRecord:
-        return self.snapshot.repository(register.repository)
+        return self.access_state.repository(register.repository)
 
     @property
     def rules(self) -> list[Rule]:
         """The protection rules that apply to the repository, including its owner's."""
-        return [] if self.service.access.open else rules_of(self.snapshot, self.register.repository)
+        return [] if self.service.access.open else rules_of(self.access_state, self.register.repository)
 
     async def read_repository(self, fresh: Freshness = LATEST) -> None:
         """Reads the repository into ``register``. Checks access again, because the request may have waited a long time."""
@@ -162,8 +162,8 @@ class ApiRequest(PageRequest):
         return self.request.method in ("GET", "HEAD")
 
     @property
-    def snapshot(self) -> Snapshot:
-        return self.service.access.snapshot
+    def access_state(self) -> AccessState:
+        return self.service.access.state
 
     @property
     def login(self) -> str:

@@ -67,6 +67,6 @@ async def _uploads(call: Call, register: Register, files: list[LargeFile]) -> di
 async def _downloads(call: Call, register: Register, files: list[LargeFile]) -> dict[LargeFile, tuple[int, str] | None]:
     require_complete(register)
     found = await call.service.files.relatives.find(register, [file.sha256 for file in files], call.by)
-    name = call.service.access.snapshot.lists.shown(register)
+    name = call.service.access.state.lists.shown(register)
     absent = 404, f"{name} does not have this large file: in a clone that has it, run git lfs push --all origin"
     return {file: None if file.sha256 in found else absent for file in files}

@@ -81,7 +81,7 @@ async def verify(call: Call) -> None:
     who = await call.admit(Right.WRITE)
     asked = await call.json(_Page)
     locks, following = _page((await call.register()).locks.values(), asked)
-    is_ours = partial(owns_lock, call.service.access.snapshot, who)
+    is_ours = partial(owns_lock, call.service.access.state, who)
     ours, theirs = ([_shown(call, each) for each in locks if is_ours(each.holder) is own] for own in (True, False))
     await call.answer({"ours": ours, "theirs": theirs, **following})
 

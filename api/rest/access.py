@@ -164,7 +164,7 @@ class AccessRoutes:
             name=who.name,
             account="" if who.holder == CLUSTER else who.holder,
             may=str(who.may),
-            cluster_admin=right_of(access.snapshot, who, CLUSTER) >= Right.ADMIN,
+            cluster_admin=right_of(access.state, who, CLUSTER) >= Right.ADMIN,
             ends=time_text(who.ends),
             expires_at=time_text(who.expires_at),
             refs=list(who.refs),
@@ -180,15 +180,15 @@ class AccessRoutes:
         who = await visitor(access, by(request))
         if name and "/" in name:  # an owner's former name has a record of its own, which says so
             name = await self._service.edits.present_name(by(request), check_name(name))
-        snapshot, (last, is_cut, _) = access.snapshot, after.partition(" ")
-        all_ = right_of(snapshot, who, CLUSTER) >= Right.ADMIN
+        state, (last, is_cut, _) = access.state, after.partition(" ")
+        all_ = right_of(state, who, CLUSTER) >= Right.ADMIN
 
         def page() -> AccessPage:
             named = [last] if is_cut else [name] if name and name > last else []
-            found = [each for each in map(check_name, named) if right_to_record(snapshot, who, each) >= Right.ADMIN]
-            names: list[str] = [each for each in found if snapshot.record(each)]
-            names += () if name else islice(editable(snapshot, who, last), limit + 1)
-            records, cut = records_page(snapshot, names[:limit], after, entries, hashes=all_)
+            found = [each for each in map(check_name, named) if right_to_record(state, who, each) >= Right.ADMIN]
+            names: list[str] = [each for each in found if state.record(each)]
+            names += () if name else islice(editable(state, who, last), limit + 1)
+            records, cut = records_page(state, names[:limit], after, entries, hashes=all_)
             following = cut or (names[len(records) - 1] if len(names) > len(records) else "")
             return AccessPage(records=records, next=write_cursor(following) if following else None)
 
@@ -205,7 +205,7 @@ class AccessRoutes:
         page = await self._service.access_log.page(since, limit, fresh.consistency, fresh.at_least)
         if about and not since and fresh.consistency is Consistency.LINEARIZABLE:
             await self._service.access.try_refresh()  # the account may just have been renamed
-        names = self._service.access.snapshot.all_names(about) if about else ()
+        names = self._service.access.state.all_names(about) if about else ()
         wanted = [each for each in page.changes if about is None or concerns(each, *names)]
         visible = await visible_changes(self._service, request.state.who, wanted)
         all_ = is_admin(self._service.access, request)
@@ -221,21 +221,21 @@ class AccessRoutes:
         register = await self._service.reads.require_exists(name, Consistency.LINEARIZABLE)
         access = self._service.access
         await access.try_refresh()
-        snapshot, following = access.snapshot, None
+        state, following = access.state, None
         if account is not None:
-            account = snapshot.present_owner(account)
+            account = state.present_owner(account)
             holders = [
-                *filter(None, [role_of_account(snapshot, name.key, account)]),
-                *visible_to(snapshot.repository(name.key)),
+                *filter(None, [role_of_account(state, name.key, account)]),
+                *visible_to(state.repository(name.key)),
             ]
         else:
-            listed = islice(roles_of(snapshot, name.key, access.now, read_cursor(cursor)), limit and limit + 1)
+            listed = islice(roles_of(state, name.key, access.now, read_cursor(cursor)), limit and limit + 1)
             async with self._listing:
                 found = await asyncio.to_thread(list, listed)
             holders = [holder for _, holder in found[:limit]]
             following = write_cursor(found[limit - 1][0]) if limit and len(found) > limit else None
         roles = [Role(who=who, may=str(right), because=why) for who, right, why in holders]
-        shown = RepositoryAccess(repo_id=snapshot.lists.shown(register), access=roles, account=account, next=following)
+        shown = RepositoryAccess(repo_id=state.lists.shown(register), access=roles, account=account, next=following)
         return answer(shown, headers=link_next(request, cursor=following, limit=limit) if following else None)
 
     async def change(self, request: Request, dry_run: DryRun = False, wikis: Wikis = True, if_match: IfMatch = "") -> Response:

@@ -7,7 +7,7 @@ from typing import Any
 from node.access import parts
 from node.access.departure.removed import without_removed
 from node.access.records import Record, as_json, collections_of, encode, parts_of, with_fields
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 
 PAGE_BYTES_MAX = 1024**2
 ENTRY_BYTES = 200
@@ -16,7 +16,7 @@ ENTRIES_MAX = 5000
 
 
 def records_page(
-    access: Snapshot, names: Sequence[str], after: str, entries: int | None, *, hashes: bool
+    access: AccessState, names: Sequence[str], after: str, entries: int | None, *, hashes: bool
 ) -> tuple[dict[str, Any], str]:
     """Returns as many of the records as fit in one response, and at least one. The second result is the position at which a
     record was cut off, if any: its name, a field and a key. ``after`` is the position at which the previous page ended."""

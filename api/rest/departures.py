@@ -90,7 +90,7 @@ class DepartureRoutes:
     async def leftovers(self, request: Request, cursor: Cursor = None) -> Response:
         """List the removed accounts and groups that have left something to revoke or hand over."""
         found, after = await self._service.departures.leftovers(by(request), read_cursor(cursor))
-        access = self._service.access.snapshot
+        access = self._service.access.state
         admins = chain([request.state.who.holder], access.admins())
         admin = next((name for name in admins if (user := access.user(name)) and not user.disabled), "")
         removed = [

@@ -36,7 +36,7 @@ class LastUseRoutes:
     async def show(self, request: Request, holder: Holder, cursor: Cursor = None, limit: Limit = 100) -> Response:
         """List when each token and key was last used. The caller must administer the account or repository."""
         after, name = read_cursor(cursor), await self._administered(by(request), holder)
-        record = self._service.access.snapshot.records.get(name)
+        record = self._service.access.state.records.get(name)
         held: dict[str, Token | Key] = {**dict(parts.page(tokens_of(record), after, limit + 1)), **keys_of(record)}
         labels = sorted(label for label in held if label > after)
         uses = await self._service.last_uses.of({label: held[label] for label in labels[:limit]})
@@ -59,7 +59,7 @@ class LastUseRoutes:
         await access.try_refresh()  # refresh if possible; without a majority, local records are still useful
         if "/" not in holder:
             await access.require(caller, Right.ADMIN, check_owner(holder))
-            if not access.snapshot.user(present := access.snapshot.present_owner(holder)):
+            if not access.state.user(present := access.state.present_owner(holder)):
                 raise problem("no-such-path", f"There is no account {holder}.")
             return present
         name = await access.resolve(RepositoryName.parse(holder), caller)

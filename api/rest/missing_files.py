@@ -46,7 +46,7 @@ class MissingFileRoutes:
         first = bisect_right(missing.files, after)
         following = write_cursor(missing.files[first + limit - 1]) if first + limit < len(missing.files) else None
         page = MissingFilePage(
-            repo_id=service.access.snapshot.lists.shown(register),
+            repo_id=service.access.state.lists.shown(register),
             complete=missing.complete,
             count=len(missing.files),
             accepted=missing.accepted,

@@ -84,7 +84,7 @@ class NameRoutes:
             if (last := each.last)
         ]
         following = write_cursor(shown[-1]["id"]) if len(found) > limit else None
-        page = TrashPage(days=self._service.access.snapshot.lists.trash_days, repositories=shown, next=following)
+        page = TrashPage(days=self._service.access.state.lists.trash_days, repositories=shown, next=following)
         return answer(page, headers=link_next(request, cursor=following, limit=limit, owner=owner) if following else None)
 
     async def configure(self, request: Request) -> Response:
@@ -107,7 +107,7 @@ class NameRoutes:
         note(request, outcome)
         if outcome and outcome.kind is not OutcomeKind.COMMITTED:
             return unconfirmed(name, outcome)
-        shown, txn = self._service.access.snapshot.lists.name_of(name.key), outcome.txn if outcome else ""
+        shown, txn = self._service.access.state.lists.name_of(name.key), outcome.txn if outcome else ""
         changes = shown_changes(changes_in(outcome))
         return answer(
             Named(

@@ -86,7 +86,7 @@ class OutpostRoutes:
 
         With accept_loss, the outpost's own id may be given instead of the repository's name."""
         await self._service.outposts.remove(name, region, by=by(request), accept_loss=accept_loss)
-        if (home := self._service.access.snapshot.lists.home_id(name.key)) != name.key:
+        if (home := self._service.access.state.lists.home_id(name.key)) != name.key:
             return answer(OutpostPage(outposts=_shown(self._service.outposts.of(home)), next=None))
         return self._of(name)
 
@@ -106,7 +106,7 @@ class OutpostRoutes:
         register = await service.reads.read(name, fresh.consistency, fresh.at_least, client=client)
         wanted = (ref for ref in register.refs if ref.startswith(CONFLICTS_PREFIX) and ref > after)
         names = await asyncio.to_thread(heapq.nsmallest, limit + 1, wanted)
-        states = service.outposts.of(service.access.snapshot.lists.home_id(name.key))
+        states = service.outposts.of(service.access.state.lists.home_id(name.key))
         manual = {each.outpost.region for each in states if each.outpost.policy == "manual"}
         refs = register.refs
         shown = [
@@ -118,7 +118,7 @@ class OutpostRoutes:
         return answer(ConflictPage(conflicts=shown, next=following), headers=headers)
 
     def _of(self, name: RepositoryName) -> Response:
-        if not self._service.access.snapshot.lists.is_live(name.key):
+        if not self._service.access.state.lists.is_live(name.key):
             raise RepositoryAbsent(f"repository {requested_name(name)} does not exist")
         return answer(OutpostPage(outposts=_shown(self._service.outposts.of(name.key)), next=None))
 

@@ -59,7 +59,7 @@ class OwnerRoutes:
     async def unfinished(self, request: Request, cursor: Cursor = None, limit: Limit = 100) -> Response:
         """List the renames that must be repeated."""
         found, last = await self._service.owners.unfinished(read_cursor(cursor), limit)
-        access, following = self._service.access.snapshot, last and write_cursor(last)
+        access, following = self._service.access.state, last and write_cursor(last)
         renames = [UnfinishedRename(kind="user" if access.user(new) else "group", former=old, name=new) for old, new in found]
         headers = link_next(request, cursor=following, limit=limit) if following else None
         return answer(RenamePage(renames=renames, next=following), headers=headers)

@@ -25,8 +25,8 @@ class ProtectionRoutes:
         register = await self._service.reads.require_exists(name, Consistency.LINEARIZABLE)
         access = self._service.access
         await access.try_refresh()
-        rules = [] if access.open else rules_of(access.snapshot, name.key)
-        return answer(ProtectionRules(repo_id=access.snapshot.lists.shown(register), rules=list(map(_shown, rules))))
+        rules = [] if access.open else rules_of(access.state, name.key)
+        return answer(ProtectionRules(repo_id=access.state.lists.shown(register), rules=list(map(_shown, rules))))
 
 
 def _shown(rule: Rule) -> ProtectionRule:

@@ -39,4 +39,4 @@ class QuotaRoutes:
         name = check_owner(owner)
         await self._service.access.require(by(request), Right.READ, name)
         used, limit = await self._service.quotas.usage(name)
-        return answer(Quota(name=self._service.access.snapshot.present_owner(name), used_bytes=used, quota_bytes=limit))
+        return answer(Quota(name=self._service.access.state.present_owner(name), used_bytes=used, quota_bytes=limit))

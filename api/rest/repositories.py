@@ -258,7 +258,7 @@ class RepositoryRoutes:
         check_outcome(key, content, outcome)
         match outcome.kind:
             case OutcomeKind.COMMITTED:
-                listing = self._service.access.snapshot.lists.get(name.key)
+                listing = self._service.access.state.lists.get(name.key)
                 until = at(listing.until_ms) if listing and listing.state == "trash" else None
                 shown = Deleted(**committed(name, outcome, self._config.me), deleted=True, expires_at=until, **noted(outcome))
                 if until is None:
@@ -302,7 +302,7 @@ class RepositoryRoutes:
     # ------------------------------------------------------------ reads
 
     def _shown(self, register: Register) -> str:
-        return self._service.access.snapshot.lists.shown(register)
+        return self._service.access.state.lists.shown(register)
 
     async def _read(self, request: Request, name: RepositoryName, fresh: Freshness) -> Register:
         client = client_of(self._service.access, request.state.who, request.scope)
@@ -314,7 +314,7 @@ class RepositoryRoutes:
         if after:
             _check_cursor_key(after)
         who = await visitor(self._service.access, by(request))
-        prefix = f"{self._service.access.snapshot.present_owner(owner.lower())}/" if owner else ""
+        prefix = f"{self._service.access.state.present_owner(owner.lower())}/" if owner else ""
         async with self._listing:
             found = await self._readable(who, after, limit + 1, prefix)
         shown = [_listed(register) for register in found[:limit]]
@@ -330,12 +330,12 @@ class RepositoryRoutes:
 
         def readable(repository: RepoId) -> bool:
             access = self._service.access
-            if repository == ACCESS_REPOSITORY.key and access.open and access.snapshot.lists.enabled:
+            if repository == ACCESS_REPOSITORY.key and access.open and access.state.lists.enabled:
                 return False  # hide this internal repository: clients of an open cluster expect only the ones they created
-            return right_of(access.snapshot, who, repository) >= Right.FETCH
+            return right_of(access.state, who, repository) >= Right.FETCH
 
         directory, found = self._service.directory, list[Register]()
-        reach = await directory.reach(self._service.access.snapshot, who)
+        reach = await directory.reach(self._service.access.state, who)
         while len(found) < count:
             page = await directory.repositories(after, count, readable, reach, prefix)
             found += (register for register in page if readable(register.repository))
@@ -359,7 +359,7 @@ class RepositoryRoutes:
             size=size,
             large_files=len(register.files),
             large_files_size=register.files.size_bytes,
-            about=self._service.access.snapshot.repository(name.key).about,
+            about=self._service.access.state.repository(name.key).about,
             unfinished=unfinished_command(register),
             object_format=register.object_format.value,
             object_format_fixed=not register.takes_any_format,

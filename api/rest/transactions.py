@@ -63,7 +63,7 @@ class TransactionRoutes:
         record = await find(self._service, by(request), check_txn_id(transaction_id), base_of(repo, base), admin=admin)
         if record is None:
             raise problem("transaction-absent")
-        shown, access = state_of(record), self._service.access.snapshot
+        shown, access = state_of(record), self._service.access.state
         if right_of(access, request.state.who, record.repository) >= Right.FETCH:
             shown["name"] = access.lists.name_of(access.lists.home_id(record.repository))
         headers = {CONSISTENCY_HEADER: Consistency.LOCAL.value, **position_headers(record.position)}
@@ -74,13 +74,13 @@ class TransactionRoutes:
 
 
 def is_at_outpost(access: Access, record: TransactionRecord) -> bool:
-    return access.snapshot.lists.home_id(record.repository) != record.repository
+    return access.state.lists.home_id(record.repository) != record.repository
 
 
 async def find(service: Service, by: Credential, txn: TxnId, base: Base | None, *, admin: bool) -> TransactionRecord | None:
     """Finds a transaction, for REST and the web UI. Returns ``None`` if it does not exist or is hidden from the caller. Both
     cases take the same steps, so a client cannot tell them apart. Raises the same errors as ``Outcomes.at``."""
-    judged_by = service.access.snapshot
+    judged_by = service.access.state
     if base is not None and not judged_by.lists.get(base.repository):  # the client has given a name in place of the ID
         base = replace(base, repository=judged_by.lists.id_of(judged_by.detour(base.repository) or base.repository))
     record = await service.outcomes.transaction(txn, by=by, earlier=admin)
@@ -89,7 +89,7 @@ async def find(service: Service, by: Credential, txn: TxnId, base: Base | None, 
         return _with_outcome(record, await service.outcomes.at(txn, base, by=by)) if open_there else record
     if record is None:
         await _confirm_rights(service.access, by)
-        if service.access.snapshot is not judged_by:
+        if service.access.state is not judged_by:
             return await service.outcomes.transaction(txn, by=by, earlier=admin)
     return record
 

@@ -99,7 +99,7 @@ class UndoRoutes:
             headers |= link_next(request, ref=ref, until=following, limit=limit)
         changes = await asyncio.to_thread(lambda: [_shown(entry) for entry in entries])
         return answer(
-            Reflog(repo_id=self._service.access.snapshot.lists.shown(register), entries=changes, next=following),
+            Reflog(repo_id=self._service.access.state.lists.shown(register), entries=changes, next=following),
             headers=headers,
         )
 

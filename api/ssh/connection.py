@@ -66,7 +66,7 @@ class SshConnection:
     async def _serve_client(self, admit: Callable[["SshConnection", str], bool]) -> None:
         try:
             by = await self._sign_in()
-            who = identify(self._access.snapshot, by, self._access.now)
+            who = identify(self._access.state, by, self._access.now)
             if who.problem:
                 self._log_failure(who.problem)
             # Count connections by owner, because an account can create any number of deploy keys.
@@ -113,16 +113,16 @@ class SshConnection:
         offer many keys, so only the first unknown key triggers a refresh from a majority. If the refresh fails, the node
         disconnects. It does not reject the key, because the user would then create a new key."""
         access = self._access
-        if not access.known or (not access.snapshot.key_holders(fingerprint) and not self._refreshed):
+        if not access.known or (not access.state.key_holders(fingerprint) and not self._refreshed):
             self._refreshed = True
             for _ in range(TRIES):
                 if await access.try_refresh():
                     break
             else:
                 raise _Ended("this node cannot confirm access rights with its peers: try again, or use another node")
-        if not access.snapshot.key_holders(fingerprint) and access.snapshot.unreadable:
+        if not access.state.key_holders(fingerprint) and access.state.unreadable:
             return Known(False, "This node cannot read every access record. If your key is refused, ask another node.")
-        return Known(bool(access.snapshot.key_holders(fingerprint)))
+        return Known(bool(access.state.key_holders(fingerprint)))
 
     async def _serve(self, by: Credential) -> None:
         loop = asyncio.get_running_loop()

@@ -26,9 +26,9 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     access = req.service.access
     await access.try_refresh()  # refresh if possible; without a majority, local records are still useful
     who = req.who = await access.require(req.by, Right.FETCH, SELF)
-    snapshot, current = access.snapshot, who.name.rpartition("/")[2]
-    user, manages = snapshot.user(who.holder), who.may >= Right.ADMIN
-    held = tokens_of(snapshot.records.get(who.holder))
+    state, current = access.state, who.name.rpartition("/")[2]
+    user, manages = state.user(who.holder), who.may >= Right.ADMIN
+    held = tokens_of(state.records.get(who.holder))
     tokens = paging.entries(req, "tokens", held if manages else {name: held[name] for name in (current,) if name in held})
     uses = await req.service.last_uses.of({**dict(tokens.rows), **keys_of(user if manages else None)})
     return req.page(
@@ -43,8 +43,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         tokens=tokens,
         uses=uses,
         groups=[
-            (name, snapshot.role_among(snapshot.members(name), who.holder))
-            for name in snapshot.groups_of(who.holder)[: forms.ROWS_MAX]
+            (name, state.role_among(state.members(name), who.holder)) for name in state.groups_of(who.holder)[: forms.ROWS_MAX]
         ],
         MAY=MAY,
         DAYS=DAYS,
@@ -53,7 +52,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
 
 async def change(req: PageRequest) -> Page | Response:
     changes = {"": _create, **CHANGES}
-    has_account = req.service.access.snapshot.user(req.who.holder)
+    has_account = req.service.access.state.user(req.who.holder)
     return await forms.submit(req, changes if has_account else dict.fromkeys(changes, _refuse), show, at="name")
 
 

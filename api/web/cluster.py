@@ -80,7 +80,7 @@ def _absent(activity: Activity) -> set[str]:
 
 def _of_outposts(req: PageRequest, activity: Activity) -> set[str]:
     """Returns the ids of the outposts that appear in ``activity``. Outposts have no page to link to."""
-    home_id = req.service.access.snapshot.lists.home_id
+    home_id = req.service.access.state.lists.home_id
     return {push.repository for push in activity.pushes if home_id(push.repository) != push.repository}
 
 

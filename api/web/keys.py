@@ -21,7 +21,7 @@ async def add(req: PageRequest, fields: Fields) -> None:
         return {"keys": {name: {"key": key, "may": may}}}
 
     await req.service.access.try_refresh()
-    patch_of(req.service.access.snapshot.record(holder := forms.record_of(req)))  # refuses before it asks for the token
+    patch_of(req.service.access.state.record(holder := forms.record_of(req)))  # refuses before it asks for the token
     message = f"Anyone with the private key can {'read and push' if may == 'write' else 'read'} as {holder}."
     forms.confirm(req, fields, f"Add the key {name}", message, opens=True)
     await forms.edit(req, patch_of)

@@ -17,7 +17,7 @@ async def labels_of(req: PageRequest, names: Sequence[RepositoryName]) -> list[l
     """Returns every label of each repository. A fork's parent may be hidden from the viewer, so it is not named."""
     access, forks, labels = req.service.access, await _forks(req, names), []
     for name in names:
-        record = access.snapshot.repository(name.key)
+        record = access.state.repository(name.key)
         applies = {record.visibility: not access.open, "archived": record.archived, "fork": name.key in forks}
         labels.append([label for label, is_true in applies.items() if is_true])
     return labels
@@ -26,7 +26,7 @@ async def labels_of(req: PageRequest, names: Sequence[RepositoryName]) -> list[l
 async def _forks(req: PageRequest, names: Sequence[RepositoryName]) -> set[RepoId]:
     """Only the change that created a repository says whether it is a fork. A fork is placed by its parent's ID, so a list
     reads that change only for the repositories that are not placed by their own."""
-    lists, forks = req.service.access.snapshot.lists, set[RepoId]()
+    lists, forks = req.service.access.state.lists, set[RepoId]()
 
     async def read(name: RepositoryName) -> None:
         with suppress(NodeError):

@@ -38,8 +38,8 @@ async def create(req: PageRequest) -> Page | Response:
 
 def owners(req: PageRequest) -> list[str]:
     """Returns the owners under which the viewer may create repositories. Cluster admins may also use any other owner."""
-    snapshot, me = req.service.access.snapshot, req.who.holder
-    own = (me, *snapshot.groups_of(me)) if snapshot.user(me) else ()
+    state, me = req.service.access.state, req.who.holder
+    own = (me, *state.groups_of(me)) if state.user(me) else ()
     judge = req.service.access.judge
     return [name for name in own if judge(req.by, Right.ADMIN, Creation(OwnerId(name))).answer is Ruling.ALLOWED]
 
@@ -52,7 +52,7 @@ def _form(req: PageRequest, typed: SubmittedForm) -> Page:
     if not may_create(req):
         return req.page("new_refused.html", "New repository", status=403)
     own, anywhere, key = owners(req), req.may(Right.ADMIN, CLUSTER), typed.fields.get("key", "")
-    kinds = (req.service.access.snapshot.names(Term.KIND, kind) for kind in ("user", "group") if anywhere)
+    kinds = (req.service.access.state.names(Term.KIND, kind) for kind in ("user", "group") if anywhere)
     others = [name for name in islice(merge(*kinds), forms.ROWS_MAX) if name not in own]
     return req.page(
         "new.html",
@@ -106,6 +106,6 @@ async def _describe(req: PageRequest, name: RepositoryName, about: str) -> None:
     """Sets the description only if there is none, so that a late resubmission cannot overwrite a newer description."""
     access = req.service.access
     await req.service.reads.require_exists(name, Consistency.LINEARIZABLE, client=req.client)
-    if about and not access.open and not access.snapshot.named(name.key).about:
+    if about and not access.open and not access.state.named(name.key).about:
         forms.check(req, await req.service.edits.edit(req.by, {name.key: {"about": about}}))
         await access.try_refresh()  # the next page must show the new description

@@ -105,7 +105,7 @@ class PageRequest:
     @property
     def name(self) -> RepositoryName:
         """The repository's current name. The ``key`` attribute is the repository's id."""
-        return self.service.access.snapshot.lists.named(self.register)
+        return self.service.access.state.lists.named(self.register)
 
     @property
     def spent(self) -> Spent:
@@ -174,7 +174,7 @@ class PageRequest:
 
     def may(self, right: Right, on: Name) -> bool:
         """Use this check only to hide links and list entries. The authorizer and the service enforce permissions."""
-        return right_of(self.service.access.snapshot, self.who, on) >= right
+        return right_of(self.service.access.state, self.who, on) >= right
 
     def query(self, name: str) -> str:
         return self.request.query_params.get(name, "")

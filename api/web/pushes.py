@@ -61,7 +61,7 @@ def _restore_link(req: PageRequest, push: Push, update: RefUpdate) -> str:
     current = register.refs.get(update.ref)
     if update.old in (ZERO_OID, current and current.oid) or (push.version or 0) <= register.deleted_at_version:
         return ""
-    archived = req.service.access.snapshot.repository(register.repository).archived
+    archived = req.service.access.state.repository(register.repository).archived
     if archived or register.repository == ACCESS_REPOSITORY.key or not req.may(Right.WRITE, register.repository):
         return ""
     return f"{req.links('restore')}?{urlencode({'ref': update.ref, 'to': update.old})}"
@@ -145,7 +145,7 @@ async def _for_readers(req: PageRequest, record: TransactionRecord, admin: bool)
 
 async def _links(req: PageRequest, name: RepositoryName) -> Links | None:
     """Returns the repository's links, or ``None`` if it has no page now. Looks up the display name: ``name`` is lowercase."""
-    lists = req.service.access.snapshot.lists
+    lists = req.service.access.state.lists
     if lists.complete:
         return Links(lists.name_of(name.key), root=req.root) if lists.is_live(name.key) else None
     try:

@@ -32,7 +32,7 @@ SEARCHED_MAX = 20_000
 
 async def index(req: PageRequest) -> Page | Response:
     """Lists the repositories of one owner or all owners, filtered by ``q``. If ``q`` is a push's ID, redirects to that push."""
-    owner = req.service.access.snapshot.present_owner(asked := req.parts.get("owner", "").lower())
+    owner = req.service.access.state.present_owner(asked := req.parts.get("owner", "").lower())
     wanted, page = req.query("q").strip(), req.number("page", 1, PAGES_MAX)
     if looks_like_txn(wanted):
         return RedirectResponse(f"{req.root}/-/push/{wanted}", 303)
@@ -47,9 +47,9 @@ async def index(req: PageRequest) -> Page | Response:
         shown += older
     if owner and not (found or shown or wanted or after or following) and not req.may(Right.READ, OwnerId(owner)):
         raise NotFound
-    lists = req.service.access.snapshot.lists
+    lists = req.service.access.state.lists
     labels = await labels_of(req, [lists.resolve(RepositoryName.parse(each.name)) for each in shown])
-    records = [req.service.access.snapshot.repository(each.repository) for each in shown]
+    records = [req.service.access.state.repository(each.repository) for each in shown]
     return req.page(
         "repositories.html",
         (owner if shown else asked) or "Repositories",  # the viewer may have no right to learn an owner's new name
@@ -69,7 +69,7 @@ def _test(req: PageRequest, owner: str, search: Search) -> Callable[[str], bool]
 
     def fits(name: str) -> bool:
         theirs = name.startswith(f"{owner}/") if owner else not name.startswith(f"{SYSTEM}/")
-        return theirs and search.matches(name, req.service.access.snapshot.named(name))
+        return theirs and search.matches(name, req.service.access.state.named(name))
 
     return fits
 
@@ -97,11 +97,11 @@ async def _older(
     """Returns the next matches that are not in ``recent``, and the query parameter that continues the list, if there is more.
 
     The first pass finds the repositories that match without their names. Only the second has to read all names."""
-    reach = await req.service.directory.reach(req.service.access.snapshot, req.who)
+    reach = await req.service.directory.reach(req.service.access.state, req.who)
     described = search if search.keys else replace(search, fields=FIELDS - {"name"})
     fits, is_described, rows = _test(req, owner, search), _test(req, owner, described), list[Changed]()
     if described.keys and not req.query("after"):
-        narrowed = described.narrowed(req.service.access.snapshot, reach)
+        narrowed = described.narrowed(req.service.access.state, reach)
         rows, last = await _by_name(req, owner, narrowed, is_described, req.query("described_after"), recent)
         if last or search.keys:
             return rows, {"described_after": last} if last else {}
@@ -124,7 +124,7 @@ async def _by_name(
     ids, searched, has_more = list[RepoId](), 0, False
     async with aclosing(directory.names(owner and f"{owner}/", reach, after)) as pages:
         async for name, each in (pair async for page in pages for pair in page):
-            if right_to_record(access.snapshot, req.who, name) < Right.FETCH:
+            if right_to_record(access.state, req.who, name) < Right.FETCH:
                 continue
             matches = each not in recent and fits(name)
             if has_more := searched == SEARCHED_MAX or (matches and len(ids) == SHOWN):

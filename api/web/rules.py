@@ -23,7 +23,7 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
     if contexts := tuple(filter(None, map(str.strip, fields.get("statuses", "").split(",")))):
         rule |= {"statuses": contexts, "strict": fields.get("strict") == "yes", "bypass": lists.get("bypass", ())}
         said.append(f"Required statuses{' (strict)' * rule['strict']}: {', '.join(contexts)}.")
-        present = protect_of(req.service.access.snapshot.record(forms.record_of(req))).get(full_pattern(typed), Protection())
+        present = protect_of(req.service.access.state.record(forms.record_of(req))).get(full_pattern(typed), Protection())
         if present.strict and not rule["strict"]:
             said.append("The rule is no longer strict.")
         if present.bypass and not rule["bypass"]:

@@ -20,7 +20,7 @@ from node.access.protect import rules_of
 from node.access.records import SYSTEM, RepositoryRecord
 from node.access.roles import ACCOUNTS, Holder, roles_of
 from node.access.rules import Right
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.access.visibility import VISIBILITIES, Visibility, patch_for
 from node.catalog.wiki_edits import wiki_of
 from node.protocol.model.ids import RepoId
@@ -39,26 +39,26 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     access, key = req.service.access, req.name.key
     hooks = await req.service.hooks.states(req.by, forms.record_of(req))  # this asks a majority for the newest records
     await access.require(req.by, Right.ADMIN, key)
-    snapshot, refs = access.snapshot, req.register.refs
-    holders = _holders(snapshot, key, access.now, paging.start_of(req, "permissions"))
+    state, refs = access.state, req.register.refs
+    holders = _holders(state, key, access.now, paging.start_of(req, "permissions"))
     permissions = await asyncio.to_thread(paging.listed, req, "permissions", holders)
     branches = sorted(islice((ref.removeprefix(HEADS) for ref in refs if ref.startswith(HEADS)), ROWS_MAX + 1))
-    tokens = paging.entries(req, "tokens", snapshot.repository(key).tokens)
+    tokens = paging.entries(req, "tokens", state.repository(key).tokens)
     return req.page(
         "settings.html",
         "Settings",
         status=typed.status,
         tab="settings",
         typed=typed,
-        record=snapshot.repository(key),
+        record=state.repository(key),
         head=req.register.head.removeprefix(HEADS),
         branches=branches,
-        rules=rules_of(snapshot, key),
+        rules=rules_of(state, key),
         roles=permissions,
         hooks=hooks[:ROWS_MAX],
-        grants=paging.entries(req, "grants", snapshot.repository(key).grants),
+        grants=paging.entries(req, "grants", state.repository(key).grants),
         tokens=tokens,
-        uses=await req.service.last_uses.of({**dict(tokens.rows), **snapshot.repository(key).keys}),
+        uses=await req.service.last_uses.of({**dict(tokens.rows), **state.repository(key).keys}),
         MAY=account.MAY,
         trash_days=_trash_days(req),
         readers=_READERS,
@@ -66,12 +66,12 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     )
 
 
-def _holders(snapshot: Snapshot, repository: RepoId, now: datetime, start: str) -> Iterator[tuple[str, Holder]]:
+def _holders(state: AccessState, repository: RepoId, now: datetime, start: str) -> Iterator[tuple[str, Holder]]:
     """Yields everyone with access, from the place ``start`` on. An account's place is its name, so that a viewer can type it.
     Any other place is a slash and a position of ``roles_of``."""
     first = start[1:] if start.startswith("/") else start and ACCOUNTS + start
     just_before = first and f"{first[:-1]}{chr(max(ord(first[-1]), 1) - 1)}\x7f"
-    for position, holder in roles_of(snapshot, repository, now, just_before):
+    for position, holder in roles_of(state, repository, now, just_before):
         yield position.removeprefix(ACCOUNTS) if position.startswith(ACCOUNTS) else f"/{position}", holder
 
 
@@ -109,7 +109,7 @@ async def _set_head(req: PageRequest, fields: Fields) -> None:
 
 def _following_wiki(req: PageRequest) -> str:
     """Returns the name of the repository's wiki, if it has one and the viewer is its admin."""
-    access = req.service.access.snapshot
+    access = req.service.access.state
     wiki = wiki_of(access, str(req.name))
     return wiki if wiki and req.may(Right.ADMIN, access.lists.id_of(wiki)) else ""
 
@@ -140,7 +140,7 @@ async def _delete(req: PageRequest, fields: Fields) -> Response:
 
 
 def _trash_days(req: PageRequest) -> int:
-    return 0 if req.name.owner_id == SYSTEM else req.service.access.snapshot.lists.trash_days
+    return 0 if req.name.owner_id == SYSTEM else req.service.access.state.lists.trash_days
 
 
 async def _set_visibility(req: PageRequest, fields: Fields) -> None:

@@ -20,7 +20,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         typed=typed,
         rows=rows[:ROWS_MAX],
         more=len(rows) > ROWS_MAX,
-        days=req.service.access.snapshot.lists.trash_days,
+        days=req.service.access.state.lists.trash_days,
         at=lambda ms: datetime.fromtimestamp(ms / 1000, UTC),
     )
 

@@ -15,7 +15,7 @@ from node.access import links, parts
 from node.access.edit import merged
 from node.access.hooks import PREFIX
 from node.access.records import RecordRefused, as_json
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 
 Json = Mapping[str, Any]
 
@@ -35,7 +35,7 @@ def basis_of(patch: Json, read: Callable[[str], Json | None]) -> str:
     return sha256(json.dumps(found, sort_keys=True).encode()).hexdigest()[:32]
 
 
-def present_basis(access: Snapshot, patch: Json) -> str:
+def present_basis(access: AccessState, patch: Json) -> str:
     def read(name: str) -> Json | None:
         record, tokens = access.record(name), patch[name].get("tokens")
         if record is None:
@@ -45,7 +45,7 @@ def present_basis(access: Snapshot, patch: Json) -> str:
     return basis_of(patch, read)
 
 
-def require_basis(access: Snapshot, patch: Json, basis: str) -> None:
+def require_basis(access: AccessState, patch: Json, basis: str) -> None:
     """Raises ``BasisChanged``, unless ``basis`` is empty or still holds. The edit itself refuses an owner's former name, with
     a better reason."""
     if basis and basis != present_basis(access, patch) and all(access.present_owner(name) == name for name in patch):

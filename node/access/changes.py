@@ -7,7 +7,7 @@ from typing import Any
 from node.access import links, parts
 from node.access.hooks import Hook
 from node.access.records import Record, for_logs, parts_of
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 
 _OF_ENTRIES = frozenset({"members", "grants", "protect", "tokens", "keys", "jobs", "links"})
 
@@ -27,7 +27,7 @@ class SettingChange:
     """The ID of the repository, if it is in the trash."""
 
 
-def changes_of(access: Snapshot, changed: Mapping[str, Record | None]) -> list[SettingChange]:
+def changes_of(access: AccessState, changed: Mapping[str, Record | None]) -> list[SettingChange]:
     return [each for name, after in changed.items() for each in between(name, access.record(name), after)]
 
 

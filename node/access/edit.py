@@ -6,7 +6,7 @@ not overwrite each other's work:
     {"acme/web": {"public": true, "grants": {"dave": null}}, "bob": null}
 
 The caller first checks ``right_for`` on each name with ``rules.decide``, because errors from this module reveal record
-contents. The caller stores the result only if the records still match the snapshot; otherwise it retries with a newer snapshot.
+contents. The caller stores the result only if the records still match the state; otherwise it retries with a newer state.
 """
 
 from collections import Counter
@@ -46,8 +46,8 @@ from node.access.records import (
     with_fields,
 )
 from node.access.rules import Credential, Right
-from node.access.snapshot import Snapshot
 from node.access.ssh_keys import Key, public_key
+from node.access.state import AccessState
 from node.protocol.features import Feature
 from node.protocol.model.ids import RefName
 
@@ -98,7 +98,7 @@ class KeyTaken(RecordRefused):
         self.holder = holder
 
 
-def edited(access: Snapshot, patch: Mapping[str, object]) -> Changed:
+def edited(access: AccessState, patch: Mapping[str, object]) -> Changed:
     """Returns the records that ``patch`` changes, omitting those that stay the same. ``storable`` prepares them for writing.
 
     Raises:
@@ -141,7 +141,7 @@ def storable(
 
 
 def new_hook(
-    access: Snapshot, name: HookName, url: str, repos: Sequence[str], by: str, now_ms: int, format_: Format | None = None
+    access: AccessState, name: HookName, url: str, repos: Sequence[str], by: str, now_ms: int, format_: Format | None = None
 ) -> Hook:
     """Builds a hook. The caller must first check that the creator has ``ADMIN`` on ``repos``. Raises ``RecordRefused``."""
     try:
@@ -153,7 +153,7 @@ def new_hook(
     return hook
 
 
-def stamped(access: Snapshot, changed: Changed, by: str, *, cluster_admin: bool = False) -> Changed:
+def stamped(access: AccessState, changed: Changed, by: str, *, cluster_admin: bool = False) -> Changed:
     """Sets the author (``by``) of each added or changed CI job and SSH key. A cluster admin may specify a different author,
     which imports need to do."""
 
@@ -173,12 +173,12 @@ def stamped(access: Snapshot, changed: Changed, by: str, *, cluster_admin: bool 
     return changed
 
 
-def adds_unique(access: Snapshot, changed: Changed) -> bool:
+def adds_unique(access: AccessState, changed: Changed) -> bool:
     """Whether the change gives a record something that no other may have: an SSH key, a login or the name of a team."""
     return any(_unique(after) - _unique(access.records.get(name)) for name, after in changed.items())
 
 
-def authority(access: Snapshot, changed: Changed, caller: str) -> dict[RefName, bytes]:
+def authority(access: AccessState, changed: Changed, caller: str) -> dict[RefName, bytes]:
     """Returns the caller's own record if the change is to another cluster admin, who may be locking the caller out at the same
     moment. Writing that record back unchanged lets only one of the two succeed. Other admins cannot revoke each other through
     different records."""
@@ -193,7 +193,7 @@ def _unique(record: Record | None) -> set[object]:
     return {*fingerprints_of(record), *logins, *teams}
 
 
-def check_issuers(access: Snapshot, changed: Changed, known: Sequence[str]) -> None:
+def check_issuers(access: AccessState, changed: Changed, known: Sequence[str]) -> None:
     """Raises ``RecordRefused`` for a new login or job that could never sign in."""
     for name, after in changed.items():
         for issuer, _ in sorted(subjects_of(after) - subjects_of(access.records.get(name))):
@@ -203,7 +203,7 @@ def check_issuers(access: Snapshot, changed: Changed, known: Sequence[str]) -> N
                 raise RecordRefused(f"node.toml has no issuer {issuer} (it has {has}): {advice}")
 
 
-def right_for(access: Snapshot, by: Credential, patch: Mapping[str, object]) -> Right:
+def right_for(access: AccessState, by: Credential, patch: Mapping[str, object]) -> Right:
     """Returns the right required on each patched record. ``READ`` lets an account's token revoke itself and its predecessor."""
     held = access.token(by.sha256)
     if held and access.user(held.holder):
@@ -213,7 +213,7 @@ def right_for(access: Snapshot, by: Credential, patch: Mapping[str, object]) -> 
     return Right.ADMIN
 
 
-def needs_cluster_admin(access: Snapshot, changed: Changed) -> bool:
+def needs_cluster_admin(access: AccessState, changed: Changed) -> bool:
     """Whether the change needs a cluster admin. Only a cluster admin may add or remove accounts and groups, change account
     flags or quotas, link logins, add externally generated tokens, or write a hook (which could name any creator)."""
     return any(_needs_cluster_admin(*parts.excerpts(access.record(name), after)) for name, after in changed.items())
@@ -284,7 +284,7 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
     return with_fields(after, kept)
 
 
-def _check(access: Snapshot, changed: Changed) -> None:
+def _check(access: AccessState, changed: Changed) -> None:
     """Checks the constraints that involve several records. Removals are not checked, so that a right can always be revoked."""
     _check_hooks(access, changed)
     _check_keys(access, changed)
@@ -302,7 +302,7 @@ def _check(access: Snapshot, changed: Changed) -> None:
         _check_mentions(access, changed, name, before, after)
 
 
-def _is_held_elsewhere(access: Snapshot, changed: Changed, sha256: str, place: tuple[str, str]) -> bool:
+def _is_held_elsewhere(access: AccessState, changed: Changed, sha256: str, place: tuple[str, str]) -> bool:
     """Whether another token has this secret after the change. Undeleting cannot check all tokens of a part, so those count."""
     if (held := access.token(sha256)) is None:
         return access.is_in_trash(sha256)
@@ -310,7 +310,7 @@ def _is_held_elsewhere(access: Snapshot, changed: Changed, sha256: str, place: t
     return (held.holder, held.name) != place and kept is not None and kept.sha256 == sha256
 
 
-def _check_mentions(access: Snapshot, changed: Changed, name: str, before: Record | None, after: Record | None) -> None:
+def _check_mentions(access: AccessState, changed: Changed, name: str, before: Record | None, after: Record | None) -> None:
     """Checks that new members are accounts, and that other new names are accounts or groups."""
     members = collections_of(after).get("members", {}).keys() - collections_of(before).get("members", {}).keys()
     for other in sorted(members | (mentioned(after) - mentioned(before))):
@@ -325,19 +325,19 @@ def _check_mentions(access: Snapshot, changed: Changed, name: str, before: Recor
             raise RecordRefused(f"{name} cannot refer to {other}, because there is no such {words}: {advice}")
 
 
-def new_patterns(access: Snapshot, changed: Changed) -> list[str]:
+def new_patterns(access: AccessState, changed: Changed) -> list[str]:
     """Returns the patterns that the change adds to hooks, once for each hook."""
     hooks = ((hook, access.hook(name)) for name, hook in changed.items() if isinstance(hook, Hook))
     return [each for hook, old in hooks for each in hook.repos if not (old and each in old.repos)]
 
 
-def _check_hooks(access: Snapshot, changed: Changed) -> None:
+def _check_hooks(access: AccessState, changed: Changed) -> None:
     for pattern, added in Counter(new_patterns(access, changed)).items():
         if len(of_pattern(access, pattern)) + added > IMPORTED_MAX:
             raise RecordRefused(f"{pattern} cannot have more than {IMPORTED_MAX} hooks: remove a hook")
 
 
-def _check_keys(access: Snapshot, changed: Changed) -> None:
+def _check_keys(access: AccessState, changed: Changed) -> None:
     """Checks that each SSH key has one holder and one name (S3)."""
     holders: dict[str, list[str]] = {}
     for name, after in changed.items():
@@ -362,7 +362,7 @@ def _check_keys(access: Snapshot, changed: Changed) -> None:
                 raise KeyTaken(others[0])
 
 
-def _check_links(access: Snapshot, changed: Changed, name: str, subjects: set[tuple[str, str]]) -> None:
+def _check_links(access: AccessState, changed: Changed, name: str, subjects: set[tuple[str, str]]) -> None:
     """Checks that each login is linked to only one account."""
     for issuer, subject in subjects:
         for other in (set(access.subject_holders(issuer, subject)) | changed.keys()) - {name}:

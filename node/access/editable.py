@@ -10,11 +10,11 @@ from itertools import groupby
 from node.access.hooks import PREFIX
 from node.access.records import check_name
 from node.access.rules import CLUSTER, Right, Who, right_to_record
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.access.terms import Term
 
 
-def editable(access: Snapshot, who: Who, after: str) -> Iterator[str]:
+def editable(access: AccessState, who: Who, after: str) -> Iterator[str]:
     """Yields the names of the records on which the client has ``ADMIN``, in order. It may read all of the client's grants."""
     if who.may < Right.ADMIN:
         return
@@ -24,7 +24,7 @@ def editable(access: Snapshot, who: Who, after: str) -> Iterator[str]:
             yield name
 
 
-def _candidates(access: Snapshot, holder: str, after: str) -> Iterator[str]:
+def _candidates(access: AccessState, holder: str, after: str) -> Iterator[str]:
     own = holder, *access.groups_of(holder)
     administered = [name for name in own if name == holder or access.role_among(access.members(name), holder) == "admin"]
     grantees, owners = ([name for each in present for name in access.names_of(each)] for present in (own, administered))
@@ -38,7 +38,7 @@ def _candidates(access: Snapshot, holder: str, after: str) -> Iterator[str]:
     return (name for name, _ in groupby(merge(*sources)))
 
 
-def _granting(access: Snapshot, grantee: str) -> Iterator[str]:
+def _granting(access: AccessState, grantee: str) -> Iterator[str]:
     """Yields the owners of the records that name ``grantee``, with one lookup for each owner."""
     after = ""
     while name := next(access.names(Term.GRANTEE, grantee, after), ""):

@@ -9,12 +9,12 @@ from typing import Any
 
 from node.access.entries import Field
 from node.access.records import NAME_LISTS, ROLES
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 
 ROLE_FIELDS: tuple[Field, ...] = ("members", "grants")
 
 
-def in_present_names(access: Snapshot, patch: object) -> object:
+def in_present_names(access: AccessState, patch: object) -> object:
     """Rewrites a record's merge patch to use present names. Each entry that it sets or removes also removes the entries under
     that owner's former names. Anything invalid is left for the validation of the record."""
     if not isinstance(patch, dict):

@@ -14,14 +14,14 @@ from msgspec.structs import replace
 from node.access.hook_rights import Named, administers, of_pattern
 from node.access.hooks import PREFIX, Hook, HookName, patterns_of
 from node.access.rules import CLUSTER, Right, Who, right_to_record
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.access.terms import Term
 
 GRANTS_MAX = 2000
 """The number of granted repositories that one page examines. A page may therefore be short, or empty."""
 
 
-def visible(access: Snapshot, who: Who, name: str, hook: Hook) -> Hook | None:
+def visible(access: AccessState, who: Who, name: str, hook: Hook) -> Hook | None:
     """Returns the part of a hook that the caller may see and remove, or ``None``."""
     if hook.ended:
         return None
@@ -31,19 +31,19 @@ def visible(access: Snapshot, who: Who, name: str, hook: Hook) -> Hook | None:
     return replace(hook, repos=own, deleted=()) if own else None
 
 
-def manages(access: Snapshot, who: Who, name: str) -> bool:
+def manages(access: AccessState, who: Who, name: str) -> bool:
     """Whether the caller may change and test the whole hook, and read its URL."""
     return right_to_record(access, who, HookName(name)) >= Right.ADMIN
 
 
-def of_repository(access: Snapshot, who: Who, repository: str) -> list[Named]:
+def of_repository(access: AccessState, who: Who, repository: str) -> list[Named]:
     """Returns the visible hooks that cover the repository with this name."""
     found = dict(each for pattern in patterns_of(repository) for each in of_pattern(access, pattern))
     shown = _visible(access, who, sorted(found.items()))
     return [(name, hook) for name, hook in shown if not set(hook.repos).isdisjoint(patterns_of(repository))]
 
 
-def page(access: Snapshot, who: Who, after: str, limit: int) -> tuple[list[Named], str | None]:
+def page(access: AccessState, who: Who, after: str, limit: int) -> tuple[list[Named], str | None]:
     """Returns the hooks after a cursor, and the next cursor. The hooks of one granted repository share a page."""
     if administers(access, who, CLUSTER):
         return _by_name(access, who, access.names(Term.KIND, "hook", after), limit)
@@ -70,13 +70,13 @@ def page(access: Snapshot, who: Who, after: str, limit: int) -> tuple[list[Named
     return found, None
 
 
-def _by_name(access: Snapshot, who: Who, candidates: Iterable[str], limit: int) -> tuple[list[Named], str | None]:
+def _by_name(access: AccessState, who: Who, candidates: Iterable[str], limit: int) -> tuple[list[Named], str | None]:
     names = list(islice(_distinct(candidates), limit + 1))
     hooks = [(name, hook) for name in names[:limit] if (hook := access.hook(name))]
     return _visible(access, who, hooks), names[limit - 1] if len(names) > limit else None
 
 
-def _visible(access: Snapshot, who: Who, hooks: Iterable[Named]) -> list[Named]:
+def _visible(access: AccessState, who: Who, hooks: Iterable[Named]) -> list[Named]:
     return [(name, shown) for name, hook in hooks if (shown := visible(access, who, name, hook))]
 
 

@@ -8,7 +8,7 @@ from typing import Literal
 
 from node.access.edit import Changed, TokenExists, edited
 from node.access.records import RecordRefused, check_level
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.access.tokens import Token
 
 PURGED_MAX = 48
@@ -61,7 +61,7 @@ def new_token(wish: TokenRequest, sha256: str, old: Token | None, maker: str, no
 
 
 def with_tokens(
-    access: Snapshot, holder: str, patches: Sequence[Patch], now: datetime, level: int
+    access: AccessState, holder: str, patches: Sequence[Patch], now: datetime, level: int
 ) -> tuple[Changed, dict[int, RecordRefused]]:
     """Applies as many of the patches as possible. Returns the edit, and the reason for each refused patch by its position.
     The edit also removes expired tokens, which would soon reach the limit if each CI job gets its own token."""

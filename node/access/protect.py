@@ -15,7 +15,7 @@ from typing import NamedTuple
 from node.access.records import Protection, protect_of, tag_of
 from node.access.ref_patterns import lookup
 from node.access.rules import CLUSTER, RIGHTS, Right, Who, right_of
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, OwnerId, RefName, RepoId
 from node.protocol.model.incomplete import INCOMPLETE_PREFIXES, TEMPORARY_PREFIXES
@@ -76,24 +76,24 @@ class RefusedUpdates(NamedTuple):
     """Updates that are refused unless these contexts are ``success`` on the new commit, which a majority must confirm."""
 
 
-def inherited(access: Snapshot, repository: RepoId) -> Inherited:
+def inherited(access: AccessState, repository: RepoId) -> Inherited:
     """Returns the rules of the present owner of the repository with this ID."""
     return of_owner(access, OwnerId(access.lists.subject(repository).partition("/")[0]))
 
 
-def of_owner(access: Snapshot, owner: OwnerId) -> Inherited:
+def of_owner(access: AccessState, owner: OwnerId) -> Inherited:
     record = access.record(owner := OwnerId(access.present_owner(owner)))
     return Inherited(owner, _UNREADABLE if record is None and tag_of(owner) in access.unreadable else protect_of(record))
 
 
-def rules_of(access: Snapshot, repository: RepoId) -> list[Rule]:
+def rules_of(access: AccessState, repository: RepoId) -> list[Rule]:
     """Returns every rule that applies to the repository with this ID. The inherited rules come last."""
     own, (owner, rules) = {**ALWAYS, **access.repository(repository).protect}, inherited(access, repository)
     return [*(Rule(*each) for each in own.items()), *(Rule(*each, owner) for each in rules.items())]
 
 
 def refused(
-    access: Snapshot,
+    access: AccessState,
     who: Who,
     repository: RepoId,
     head: RefName,
@@ -113,7 +113,7 @@ def refused(
     return found
 
 
-def required_of_head(access: Snapshot, who: Who, repository: RepoId) -> tuple[RequiredStatus, ...]:
+def required_of_head(access: AccessState, who: Who, repository: RepoId) -> tuple[RequiredStatus, ...]:
     """Returns the contexts that the tip of a branch needs before this client may make it the default branch."""
     has = right_of(access, who, repository)
     rules = (rule.protection for rule in rules_of(access, repository) if rule.pattern == "HEAD")
@@ -128,7 +128,13 @@ class _Rules:
     """Applies either a repository's own rules or its owner's to one client."""
 
     def __init__(
-        self, access: Snapshot, who: Who, repository: RepoId, head: RefName, refs: Mapping[RefName, Ref], rules: Sequence[Rule]
+        self,
+        access: AccessState,
+        who: Who,
+        repository: RepoId,
+        head: RefName,
+        refs: Mapping[RefName, Ref],
+        rules: Sequence[Rule],
     ) -> None:
         self._who, self._head, self._refs, self._owner = who, head, refs, OwnerId(rules[0].owner)
         has = right_of(access, who, repository)
@@ -262,10 +268,10 @@ def _needs(how: str, names: Sequence[str], who: Who) -> str:
     return f"{said}; no SSH key acts as admin, but a rule may name accounts" if who.noun == "key" and "admin" in names else said
 
 
-def lists_client(access: Snapshot, who: Who, has: Right, names: Iterable[str]) -> bool:
+def lists_client(access: AccessState, who: Who, has: Right, names: Iterable[str]) -> bool:
     """Whether one of the names matches the client. Each can be the name of a role, an account or a group."""
     return any(has >= RIGHTS[name] if name in RIGHTS else _is(access, who, access.present_owner(name)) for name in names)
 
 
-def _is(access: Snapshot, who: Who, owner: str) -> bool:
+def _is(access: AccessState, who: Who, owner: str) -> bool:
     return who.holder == owner or access.role_among(access.members(owner), who.holder) is not None

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from heapq import merge
 
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.access.terms import Term
 from node.access.visibility import Visibility
 
@@ -28,7 +28,7 @@ class Reach:
     """The visibilities whose repositories are all included, each with the source of their names."""
 
     @classmethod
-    def of(cls, access: Snapshot, holder: str) -> "Reach":
+    def of(cls, access: AccessState, holder: str) -> "Reach":
         """Collects the repositories that a holder may read by visibility, ownership or a grant. Ignores admin status."""
         holders = [name for each in (holder, *access.groups_of(holder)) for name in access.names_of(each)]
         visible: dict[Visibility, Names] = {"public": partial(access.names, Term.PUBLIC, "")}
@@ -40,7 +40,7 @@ class Reach:
         return cls(frozenset(f"{each}/" for each in holders if each), tuple(granted), visible)
 
     @classmethod
-    def having(cls, access: Snapshot, kind: Term) -> "Reach":
+    def having(cls, access: AccessState, kind: Term) -> "Reach":
         """Collects the repositories with an index term, such as the public ones."""
         return cls(frozenset(), (partial(access.names, kind, ""),))
 

@@ -5,11 +5,11 @@ from collections.abc import Sequence
 from node.access.protect import lists_client
 from node.access.records import CREDENTIAL_PREFIX
 from node.access.rules import CLUSTER, Right, Who, right_of
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.protocol.model.ids import RepoId
 
 
-def counts(access: Snapshot, repository: RepoId, reporters: Sequence[str], creator: str) -> bool:
+def counts(access: AccessState, repository: RepoId, reporters: Sequence[str], creator: str) -> bool:
     """Whether a rule lists the creator of a status, who is named as at the time of the report. Groups and the role ``admin``
     are judged as they are now.
 

@@ -11,8 +11,8 @@ from node.access import parts
 from node.access.entries import Entries
 from node.access.records import Group, RepositoryRecord
 from node.access.rules import RIGHTS, Right, rights
-from node.access.snapshot import Snapshot
 from node.access.ssh_keys import Key
+from node.access.state import AccessState
 from node.access.terms import Term
 from node.access.tokens import Token
 from node.protocol.model.ids import RepoId
@@ -29,7 +29,7 @@ class Holder(NamedTuple):
     reason: str
 
 
-def role_of_account(access: Snapshot, repository: RepoId, account: str) -> Holder | None:
+def role_of_account(access: AccessState, repository: RepoId, account: str) -> Holder | None:
     """Returns the role of an enabled account. The right that the repository's visibility gives to all accounts is no role."""
     if (user := access.user(account)) is None or user.disabled:
         return None
@@ -46,7 +46,7 @@ def visible_to(settings: RepositoryRecord) -> list[Holder]:
 
 
 def accounts_of(
-    access: Snapshot, repository: RepoId, after: str = "", *, only_granted: bool = False
+    access: AccessState, repository: RepoId, after: str = "", *, only_granted: bool = False
 ) -> Iterator[tuple[str, Holder]]:
     """Yields each enabled account that has a role, with its position. The position is the account's name, or a former name
     that a record still has. ``only_granted`` skips the members of groups, unless they are listed for another reason."""
@@ -63,7 +63,7 @@ def accounts_of(
             yield name, holder
 
 
-def granted_groups(access: Snapshot, grants: Mapping[str, str], after: str = "") -> Iterator[str]:
+def granted_groups(access: AccessState, grants: Mapping[str, str], after: str = "") -> Iterator[str]:
     """Yields the groups among a repository's grants, in order. In a part, it skips from group to group."""
     if not isinstance(grants, Entries):
         names = (name for name, _ in parts.after(grants, after))
@@ -72,7 +72,7 @@ def granted_groups(access: Snapshot, grants: Mapping[str, str], after: str = "")
     return (name for name in names if isinstance(access.record(access.present_owner(name)), Group))
 
 
-def _among(access: Snapshot, grants: Entries[str], kind: Term, text: str, after: str) -> Iterator[str]:
+def _among(access: AccessState, grants: Entries[str], kind: Term, text: str, after: str) -> Iterator[str]:
     """Intersects two sorted lists by skipping ahead in each, so the shorter one determines the cost."""
     while name := next(access.names(kind, text, after), None):
         if name in grants:
@@ -83,7 +83,7 @@ def _among(access: Snapshot, grants: Entries[str], kind: Term, text: str, after:
             yield after
 
 
-def roles_of(access: Snapshot, repository: RepoId, now: datetime, after: str = "") -> Iterator[tuple[str, Holder]]:
+def roles_of(access: AccessState, repository: RepoId, now: datetime, after: str = "") -> Iterator[tuple[str, Holder]]:
     """Yields everyone with access and their positions, in this order: accounts, tokens, keys, jobs, the public."""
     settings = access.named(access.lists.subject(repository))
 

@@ -14,8 +14,8 @@ from typing import NamedTuple
 from node.access import links
 from node.access.hooks import OPERATOR, PREFIX
 from node.access.records import ACCESS_REPOSITORY, RESERVED, SYSTEM, Group, Name, keys_of, tokens_of
-from node.access.snapshot import Snapshot
 from node.access.ssh_keys import Key
+from node.access.state import AccessState
 from node.access.tokens import Token, sha256_of
 from node.catalog.repositories import requested_name
 from node.protocol.model.ids import NodeId, OwnerId, RepoId
@@ -71,7 +71,7 @@ RIGHTS = {"read": Right.READ, "write": Right.WRITE, "admin": Right.ADMIN, "all":
 """Maps the role and scope names used in records to rights."""
 
 
-def rights(access: Snapshot, holder: str, on: Name) -> Iterator[tuple[Right, str]]:
+def rights(access: AccessState, holder: str, on: Name) -> Iterator[tuple[Right, str]]:
     """Yields a (right, reason) pair for each right that ``holder`` has on the target ``on``. The holder is an account, a
     repository (for its tokens) or the cluster (for operators). The target is a repository, account, group, hook or cluster."""
     owner, user, settings = access.present_owner(on.partition("/")[0]), access.user(holder), access.named(on)
@@ -100,7 +100,7 @@ def rights(access: Snapshot, holder: str, on: Name) -> Iterator[tuple[Right, str
         yield Right.READ, "internal"
 
 
-def _closed(access: Snapshot, holder: str, right: Right, on: Name) -> str:
+def _closed(access: AccessState, holder: str, right: Right, on: Name) -> str:
     """Returns why the request is refused regardless of the client's rights, or an empty string."""
     if right > Right.READ and (
         on == ACCESS_REPOSITORY.key or (holder != CLUSTER and (on in RESERVED or on.startswith(f"{SYSTEM}/")))
@@ -196,7 +196,7 @@ def holder_of_locks(who: Who) -> str:
     return client_of(who.name) or who.name
 
 
-def owns_lock(access: Snapshot, who: Who, holder: str) -> bool:
+def owns_lock(access: AccessState, who: Who, holder: str) -> bool:
     """Whether a lock with this holder is the caller's, even if the account or the repository has been renamed since. Only the
     repository's own credentials can lock its files, so their labels tell them apart."""
     own = holder_of_locks(who)
@@ -208,7 +208,7 @@ def owns_lock(access: Snapshot, who: Who, holder: str) -> bool:
 ANONYMOUS = Who("anonymous", Right.FETCH)
 
 
-def identify(access: Snapshot, credential: Credential, now: datetime, on: Name = CLUSTER, shown: str = "") -> Who:
+def identify(access: AccessState, credential: Credential, now: datetime, on: Name = CLUSTER, shown: str = "") -> Who:
     """Identifies a credential's holder. A CI job may have access to several repositories, so ``on`` selects one of them."""
     if credential.operator:
         return Who(f"operator/{credential.operator}", Right.OPERATOR, CLUSTER)
@@ -233,7 +233,7 @@ def identify(access: Snapshot, credential: Credential, now: datetime, on: Name =
     return Who(f"{holder}/{name}", may, holder, token.ends, problem, "token", token.refs, token.expires_at)
 
 
-def _holder_of_key(access: Snapshot, fingerprint: str, now: datetime) -> Who:
+def _holder_of_key(access: AccessState, fingerprint: str, now: datetime) -> Who:
     found = [
         (holder, name, key)
         for holder in access.key_holders(fingerprint)
@@ -250,7 +250,7 @@ def _holder_of_key(access: Snapshot, fingerprint: str, now: datetime) -> Who:
     return Who(f"{holder}/{name}", Right.NONE if problem else RIGHTS[key.may], holder, key.ends, problem, "key", key.refs)
 
 
-def _actor(access: Snapshot, actor: str, expired: Token | Key | None) -> Who:
+def _actor(access: AccessState, actor: str, expired: Token | Key | None) -> Who:
     """Identifies who pushed to an outpost. The pusher's credential must still exist, or must have expired after the push."""
     holder, _, name = actor.rpartition("/")
     if holder == "operator":
@@ -271,19 +271,19 @@ def _actor(access: Snapshot, actor: str, expired: Token | Key | None) -> Who:
     return Who(actor, Right.NONE, problem=f"{actor} was revoked")
 
 
-def _disabled(access: Snapshot, holder: str) -> str:
+def _disabled(access: AccessState, holder: str) -> str:
     user = access.user(holder)
     return f"the account {holder} is disabled: ask a cluster admin" if user and user.disabled else ""
 
 
-def _hook_of(access: Snapshot, maker: str) -> Who:
+def _hook_of(access: AccessState, maker: str) -> Who:
     if maker == OPERATOR:
         return Who(f"{maker}/hook", Right.READ, CLUSTER)
     problem = _disabled(access, maker) if access.user(maker) else f"there is no account {maker}"
     return Who(f"{maker}/hook", Right.NONE if problem else Right.READ, maker, problem=problem)
 
 
-def link_of(access: Snapshot, login: Login) -> Link | None:
+def link_of(access: AccessState, login: Login) -> Link | None:
     for subject in links.candidates(login.subject, login.user_id):
         for name in access.subject_holders(login.issuer, subject):
             if (user := access.user(name)) and (label := links.admitting(user.links, login.issuer, subject, login.user_id)):
@@ -291,7 +291,7 @@ def link_of(access: Snapshot, login: Login) -> Link | None:
     return None
 
 
-def _signed_in(access: Snapshot, login: Login, on: Name, shown: str) -> Who:
+def _signed_in(access: AccessState, login: Login, on: Name, shown: str) -> Who:
     """Identifies a login as its linked account or, if no account is linked, as a matching CI job."""
     issuer, subject = login.issuer, login.subject
     if link := link_of(access, login):
@@ -332,7 +332,7 @@ class Decision(NamedTuple):
     """A sentence that tells the client why it was refused, and what to do."""
 
 
-def decide(access: Snapshot, credential: Credential, now: datetime, right: Right, on: Target = CLUSTER) -> Decision:
+def decide(access: AccessState, credential: Credential, now: datetime, right: Right, on: Target = CLUSTER) -> Decision:
     """Decides whether a client has ``right`` on a repository, an account, a group or the cluster.
 
     Creating a repository requires ``ADMIN`` on ``Creation``, because grants on the name may be left from a deleted repository.
@@ -381,15 +381,15 @@ def hidden(who: Who, repository: Name) -> Decision:
     return Decision(Ruling.HIDDEN, who, f"no {repository} here, or {who.holder or who.name} may not read it")
 
 
-def right_of(access: Snapshot, who: Who, on: Name) -> Right:
-    """Returns a client's right on ``on``, for filtering lists. Pass a repository's ID, and a ``who`` from this snapshot."""
+def right_of(access: AccessState, who: Who, on: Name) -> Right:
+    """Returns a client's right on ``on``, for filtering lists. Pass a repository's ID, and a ``who`` from this state."""
     return min(who.may, _highest(access, who.holder, access.lists.subject(on) if access.lists.enabled else on))
 
 
-def right_to_record(access: Snapshot, who: Who, name: Name) -> Right:
+def right_to_record(access: AccessState, who: Who, name: Name) -> Right:
     """Like ``right_of``, but takes the name of a record."""
     return min(who.may, _highest(access, who.holder, name))
 
 
-def _highest(access: Snapshot, holder: str, on: Name) -> Right:
+def _highest(access: AccessState, holder: str, on: Name) -> Right:
     return max((right for right, _ in rights(access, holder, on)), default=Right.NONE)

@@ -12,7 +12,7 @@ from typing import Self
 
 from node.access.reach import Names, Reach
 from node.access.records import RepositoryRecord
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.access.terms import Term
 from node.access.visibility import VISIBILITIES
 from node.access.words import key_of, term_text, words_of
@@ -59,7 +59,7 @@ class Search:
         words = sorted(words_of(" ".join(texts)), key=len, reverse=True)  # longer words tend to be rarer
         return list(dict.fromkeys(map(key_of, words)))[:KEYS_MAX]
 
-    def narrowed(self, access: Snapshot, reach: Reach) -> Reach:
+    def narrowed(self, access: AccessState, reach: Reach) -> Reach:
         """Returns a part of ``reach`` that contains all its matches. Granted repositories are not narrowed: comparing the
         grants with the terms of all private repositories would read those of hidden ones."""
         if not (keys := self.keys):
@@ -76,7 +76,7 @@ def _has(words: Sequence[str], wanted: str) -> bool:
     return any(word.startswith(wanted) and key_of(word) == key_of(wanted) for word in words)
 
 
-def _having(access: Snapshot, texts: Sequence[str], after: str, start: str) -> Iterator[str]:
+def _having(access: AccessState, texts: Sequence[str], after: str, start: str) -> Iterator[str]:
     """Yields a superset of the names that have all these terms. Each step skips to the last of the terms' next names, so the
     rarest term bounds the number of steps. Every step yields a name, so that the caller can limit the work."""
     if len(texts) == 1:

@@ -2,7 +2,7 @@
 
 A tag's terms depend on that tag and its blob alone. They share one sorted index with the terms of the list of repositories
 (``catalog/index.py``), whose kinds are lower-case letters. A term reads ``KIND:text name``, followed by the tag if that is not
-the record ``name`` itself. ``Snapshot.find`` searches by kind and text, and returns the matches in the order of their names.
+the record ``name`` itself. ``AccessState.find`` searches by kind and text, and returns the matches in the order of their names.
 
 Any change to the terms of a released version needs a new ``FORMAT`` in ``storage/list_index.py``.
 """
@@ -108,7 +108,7 @@ class Term(StrEnum):
     """An entry that is a token, named by its part's ID. The text is that of ``TOKEN``."""
     IN_PART = "EP"
     """The entries that would give their record a term of a kind in ``IN_PARTS``, named by their part's ID. The text is that
-    term's kind and text. ``Snapshot.find`` includes these records."""
+    term's kind and text. ``AccessState.find`` includes these records."""
     DROPPED = "D"
     """The parts whose entries are to be removed, named by their IDs."""
     UNREADABLE = "U"

@@ -8,7 +8,7 @@ from itertools import chain, islice
 
 from node.access.entries import PART_PREFIX, dropped_tag
 from node.access.records import Record, parts_of
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.access.terms import Stored, Term
 from node.catalog.repositories import NO_ENTRY, Entry, decode_entry, is_right, key_of
 from node.catalog.repository_edits import Tags
@@ -18,14 +18,14 @@ REMOVED_MAX = 100
 """How many entries one write removes. A larger write could be refused while other nodes keep writing."""
 
 
-def dropped_by(access: Snapshot, tags: Tags) -> Tags:
+def dropped_by(access: AccessState, tags: Tags) -> Tags:
     """Returns the tags to add to a write, so that the parts that it drops are removed later."""
     parts = {part.id: field for tag in tags for field, part in parts_of(_before(access, tag)).items()}
     kept = {part.id for tag, blob in tags.items() if parts and blob for part in parts_of(_after(tag, blob)).values()}
     return {dropped_tag(part): f'"{field}"'.encode() for part, field in parts.items() if part not in kept}
 
 
-def next_removal(access: Snapshot) -> Tags:
+def next_removal(access: AccessState) -> Tags:
     """Returns the next write that removes entries of a dropped part. It is empty if there is nothing left to remove."""
     for part, marker, _ in access.find(Term.DROPPED):
         if access.holder_of(part) is None:
@@ -35,7 +35,7 @@ def next_removal(access: Snapshot) -> Tags:
     return {}
 
 
-def _before(access: Snapshot, tag: RefName) -> Record | None:
+def _before(access: AccessState, tag: RefName) -> Record | None:
     if key := key_of(tag):
         return _settings(access.lists.entries.get(key, NO_ENTRY))
     return access.value(tag) if is_right(tag) else None

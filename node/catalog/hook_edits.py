@@ -16,7 +16,7 @@ from node.access.hook_rights import creator_administers, of_owner, of_pattern
 from node.access.hooks import OPERATOR, PATTERNS_MAX, Deleted, Hook
 from node.access.records import encode, tag_of
 from node.access.rules import rights
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.access.terms import Term
 from node.catalog.repositories import Listing, Transition
 from node.protocol.model.ids import RefName, RepoId
@@ -28,7 +28,7 @@ _ANY_TIME = datetime.fromtimestamp(0, UTC)
 """A creator's rights do not expire."""
 
 
-def renamed(after: Snapshot, old: RepoId, new: RepoId, *, keep_access: bool) -> Hooks:
+def renamed(after: AccessState, old: RepoId, new: RepoId, *, keep_access: bool) -> Hooks:
     """Moves a repository's hooks to its new name. ``after`` must already have the repository's settings under that name."""
     changed: Hooks = {}
     for name, hook in of_pattern(after, old):
@@ -39,7 +39,7 @@ def renamed(after: Snapshot, old: RepoId, new: RepoId, *, keep_access: bool) -> 
     return changed
 
 
-def deleted(access: Snapshot, before: Listing, step: Transition) -> Hooks:
+def deleted(access: AccessState, before: Listing, step: Transition) -> Hooks:
     """Pauses a repository's hooks while it is in the trash, or ends them if it is erased."""
     gone = Deleted(before.key, step.version, step.at_ms if step.action == "erased" else 0)
     if before.state == "live":
@@ -50,7 +50,7 @@ def deleted(access: Snapshot, before: Listing, step: Transition) -> Hooks:
     return {name: _with(hook, hook.repos, [*_others(hook, key), gone]) for name, hook in of_pattern(access, key)}
 
 
-def retired(access: Snapshot, gone: Deleted) -> Hooks:
+def retired(access: AccessState, gone: Deleted) -> Hooks:
     """Moves a deleted repository out of ``repos``. It skips the hooks that were added for its name after this deletion."""
     return {
         name: _retired(hook, gone)
@@ -59,7 +59,7 @@ def retired(access: Snapshot, gone: Deleted) -> Hooks:
     }
 
 
-def undeleted(after: Snapshot, before: Listing, new: RepoId) -> Hooks:
+def undeleted(after: AccessState, before: Listing, new: RepoId) -> Hooks:
     """Resumes the hooks of a repository that leaves the trash. ``after`` is as for ``renamed``."""
     key, changed = _trash_key(before), Hooks()
     for name, hook in of_pattern(after, key):
@@ -68,7 +68,7 @@ def undeleted(after: Snapshot, before: Listing, new: RepoId) -> Hooks:
     return changed
 
 
-def owner_renamed(access: Snapshot, old: str, new: str) -> dict[RefName, bytes | None]:
+def owner_renamed(access: AccessState, old: str, new: str) -> dict[RefName, bytes | None]:
     """Moves an owner's hooks to its new name, and updates the hooks that read as this account."""
     hooks = dict(of_owner(access, old))
     for found in access.find(Term.HOOK_STATE, "unowned"):
@@ -80,19 +80,19 @@ def owner_renamed(access: Snapshot, old: str, new: str) -> dict[RefName, bytes |
     )
 
 
-def with_present_owners(access: Snapshot, hook: Hook) -> Hook:
+def with_present_owners(access: AccessState, hook: Hook) -> Hook:
     """Replaces the former owners in a hook's patterns. The name of an existing repository changes only when that moves."""
     return replace(
         hook, repos=_unique(each if access.lists.holder(each) else present_pattern(access, each) for each in hook.repos)
     )
 
 
-def present_pattern(access: Snapshot, pattern: str) -> str:
+def present_pattern(access: AccessState, pattern: str) -> str:
     owner, slash, rest = pattern.partition("/")
     return f"{access.present_owner(owner)}/{rest}" if slash else pattern
 
 
-def migrated(access: Snapshot, hook: Hook) -> Hook | None:
+def migrated(access: AccessState, hook: Hook) -> Hook | None:
     """Gives a hook of an earlier release to its repositories and owners, if its creator could add it again today. Otherwise it
     stays with its creator. In both cases it loses the names that its repositories have given up since it was added."""
     result: Hook | None = replace(hook, owned=False)
@@ -122,7 +122,7 @@ def tags_of(hooks: Hooks) -> dict[RefName, bytes | None]:
     return {tag_of(name): None if hook is None else encode(hook) for name, hook in hooks.items()}
 
 
-def _follows(after: Snapshot, hook: Hook, old: RepoId, new: RepoId, *, keep_access: bool) -> bool:
+def _follows(after: AccessState, hook: Hook, old: RepoId, new: RepoId, *, keep_access: bool) -> bool:
     if not hook.owned:  # without a right on the repository, the creator must not learn its new name
         return hook.by == OPERATOR or any(rights(after, hook.by, new))
     owners = {after.present_owner(name.partition("/")[0]) for name in (old, new)}

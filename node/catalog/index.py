@@ -139,7 +139,7 @@ class FrozenIndex:
 
 class IndexVersion:
     """The terms that a changing ``Index`` had at one version. It refers only to later versions, so it is freed with the last
-    snapshot that needs it. Any thread may read it."""
+    state that needs it. Any thread may read it."""
 
     def __init__(self, index: Index) -> None:
         self._index = index

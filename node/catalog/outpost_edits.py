@@ -9,7 +9,7 @@ from hashlib import sha256
 
 from msgspec.structs import replace
 
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.catalog import repository_edits as naming
 from node.catalog.repositories import Listing, Lists, Outpost, Transition
 from node.catalog.repository_edits import SEGMENT_MAX, Tags
@@ -31,7 +31,7 @@ def changed(lists: Lists, home: RepoId, outpost: Outpost) -> Tags:
     return _with(lists, home, outpost.region, outpost)
 
 
-def erased(access: Snapshot, home: RepoId, outpost: Outpost, step: Transition) -> Tags:
+def erased(access: AccessState, home: RepoId, outpost: Outpost, step: Transition) -> Tags:
     """Marks an outpost for erasure. ``transitions.py`` then deletes the outpost like any other repository (N6)."""
     return _with(access.lists, home, outpost.region) | naming.deleted(access, outpost.id, step)
 

@@ -28,7 +28,7 @@ from node.access.records import (
     tag_of,
     with_fields,
 )
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.access.terms import Term
 from node.catalog import hook_edits
 from node.catalog.repository_edits import Tags, Unfinished, listed, touched
@@ -40,7 +40,7 @@ FORMER_NAMES_MAX = 20
 _MENTIONS = (Term.MEMBER, Term.GRANTEE, Term.TEAM)
 
 
-def renamed(access: Snapshot, old: str, new: str) -> Tags:
+def renamed(access: AccessState, old: str, new: str) -> Tags:
     """Gives an owner a new name, or one of its former names. Returns no tags if that was done before. The caller must check
     that no repository has the new name as its owner. Raises ``RecordRefused``."""
     record = access.record(old)
@@ -63,7 +63,7 @@ def renamed(access: Snapshot, old: str, new: str) -> Tags:
     return {tag_of(new): encode(record), **tombstones, **hook_edits.owner_renamed(access, old, new)}
 
 
-def mentions(access: Snapshot, former: str) -> Iterator[str]:
+def mentions(access: AccessState, former: str) -> Iterator[str]:
     """Yields the records that mention a former name. A record may occur more than once."""
     yield from (found.name for found in chain.from_iterable(access.find(kind, former) for kind in _MENTIONS))
     for name, _, hook in access.find(Term.HOOK_OWNER, former):
@@ -71,7 +71,7 @@ def mentions(access: Snapshot, former: str) -> Iterator[str]:
             yield name
 
 
-def mentions_replaced(access: Snapshot, former: str) -> Tags:
+def mentions_replaced(access: AccessState, former: str) -> Tags:
     """Replaces a former name in as many records as one write may change."""
     if access.present_owner(former) == former:  # the owner has taken this name again
         return {}
@@ -86,7 +86,7 @@ def mentions_replaced(access: Snapshot, former: str) -> Tags:
     return tags
 
 
-def trash_moved(access: Snapshot, repositories: Iterable[RepoId]) -> Tags:
+def trash_moved(access: AccessState, repositories: Iterable[RepoId]) -> Tags:
     """Gives repositories in the trash their owner's present name. Their saved settings stay as they are. Raises
     ``Unfinished``."""
     tags: Tags = {}
@@ -100,14 +100,14 @@ def trash_moved(access: Snapshot, repositories: Iterable[RepoId]) -> Tags:
     return tags
 
 
-def present_name(access: Snapshot, repository: str) -> str:
+def present_name(access: AccessState, repository: str) -> str:
     """Replaces a former owner in a repository's name."""
     owner, _, name = repository.partition("/")
     present = access.present_owner(owner.lower())
     return repository if present == owner.lower() else f"{present}/{name}"
 
 
-def _with_present_name(access: Snapshot, name: str, record: Record, former: str) -> Record:
+def _with_present_name(access: AccessState, name: str, record: Record, former: str) -> Record:
     """Reads only two entries of a long field."""
     if isinstance(record, Hook):
         return hook_edits.with_present_owners(access, record)

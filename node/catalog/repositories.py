@@ -323,8 +323,8 @@ def is_right(tag: str) -> bool:
     return tag != KEYS_TAG and not tag.startswith((*LIST_PREFIXES, PART_PREFIX))
 
 
-def is_in_snapshot(tag: str) -> bool:
-    """Whether a tag is among the blobs of a ``Snapshot``: an access record, or an entry of one of its parts."""
+def is_access_tag(tag: str) -> bool:
+    """Whether a tag is among the blobs of an ``AccessState``: an access record, or an entry of one of its parts."""
     return is_right(tag) or tag.startswith(PART_PREFIX)
 
 

@@ -1,4 +1,4 @@
-"""Pure functions that edit the list of repositories. Each takes a snapshot and returns the tags to write atomically.
+"""Pure functions that edit the list of repositories. Each takes an ``AccessState`` and returns the tags to write atomically.
 
     live ──trashed──▶ trash ──erased──▶ erasing ──▶ erased
       ▲ ◀─undeleted───┘                    ▲
@@ -19,7 +19,7 @@ from node.access.entries import inline
 from node.access.hooks import PREFIX
 from node.access.records import KEYS_TAG, RecordRefused, RepositoryRecord, encode, name_of, stored, tag_of
 from node.access.rules import Right, Who, client_of, right_to_record
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.catalog import hook_edits
 from node.catalog.repositories import NO_ENTRY, Entry, Listing, Lists, Transition, entry_tag
 from node.protocol.model.ids import RefName, RepoId
@@ -47,7 +47,7 @@ class Unfinished(Exception):
 
 
 def created(
-    access: Snapshot, name: RepositoryName, listing: Listing, suffix: str, *, reuse: bool = True, creator: str = ""
+    access: AccessState, name: RepositoryName, listing: Listing, suffix: str, *, reuse: bool = True, creator: str = ""
 ) -> Tags:
     """Adds a new repository with default settings to the list (N1). If an erased repository had the same name and ``reuse``
     is set, the new repository reuses its id, voters and version. The account ``creator``, if given, becomes its admin.
@@ -66,13 +66,13 @@ def created(
     return listed(lists, repository, replace(listing, name=str(name))) | {tag_of(name.key): settings}
 
 
-def check_present_owner(access: Snapshot, name: RepositoryName) -> None:
+def check_present_owner(access: AccessState, name: RepositoryName) -> None:
     """Raises ``RecordRefused`` if the name begins with a former name of an account or a group."""
     if (present := access.present_owner(name.owner_id)) != name.owner_id:
         raise RecordRefused(f"the owner {name.owner_id} was renamed to {present}: use the name {present}/{name.name}")
 
 
-def is_free_for(access: Snapshot, name: RepositoryName, account: str) -> bool:
+def is_free_for(access: AccessState, name: RepositoryName, account: str) -> bool:
     """Whether a group's writer may take a name. Old clones still push to a name that was used before, so it must be new, unless
     that account has itself deleted the last repository of this name. The owner's former names count too."""
     lists, names = access.lists, access.spellings(name.key)
@@ -84,7 +84,7 @@ def is_free_for(access: Snapshot, name: RepositoryName, account: str) -> bool:
     return all(has_deleted(lists.get(lists.id_of(each))) for each in names if each in lists.entries)
 
 
-def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Transition, *, keep_access: bool) -> Tags:
+def renamed(access: AccessState, repository: RepoId, name: RepositoryName, step: Transition, *, keep_access: bool) -> Tags:
     """Renames a repository. Raises ``NameTaken`` and ``Unfinished``."""
     before = _settled(access.lists, repository)
     if before.name == str(name):
@@ -100,7 +100,7 @@ def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Tr
     return tags | {tag_of(before.key): None, tag_of(name.key): None if settings is None else encode(settings)}
 
 
-def deleted(access: Snapshot, repository: RepoId, step: Transition) -> Tags:
+def deleted(access: AccessState, repository: RepoId, step: Transition) -> Tags:
     """Erases a repository, or trashes it and removes its outposts (N6). Raises ``Unfinished`` and ``RecordRefused``."""
     before = _settled(access.lists, repository)
     if before.outposts and step.action == "erased":  # outposts must first sync their pushes to this repository (H11)
@@ -129,7 +129,7 @@ def redated(lists: Lists, repository: RepoId, at_ms: int) -> Tags:
     return listed(lists, repository, replace(before, last=replace(before.last, at_ms=at_ms), until_ms=until_ms))
 
 
-def undeleted(access: Snapshot, repository: RepoId, name: RepositoryName, step: Transition) -> Tags:
+def undeleted(access: AccessState, repository: RepoId, name: RepositoryName, step: Transition) -> Tags:
     """Restores a repository from the trash. Its keys and tokens are dropped if another holder has them by now.
     Raises ``NameTaken`` and ``Unfinished``."""
     before = _settled(access.lists, repository)
@@ -186,7 +186,7 @@ def _settled(lists: Lists, repository: RepoId) -> Listing:
     return listing
 
 
-def _check_free(access: Snapshot, name: RepositoryName, repository: str = "") -> None:
+def _check_free(access: AccessState, name: RepositoryName, repository: str = "") -> None:
     """A name is also taken if another repository is about to get it, because its owner is being renamed (N8)."""
     lists, owners = access.lists, access.names_of(access.present_owner(name.owner_id))
     if any(lists.holder(f"{owner}/{name.name}") not in (None, repository) for owner in owners):
@@ -195,13 +195,13 @@ def _check_free(access: Snapshot, name: RepositoryName, repository: str = "") ->
         _settled(lists, former)
 
 
-def _settings(access: Snapshot, listing: Listing) -> RepositoryRecord | None:
+def _settings(access: AccessState, listing: Listing) -> RepositoryRecord | None:
     if tag_of(listing.key) in access.unreadable:
         raise RecordRefused(f"the record of {listing.name} cannot be read: repair it, or remove it")
     return access.named(listing.key) if listing.key in access.records else None
 
 
-def _has_same_owner(access: Snapshot, before: Listing, name: RepositoryName) -> bool:
+def _has_same_owner(access: AccessState, before: Listing, name: RepositoryName) -> bool:
     return access.present_owner(before.key.partition("/")[0]) == access.present_owner(name.owner_id)
 
 
@@ -212,7 +212,7 @@ def _carried(settings: RepositoryRecord | None, *, keep_access: bool) -> Reposit
     return replace(settings, grants={}, tokens={}, keys={}, jobs={})
 
 
-def transfer_changes(access: Snapshot, who: Who, tags: Tags, repositories: Iterable[RepoId]) -> Iterator[SettingChange]:
+def transfer_changes(access: AccessState, who: Who, tags: Tags, repositories: Iterable[RepoId]) -> Iterator[SettingChange]:
     """Lists how these tags change the rights in the repositories that get another owner. The setting ``owner`` stands for
     the roles and the rules that come with an owner. A hook is listed only if the caller may see it, because it can name
     other owners' repositories."""

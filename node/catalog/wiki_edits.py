@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from node.access.edit import Changed, edited
 from node.access.records import ROLES, RecordRefused, RepositoryRecord, encode, tag_of
 from node.access.rules import Right, Who, right_to_record
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.access.visibility import patch_for
 from node.catalog import repository_edits as naming
 from node.catalog.repositories import Listing, Lists, Transition
@@ -47,7 +47,7 @@ class Followed(NamedTuple):
     """The wiki's id, if the tags begin a transition of the wiki."""
 
 
-def wiki_of(access: Snapshot, name: str) -> RepoId | None:
+def wiki_of(access: AccessState, name: str) -> RepoId | None:
     """Returns the name of a repository's wiki, if it has one. While their owner is being renamed, the two may differ in it."""
     owner, _, rest = name.lower().partition("/")
     names = (RepoId(f"{each}/{rest}{WIKI_SUFFIX}") for each in access.names_of(access.present_owner(owner)))
@@ -55,7 +55,7 @@ def wiki_of(access: Snapshot, name: str) -> RepoId | None:
     return next((each for each in names if lists.holder(each) or (not lists.complete and each in access.records)), None)
 
 
-def is_admin(access: Snapshot, who: Who, wiki: RepoId) -> bool:
+def is_admin(access: AccessState, who: Who, wiki: RepoId) -> bool:
     return right_to_record(access, who, wiki) >= Right.ADMIN
 
 
@@ -63,7 +63,7 @@ def is_admin(access: Snapshot, who: Who, wiki: RepoId) -> bool:
 
 
 def with_wikis(
-    access: Snapshot, who: Who, patch: Mapping[str, object], *, follow: bool
+    access: AccessState, who: Who, patch: Mapping[str, object], *, follow: bool
 ) -> tuple[Mapping[str, object], list[str]]:
     """Adds to a patch what follows from it for wikis. What the patch itself says about a wiki takes precedence. Without
     ``follow``, the patch stays as it is, and only a wiki that stays more visible is noted. Raises like ``edited``."""
@@ -99,7 +99,7 @@ class _Pair(NamedTuple):
     """The wiki's settings."""
 
 
-def _after(access: Snapshot, changed: Changed, name: str) -> RepositoryRecord:
+def _after(access: AccessState, changed: Changed, name: str) -> RepositoryRecord:
     record = changed.get(name, access.named(name))
     return record if isinstance(record, RepositoryRecord) else RepositoryRecord()
 
@@ -122,7 +122,7 @@ def _archived(pair: _Pair, *, allowed: bool) -> Iterator[Part]:
         yield {}, f"the wiki {pair.wiki} was not {state}, because you are not its admin"
 
 
-def _grants(access: Snapshot, pair: _Pair, wish: Mapping[str, object] | None, *, allowed: bool) -> Iterator[Part]:
+def _grants(access: AccessState, pair: _Pair, wish: Mapping[str, object] | None, *, allowed: bool) -> Iterator[Part]:
     if not allowed:
         yield {}, f"the roles on the wiki {pair.wiki} are unchanged, because you are not its admin"
         return
@@ -149,7 +149,7 @@ def _some(items: list[str]) -> str:
 # ---------------------------------------------------------------- names and the trash
 
 
-def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Transition, *, keep_access: bool) -> Followed:
+def renamed(access: AccessState, repository: RepoId, name: RepositoryName, step: Transition, *, keep_access: bool) -> Followed:
     """Like ``repository_edits.renamed``. The caller is an admin of both owners, and so of the wiki. The rename is refused if
     the wiki cannot follow, because a wiki that stays behind would miss all later changes."""
     tags = naming.renamed(access, repository, name, step, keep_access=keep_access)
@@ -164,7 +164,7 @@ def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Tr
     return Followed(tags, (f"the wiki {own_step.previous} was renamed to {new} in the same way",), wiki)
 
 
-def deleted(access: Snapshot, who: Who, repository: RepoId, step: Transition) -> Followed:
+def deleted(access: AccessState, who: Who, repository: RepoId, step: Transition) -> Followed:
     """Like ``repository_edits.deleted``, for a live repository."""
     tags = naming.deleted(access, repository, step)
     if not (found := wiki_of(access, step.previous)):
@@ -179,7 +179,7 @@ def deleted(access: Snapshot, who: Who, repository: RepoId, step: Transition) ->
     return Followed(tags, (note,))
 
 
-def left_behind(access: Snapshot, name: str, wiki: RepoId) -> tuple[dict[str, object], str]:
+def left_behind(access: AccessState, name: str, wiki: RepoId) -> tuple[dict[str, object], str]:
     """Returns the patch and the note for a wiki that outlives its repository. The deletion of a private repository hides
     nothing, so a failed import that removes its own new repository leaves an older namesake alone."""
     hides = "private" not in (access.named(name.lower()).visibility, state := access.named(wiki).visibility)
@@ -187,7 +187,7 @@ def left_behind(access: Snapshot, name: str, wiki: RepoId) -> tuple[dict[str, ob
     return {wiki: patch_for("private")} if hides else {}, f"{note}; an admin of it can run: gitquorum repo delete {wiki}"
 
 
-def undeleted(access: Snapshot, repository: RepoId, name: RepositoryName, step: Transition) -> Followed:
+def undeleted(access: AccessState, repository: RepoId, name: RepositoryName, step: Transition) -> Followed:
     """Like ``repository_edits.undeleted``. The caller is an admin of the owner, and so of the wiki."""
     tags = naming.undeleted(access, repository, name, step)
     if not (wiki := trashed_with(access.lists, repository)):
@@ -202,7 +202,7 @@ def undeleted(access: Snapshot, repository: RepoId, name: RepositoryName, step: 
     return Followed(tags, (f"the wiki {new} was undeleted too",), wiki)
 
 
-def purged(access: Snapshot, repository: RepoId, step: Transition) -> Followed:
+def purged(access: AccessState, repository: RepoId, step: Transition) -> Followed:
     """Like ``repository_edits.deleted``, for a repository in the trash."""
     tags = naming.deleted(access, repository, step)
     if not (wiki := trashed_with(access.lists, repository)):

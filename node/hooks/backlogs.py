@@ -11,7 +11,7 @@ from typing import TypeVar
 from weakref import WeakValueDictionary
 
 from node.access.hooks import Hook
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.hooks.backlog import Backlog, Copy, id_of
 from node.protocol.messages import HookCursor
 from node.protocol.model.ids import RepoId
@@ -71,7 +71,7 @@ class Backlogs:
         if backlog := self._all.get(cursor.hook):
             backlog.seen(cursor.repository, cursor.seen, now)
 
-    def examine(self, access: Snapshot, now: float) -> dict[Backlog, list[RepoId]]:
+    def examine(self, access: AccessState, now: float) -> dict[Backlog, list[RepoId]]:
         """Returns the next waiting repositories. It updates their hooks, and drops the backlogs that are no longer needed."""
         recent = _rotated(self._recent)
         for hook_id in recent:
@@ -112,7 +112,7 @@ def oldest_events(backlogs: list[Backlog], now: float) -> tuple[tuple[str, RepoI
     )
 
 
-def hook_of(access: Snapshot, hook_id: str) -> Hook | None:
+def hook_of(access: AccessState, hook_id: str) -> Hook | None:
     """The reverse of ``id_of``. Returns ``None`` if the hook has been removed or replaced."""
     hook = access.hook(name := hook_id.rpartition("@")[0])
     return hook if hook and id_of(name, hook) == hook_id else None

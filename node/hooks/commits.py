@@ -19,7 +19,7 @@ _FORMAT = "".join(f"%x00{each}" for each in _FIELDS)
 
 
 @dataclass(frozen=True, slots=True)
-class Commit:
+class PushedCommit:
     oid: str
     tree: str
     committed_at: int
@@ -35,8 +35,8 @@ class Commit:
 class Added:
     """The new commits, oldest first. If a limit is exceeded, the list is empty, as a partial list misleads path filters."""
 
-    commits: Sequence[Commit] = ()
-    head: Commit | None = None
+    commits: Sequence[PushedCommit] = ()
+    head: PushedCommit | None = None
     forced: bool = False
 
 
@@ -50,7 +50,7 @@ async def added(reader: ObjectReader, name: str, old: Oid, new: Oid, base: Oid) 
     return Added(commits[::-1] if len(commits) <= COMMITS_MAX else (), heads[0] if heads else None, forced)
 
 
-async def _log(reader: ObjectReader, name: str, wanted: Log) -> list[Commit]:
+async def _log(reader: ObjectReader, name: str, wanted: Log) -> list[PushedCommit]:
     """Returns an empty list if a limit is exceeded or the commits were garbage collected. The event is sent anyway."""
     output = bytearray()
     with suppress(FetchFailed, TimeoutError):
@@ -63,14 +63,16 @@ async def _log(reader: ObjectReader, name: str, wanted: Log) -> list[Commit]:
     return []
 
 
-def _parsed(words: Iterator[str]) -> list[Commit]:
+def _parsed(words: Iterator[str]) -> list[PushedCommit]:
     """Parses the NUL-separated log. Each commit is an empty string, followed by its fields and then (status, path) pairs."""
-    commits: list[Commit] = []
+    commits: list[PushedCommit] = []
     for word in words:
         if word:
             commits[-1].paths[next(words)] = word.strip()
             continue
         oid, tree, at, author, author_email, committer, committer_email, message = islice(words, len(_FIELDS))
         at_s = int(at) if at.isdecimal() and len(at) < 12 else 0
-        commits.append(Commit(oid, tree, at_s, (author, author_email), (committer, committer_email), message.rstrip("\n")))
+        commits.append(
+            PushedCommit(oid, tree, at_s, (author, author_email), (committer, committer_email), message.rstrip("\n"))
+        )
     return commits

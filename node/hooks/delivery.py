@@ -17,7 +17,7 @@ import msgspec
 from node.access import hook_rights, rules
 from node.access.hooks import PREFIX, Hook, patterns_of, split_url
 from node.access.rules import Credential, Right, Ruling
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.common.bounded_dict import BoundedDict
 from node.common.offload import offloaded
 from node.crypto.hook_keys import decrypt_secret, encrypt_secret, fingerprint
@@ -42,7 +42,7 @@ DELIVERED_MAX = 10_000
 class AccessRecords(Protocol):
     """The methods of ``service/access/authorizer.py`` that webhooks need. That module belongs to a higher layer."""
 
-    snapshot: Snapshot
+    state: AccessState
     refs: RefTable
 
     @property
@@ -112,7 +112,7 @@ class Delivery:
 
     def ruling(self, hook: Hook, repository: RepoId, deleted_at: int = 0) -> Ruling:
         """Decides from the local records whether the hook may report this repository."""
-        return hook_rights.ruling(self._access.snapshot, hook, repository, deleted_at, self._access.now)
+        return hook_rights.ruling(self._access.state, hook, repository, deleted_at, self._access.now)
 
     async def deliver(self, name: str, hook: Hook, repository: RepoId, taken: int, version: int) -> DeliveryResult | None:
         """Sends the changes after version ``taken``, or since the hook's creation if it is 0. Returns ``None`` if none exist.
@@ -149,7 +149,7 @@ class Delivery:
             if hook.format == "github" or not await self._reports_deletion(past, repository, moved):
                 return None  # the pushes that are still waiting are sent if the repository leaves the trash
             moved.exists, moved.refs, moved.changes_left_out = False, {}, 0
-        if self._access.snapshot.hook(name) != hook:
+        if self._access.state.hook(name) != hook:
             raise Superseded
         if not (moved.is_event or hook.refs) or not self._may_read(hook, repository, 0 if register.exists else deleted_at):
             return None
@@ -195,11 +195,11 @@ class Delivery:
         """
         access = self._access
         name, owner = self._cluster.catalog.name_of(repository).lower(), previous.lower().partition("/")[0]
-        owner = access.snapshot.present_owner(owner)
-        is_same_owner = owner == access.snapshot.present_owner(name.partition("/")[0])
+        owner = access.state.present_owner(owner)
+        is_same_owner = owner == access.state.present_owner(name.partition("/")[0])
         if is_same_owner or not set(hook.repos).isdisjoint((*patterns_of(previous.lower()), f"{owner}/*")):
             return False
-        creator = rules.decide(access.snapshot, Credential(maker=hook.by), access.now, Right.READ, RepoId(owner))
+        creator = rules.decide(access.state, Credential(maker=hook.by), access.now, Right.READ, RepoId(owner))
         return not (name in hook.repos and (has_heard or creator.answer is Ruling.ALLOWED))
 
     def _may_read(self, hook: Hook, repository: RepoId, deleted_at: int) -> bool:
@@ -225,9 +225,9 @@ class Delivery:
             base = register.refs[head].oid if ref != head and head in register.refs else ZERO_OID
             added = await commits.added(self._storage.store.reader, register.name, old, new, base)
             deleted = (await self._replicas.get(key)).register.deleted_at_version != register.deleted_at_version
-            if deleted or self._access.snapshot.hook(name) != hook or not self._may_read(hook, key, 0):
+            if deleted or self._access.state.hook(name) != hook or not self._may_read(hook, key, 0):
                 raise Superseded
-            access = self._access.snapshot
+            access = self._access.state
             shown = github.repository(config, key, access.lists.shown(register), head, access, at_ms // 1000)
             tagged = branch_at.get(added.head.oid) if added.head and ref.startswith("refs/tags/") else None
             body = msgspec.json.encode(github.push(shown, github.user(config, pusher), ref, old, new, added, base, tagged))

@@ -11,7 +11,7 @@ from dataclasses import replace
 import structlog
 
 from node.access.records import RecordRefused
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.hooks.backlogs import Backlogs
 from node.hooks.cursor_log import CursorLog
 from node.hooks.cursors import Cursors
@@ -38,7 +38,7 @@ class Exchange:
         self._env, self._peers, self._levels = env, peers, levels
         self._cursors, self._backlogs, self._pauses = cursors, backlogs, pauses
         self._log = CursorLog()
-        self._logged: Snapshot | None = None
+        self._logged: AccessState | None = None
         self._next: dict[NodeId, HookCursors] = {}
 
     @property
@@ -55,7 +55,7 @@ class Exchange:
         if missing := sorted(self._peers.others - self.able):
             raise RecordRefused(f"all nodes must run a version that supports webhooks: start or upgrade {', '.join(missing)}")
 
-    async def follow(self, access: Snapshot) -> bool:
+    async def follow(self, access: AccessState) -> bool:
         """Keeps the log for as long as the cluster needs it. Returns whether the log is in use, and a hook has changed."""
         if not self.uses_log:
             if self._logged is not None:

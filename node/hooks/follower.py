@@ -94,7 +94,7 @@ class Follower:
         while more:
             sequence, rows = await journal.changed(self._sequence, PAGE)
             await self._catalog.refresh()  # the records must be as recent as these rows; a later rename adds its own row
-            self._unreadable |= bool(self._access.snapshot.unreadable)
+            self._unreadable |= bool(self._access.state.unreadable)
             await self._queue([(row, self._hooks_of(row)) for row in rows], self._sequence)
             self._sequence, more = sequence, len(rows) == PAGE
             self._reads.append((self._env.clock.wall_ms(), sequence))
@@ -102,7 +102,7 @@ class Follower:
 
     def _rewind(self) -> None:
         """Goes back to the creation time of each hook that has appeared since the last call."""
-        access, old, new = self._access.snapshot, self._tags, self._access.refs
+        access, old, new = self._access.state, self._tags, self._access.refs
         if (self._unreadable and not access.unreadable) or (old is not None and type(old) is not type(new)):
             self._unreadable = False
             self.begin_again()
@@ -116,7 +116,7 @@ class Follower:
         self._tags = new
 
     def _hooks_of(self, row: Held) -> Mapping[str, Hook]:
-        access = self._access.snapshot
+        access = self._access.state
         if access.lists.home_id(row.repository) != row.repository:
             return {}  # pushes to an outpost are reported once they reach the home repository
         return hook_rights.covering(access, row.repository, 0 if row.exists else row.position.version)
@@ -127,7 +127,7 @@ class Follower:
         self._asked.clear()
         missed: dict[RepoId, dict[str, Hook]] = {}
         for key, cursor in (await self._cursors.of(asked)).items():
-            if cursor.seen < asked[key] and (hook := hook_of(self._access.snapshot, cursor.hook)):
+            if cursor.seen < asked[key] and (hook := hook_of(self._access.state, cursor.hook)):
                 missed.setdefault(cursor.repository, {})[cursor.hook.rpartition("@")[0]] = hook
         for repository, hooks in missed.items():
             before = f"{repository[:-1]}{chr(ord(repository[-1]) - 1)}\x7f"  # sorts directly before the ID

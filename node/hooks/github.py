@@ -9,9 +9,9 @@ from uuid import UUID
 
 from node.access.hooks import Hook
 from node.access.numbers import number_of
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.config import Config
-from node.hooks.commits import Added, Commit
+from node.hooks.commits import Added, PushedCommit
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.register import Register
@@ -102,7 +102,7 @@ def ping(config: Config, hook_id: str, hook: Hook) -> Json:
     return {"zen": "This is a test event from gitquorum.", "hook_id": shown["id"], "hook": shown, "sender": sender}
 
 
-def repository(config: Config, key: str, name: str, head: RefName, access: Snapshot, pushed_at_s: int) -> Json:
+def repository(config: Config, key: str, name: str, head: RefName, access: AccessState, pushed_at_s: int) -> Json:
     url, api = f"{config.client_url}/{name}", f"{config.client_url}/api/v3/repos/{name}"
     (login, _, short), settings = name.partition("/"), access.repository(key)
     return {
@@ -154,7 +154,7 @@ def organization(config: Config, login: str) -> Json:
     return user(config, login) | {"type": "Organization", "node_id": f"O_{login.lower()}"}
 
 
-def owner(config: Config, login: str, access: Snapshot) -> Json:
+def owner(config: Config, login: str, access: AccessState) -> Json:
     """Describes an owner. Without an account it is an organization: gh uses the caller's account if the owner is a user."""
     return user(config, login) if access.user(login.lower()) else organization(config, login)
 
@@ -168,7 +168,7 @@ def _changes_page(old: Oid, new: Oid, base: Oid, added: Added) -> str:
     return f"commits/{new}" if known == ZERO_OID else f"compare/{known}...{new}"
 
 
-def _commit(url: str, commit: Commit) -> Json:
+def _commit(url: str, commit: PushedCommit) -> Json:
     letters = {"added": "A", "removed": "D", "modified": "MT"}
     return {
         "id": commit.oid,

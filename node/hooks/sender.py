@@ -121,7 +121,7 @@ class Sender:
     async def copy_cursors(self, repository: RepoId, voters: Collection[NodeId]) -> bool:
         """Fetches the cursors of a repository that is moving to this node. Returns whether any of the ``voters`` answered."""
         deleted_at = (await self._replicas.get(repository)).register.deleted_at_version
-        hook_ids = tuple(id_of(*each) for each in hook_rights.covering(self._access.snapshot, repository, deleted_at).items())
+        hook_ids = tuple(id_of(*each) for each in hook_rights.covering(self._access.state, repository, deleted_at).items())
         if not hook_ids:
             return True
         question = HookCursors(hook_ids=hook_ids, events=tuple((hook_id, repository, 0) for hook_id in hook_ids))
@@ -154,10 +154,10 @@ class Sender:
 
     async def _follow_hooks(self) -> bool:
         """Returns whether the cluster has any hook. It opens the file for the first hook, and empties it after the last."""
-        has_hooks = any(self._access.snapshot.find(Term.KIND, "hook"))
+        has_hooks = any(self._access.state.find(Term.KIND, "hook"))
         if has_hooks and not self._has_hooks:
             await self._follower.resume()
-        if await self.exchange.follow(self._access.snapshot):
+        if await self.exchange.follow(self._access.state):
             self._follower.begin_again()  # the queries of earlier releases do not name the events that a peer is waiting for
         if self._has_hooks and not has_hooks:
             self.backlogs.clear()
@@ -177,7 +177,7 @@ class Sender:
 
     def _may_exist(self, hook_id: str) -> bool:
         access = self._access
-        return not access.known or bool(access.snapshot.unreadable or hook_of(access.snapshot, hook_id))
+        return not access.known or bool(access.state.unreadable or hook_of(access.state, hook_id))
 
     # ------------------------------------------------------------ sending
 
@@ -187,7 +187,7 @@ class Sender:
         self._ready = []
         self._replicas.check()
         await self._follower.follow()
-        if not (examined := self.backlogs.examine(self._access.snapshot, self._env.clock.now())):
+        if not (examined := self.backlogs.examine(self._access.state, self._env.clock.now())):
             return
         alive = self.exchange.able - self._cluster.peers.heartbeats.unanswering
         pages = await self.exchange.ask(self._questions(examined, alive))

@@ -30,7 +30,7 @@ class Authors:
 
     async def admit(self, moves: Mapping[RefName, Move]) -> None:
         """Refuses each ref that was moved by an author without write access. Raises ``AccessRefused`` if rights are unknown."""
-        if not self._access.snapshot.lists.is_live(self._home.key):  # grants and branch protection do not apply in the trash
+        if not self._access.state.lists.is_live(self._home.key):  # grants and branch protection do not apply in the trash
             self.refusals |= dict.fromkeys(moves, "the repository is in the trash")
             return
         admitted: dict[Admission, list[RefName]] = {}

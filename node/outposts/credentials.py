@@ -13,7 +13,7 @@ from node.access.log import Touched, touched_by, with_entries
 from node.access.parts import excerpt
 from node.access.records import ACCESS_REPOSITORY, Record, RecordRefused, Removed, decode, name_of, tag_of
 from node.access.rules import Credential
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.access.succession import Held, expired, held, is_untouched, keeps_part, successor
 from node.access.tokens import Token
 from node.config import Config
@@ -47,14 +47,14 @@ class Credentials:
         recorded, _, label = admission.actor.rpartition("/")
         if self._access.open or recorded in ("", "operator"):
             return Credential(actor=admission.actor)
-        snapshot = self._access.snapshot
+        state = self._access.state
         # The tokens of other repositories are ignored.
-        holder = snapshot.lists.subject(self._home) if "/" in recorded else snapshot.present_owner(recorded)
+        holder = state.lists.subject(self._home) if "/" in recorded else state.present_owner(recorded)
         credential: Held | None = None
         async with aclosing(self._changes(tag_of(recorded), admission)) as changes:
             async for before, after, at in changes:
                 credential = credential or held(before, label)
-                if credential and (present := _present(snapshot, holder, credential)):
+                if credential and (present := _present(state, holder, credential)):
                     return Credential(actor=f"{holder}/{present}")
                 if is_untouched(credential.label if credential else label, before, after):
                     if keeps_part(before, after):
@@ -108,7 +108,7 @@ class Credentials:
         return with_entries(decode(name_of(tag), blobs.get(oid, b"")), touched, blobs)
 
 
-def _present(access: Snapshot, holder: str, credential: Held) -> str:
+def _present(access: AccessState, holder: str, credential: Held) -> str:
     """Returns the label that the credential has now, or an empty string if the holder no longer has the credential."""
     if isinstance(credential.value, Token):
         token = access.token(credential.value.sha256)

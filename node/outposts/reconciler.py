@@ -13,7 +13,7 @@ import msgspec
 import structlog
 
 from node.access.records import SYSTEM
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.catalog import outpost_edits as outposts
 from node.catalog.repositories import Event, Outpost
 from node.catalog.repository_edits import Tags
@@ -345,7 +345,7 @@ class Reconciler:
         if settings.state == "removing" and (receipt := home.refs.get(name := receipt_ref(key))):
             await self._write(Push((RefUpdate(name, receipt.oid, ZERO_OID),)), home, home)
 
-        def edit(access: Snapshot) -> Tags:
+        def edit(access: AccessState) -> Tags:
             now, listing = access.lists.outpost(key), access.lists.get(key)
             if now is None or listing is None or now.state != settings.state:
                 return {}

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from node.access.records import SYSTEM, RecordRefused
 from node.access.rules import CLUSTER, Credential, Right
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.catalog import outpost_edits as outposts
 from node.catalog.repositories import Listing, Lists, Outpost, Writes, requested_name
 from node.catalog.repository_edits import Tags
@@ -68,7 +68,7 @@ class OutpostService:
         """Adds an outpost, or changes the given settings of an existing one. A new outpost is populated in the background."""
         catalog, admit = self._catalog, partial(self._access.require, by, Right.ADMIN, name)
 
-        def edit(access: Snapshot) -> Tags:
+        def edit(access: AccessState) -> Tags:
             before = _live(access.lists, name).outpost_in(region)
             if before is not None and before.state == "removing":
                 raise RecordRefused(f"the outpost in {region} is being removed; try again when the removal has finished")
@@ -97,7 +97,7 @@ class OutpostService:
         once, and ``name`` may be the outpost's own ID. That ID works even if the home repository is in the trash."""
         admit = partial(self._access.require, by, *((Right.OPERATOR, CLUSTER) if accept_loss else (Right.ADMIN, name)))
 
-        def edit(access: Snapshot) -> Tags:
+        def edit(access: AccessState) -> Tags:
             by_id = access.lists.outpost(name.key) if accept_loss else None
             if (outpost := by_id or _live(access.lists, name).outpost_in(region)) is None or outpost.region != region:
                 raise RecordRefused(f"{requested_name(name)} has no outpost in {region[:40]!r}")

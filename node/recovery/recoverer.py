@@ -21,7 +21,7 @@ from dataclasses import dataclass, replace
 import structlog
 
 from node.access.records import ACCESS_REPOSITORY
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.catalog import recovery_edits as edits
 from node.catalog.index import Kind
 from node.catalog.references import reference_in
@@ -164,7 +164,7 @@ class RecoveryService:
         This method writes a label. The label forces every node to load the archived flag before it checks another push (N5).
         """
         name = RepositoryName.parse(stored.id)
-        if not self._is_frozen(self._access.snapshot, listing):
+        if not self._is_frozen(self._access.state, listing):
             way = f"move it to the trash first; see: gitquorum repo trash, and gitquorum repo delete {listing.name}"
             if not self._access.open:
                 way = f"archive it first: gitquorum repo edit {listing.name} --archived"
@@ -178,7 +178,7 @@ class RecoveryService:
         await self._reads.read(name, Consistency.LINEARIZABLE)
         return await self._survey.examine(stored.id)
 
-    def _is_frozen(self, access: Snapshot, listing: Listing) -> bool:
+    def _is_frozen(self, access: AccessState, listing: Listing) -> bool:
         """Whether the repository refuses all pushes. A cluster with open access ignores the archived flag."""
         return listing.state == "trash" or (not self._access.open and access.named(listing.key).archived)
 
@@ -273,7 +273,7 @@ class RecoveryService:
             return report
         old_id = job.stored.id
 
-        def change(access: Snapshot) -> Tags:
+        def change(access: AccessState) -> Tags:
             if access.lists.get(old_id) != job.listing:
                 raise RecoveryRefused("the repository was renamed, deleted or recovered meanwhile")
             if job.stored.has_majority and not self._is_frozen(access, job.listing):

@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.catalog.repositories import Listing
 from node.catalog.repository_edits import Tags, listed
 from node.ports.errors import ReadUnavailable
@@ -48,7 +48,7 @@ class Successors:
         me, region = self._env.config.me, catalog.home_of(like)
         hidden = Listing((me,), new_id, "abandoned", catalog.placement_id(like), region, follows=old_id)
 
-        def reveal(access: Snapshot) -> Tags:
+        def reveal(access: AccessState) -> Tags:
             listing = access.lists.get(new_id)
             if listing is None or listing.state != "abandoned":
                 return {}

@@ -28,7 +28,7 @@ class Reading(NamedTuple):
 
 
 class Text(Collector):
-    """Collects one snapshot of the node's metrics, together with the metrics of this process."""
+    """Collects the node's metrics at one moment, together with the metrics of this process."""
 
     def __init__(self, readings: Iterable[Reading], peers: Sequence[str]) -> None:
         self._series = {name: _zeros(metric, peers) for name, metric in METRICS.items()}

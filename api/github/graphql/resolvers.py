@@ -108,7 +108,7 @@ class Query:
             return None
 
     def _named_owner(self, login: str) -> Json:
-        return self._owner(self._req.snapshot.present_owner(check_owner(login.lower())))
+        return self._owner(self._req.access_state.present_owner(check_owner(login.lower())))
 
     def _owner(self, login: str) -> Json:
         def repositories(first: int, after: str | None = None, privacy: str | None = None, **given: Any) -> Awaitable[Json]:
@@ -141,7 +141,7 @@ class Query:
 
     async def _list(self, owner: str, qualifiers: list[str], first: int, after: str | None, search: Search = _ANY) -> Json:
         def matches(name: RepoId) -> bool:
-            settings = self._req.snapshot.named(name)
+            settings = self._req.access_state.named(name)
             privacy = "privacy:public" if settings.public else "privacy:private"  # as on GitHub, this includes internal
             facts = f"is:{settings.visibility}", privacy, "archived:true" if settings.archived else "archived:false"
             has_facts = all(word in facts for word in qualifiers if word.startswith(("is:", "privacy:", "archived:")))
@@ -151,7 +151,7 @@ class Query:
         window = _window(first, after and after.partition(":")[0])
         only_public = "is:public" in qualifiers or "privacy:public" in qualifiers
         term = Term.INTERNAL if "is:internal" in qualifiers else Term.PUBLIC if only_public else None
-        access = self._req.snapshot
+        access = self._req.access_state
         within = listing.having(self._req, term) if term else None
         if search.keys:
             within = search.narrowed(access, await self._req.service.directory.reach(access, self._req.who))

@@ -14,7 +14,7 @@ from node.workers.objects.shapes import Json
 async def index(req: ApiRequest) -> list[Json]:
     affiliation = req.choice("affiliation", "all", "direct", "outside")
     least = PERMISSIONS[req.choice("permission", *PERMISSIONS)]
-    access, owner, grants = req.snapshot, req.name.owner_id, req.settings(req.register).grants
+    access, owner, grants = req.access_state, req.name.owner_id, req.settings(req.register).grants
 
     def is_wanted(each: Holder) -> bool:
         is_inside = affiliation == "outside" and (each.who == owner or access.role_among(access.members(owner), each.who))
@@ -45,11 +45,11 @@ async def add(req: ApiRequest) -> None:
 
 async def remove(req: ApiRequest) -> None:
     """Withdraws the account's own grant. The account keeps the rights that it has as a member of a group."""
-    if isinstance(req.snapshot.records.get(account := req.snapshot.present_owner(req.parts["account"].lower())), Group):
+    if isinstance(req.access_state.records.get(account := req.access_state.present_owner(req.parts["account"].lower())), Group):
         raise records.not_found(f"{account} is a group, not an account.")
     await records.edit(req, {"grants": {account: None}})
 
 
 def _right(req: ApiRequest, account: str) -> Right | None:
-    found = role_of_account(req.snapshot, req.register.repository, account)
+    found = role_of_account(req.access_state, req.register.repository, account)
     return found.right if found else None

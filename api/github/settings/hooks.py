@@ -82,7 +82,7 @@ def _visible(req: ApiRequest) -> list[tuple[str, Hook]]:
     """Returns the hooks with their names, oldest first."""
     return [
         (name.removeprefix(PREFIX), hook)
-        for name, hook in sorted(of_pattern(req.snapshot, records.record_name(req)), key=lambda each: each[1].since)
+        for name, hook in sorted(of_pattern(req.access_state, records.record_name(req)), key=lambda each: each[1].since)
         if (hook.format, hook.repos) == ("github", (records.record_name(req),))
     ]
 

@@ -13,8 +13,8 @@ from api.github.settings import fixed, records
 from api.problems import problem
 from node.access.numbers import number_of
 from node.access.records import RepositoryRecord
-from node.access.snapshot import Snapshot
 from node.access.ssh_keys import Key, public_key
+from node.access.state import AccessState
 from node.workers.objects.shapes import Json, timestamp
 
 
@@ -29,11 +29,11 @@ async def index(req: ApiRequest) -> list[Json]:
 
 
 async def show(req: ApiRequest) -> Json:
-    return (await _with_last_use(req, dict([_named(req, req.snapshot)])))[0]
+    return (await _with_last_use(req, dict([_named(req, req.access_state)])))[0]
 
 
 async def create(req: ApiRequest) -> Json:
-    def still_unused(access: Snapshot) -> None:
+    def still_unused(access: AccessState) -> None:
         if _is_used(access.repository(req.register.repository), name):
             raise problem("conflict", f"Another request has just added a credential named {name}. Try again.")
 
@@ -54,10 +54,10 @@ async def create(req: ApiRequest) -> Json:
 
 async def delete(req: ApiRequest) -> None:
     """Checks the key's ID again just before the edit, because the key may have been replaced by another with the same name."""
-    await records.edit(req, {"keys": {_named(req, req.snapshot)[0]: None}}, partial(_named, req))
+    await records.edit(req, {"keys": {_named(req, req.access_state)[0]: None}}, partial(_named, req))
 
 
-def _named(req: ApiRequest, access: Snapshot) -> tuple[str, Key]:
+def _named(req: ApiRequest, access: AccessState) -> tuple[str, Key]:
     for name, key in access.repository(req.register.repository).keys.items():
         if str(_id(name, key)) == req.parts["key"]:
             return name, key

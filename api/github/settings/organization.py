@@ -17,7 +17,7 @@ class _Settings(Struct):
 async def update(req: ApiRequest) -> Json:
     asked, group = fixed.decode(req, _Settings, {}), owner_in_path(req)
     await req.service.access.require(req.by, Right.ADMIN, group)
-    if not isinstance(req.snapshot.records.get(group), Group):
+    if not isinstance(req.access_state.records.get(group), Group):
         raise records.not_found("Not Found: the organization is not a group. A cluster admin can run gitquorum group add.")
     if asked.members_can_create_repositories is not None:
         await records.edit(req, {"writers_create": asked.members_can_create_repositories}, of=group)

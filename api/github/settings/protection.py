@@ -23,7 +23,7 @@ from api.problems import problem
 from node.access.protect import Rule
 from node.access.records import EVERY_WRITER, ROLES, Protection
 from node.access.rules import Right
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.workers.objects.shapes import Json, escaped
 
 _LACKING = "required_linear_history required_conversation_resolution required_signatures allow_fork_syncing"
@@ -112,7 +112,7 @@ async def contexts(req: ApiRequest) -> Response:
 async def _change(req: ApiRequest, rule: Protection, fields: Json) -> Protection:
     """Changes some fields of the rule, unless another request has changed it since it was read."""
 
-    def unchanged(access: Snapshot) -> None:
+    def unchanged(access: AccessState) -> None:
         if access.repository(req.register.repository).protect.get(_ref(req)) != rule:
             raise problem("conflict", "The rule has just been changed. Nothing was written: try again.")
 
@@ -145,8 +145,8 @@ async def part(name: str, req: ApiRequest) -> object:
 
 async def _listed(req: ApiRequest, asked: _Restrictions) -> list[str]:
     fixed.check({"restrictions.apps": asked.apps}, {})
-    users = [req.snapshot.present_owner(name.lower()) for name in asked.users or ()]
-    if not all(map(req.snapshot.user, users)):
+    users = [req.access_state.present_owner(name.lower()) for name in asked.users or ()]
+    if not all(map(req.access_state.user, users)):
         raise fixed.invalid("Invalid users: each entry must be the name of an account.")
     return sorted({*users, *await teams.groups_of(req, asked.teams or [])})
 
@@ -175,7 +175,7 @@ def _forbids_force(req: ApiRequest) -> str:
 
 def _shown(req: ApiRequest, rule: Protection) -> Json:
     url = f"{req.api_url}/branches/{escaped(req.parts['ref'])}/protection"
-    names = sorted(set(map(req.snapshot.present_owner, rule.push)).difference(ROLES))
+    names = sorted(set(map(req.access_state.present_owner, rule.push)).difference(ROLES))
     restricted, forced = _WRITERS.isdisjoint(rule.push), not _WRITERS.isdisjoint(rule.force) and not _forbids_force(req)
     flags = {**_FIXED, "allow_force_pushes": forced, "allow_deletions": forced}
     flags |= {"lock_branch": restricted and not names, "block_creations": restricted}
@@ -188,7 +188,7 @@ def _shown(req: ApiRequest, rule: Protection) -> Json:
         shown["restrictions"] = {
             "url": f"{url}/restrictions",
             **{f"{kind}_url": f"{url}/restrictions/{kind}" for kind in ("users", "teams", "apps")},
-            "users": [owner_of(req, name) for name in names if req.snapshot.user(name)],
+            "users": [owner_of(req, name) for name in names if req.access_state.user(name)],
             "teams": [teams.shown(req, team) for team in teams.granted(req, names)],
             "apps": [],
         }

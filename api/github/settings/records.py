@@ -50,7 +50,7 @@ def record_name(req: ApiRequest) -> str:
 
 
 def account_in_path(req: ApiRequest) -> str:
-    if req.snapshot.user(account := req.snapshot.present_owner(req.parts["account"].lower())) is None:
+    if req.access_state.user(account := req.access_state.present_owner(req.parts["account"].lower())) is None:
         raise not_found("Not Found: there is no such account.")
     return account
 

@@ -17,7 +17,7 @@ class _Rename(Struct):
 async def rename(kind: type[User | Group], req: ApiRequest) -> Response:
     """The status is 202 although the rename is complete, because clients expect that status."""
     old, new = check_owner(req.parts["owner"].lower()), check_owner(fixed.decode(req, _Rename, {}).login.lower())
-    if not isinstance(req.snapshot.record(req.snapshot.present_owner(old)), kind):
+    if not isinstance(req.access_state.record(req.access_state.present_owner(old)), kind):
         raise records.not_found()
     if not (await req.service.owners.rename(old, new, by=req.by)).finished:
         raise problem("busy", f"The name is now {new}, but repositories or records still use {old}. Repeat the request.")

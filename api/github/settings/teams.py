@@ -23,7 +23,7 @@ from node.access.records import Group, Record, Role
 from node.access.records import Team as StoredTeam
 from node.access.roles import granted_groups
 from node.access.rules import CLUSTER, RIGHTS, SELF, Right, right_to_record
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.access.terms import Term
 from node.protocol.model.ids import OwnerId, RepoId
 from node.workers.objects.shapes import Json, timestamp
@@ -59,7 +59,7 @@ class _Membership(Struct):
 
 async def index(req: ApiRequest) -> list[Json]:
     """Lists the teams that the caller administers. For a cluster admin, this reads all groups."""
-    organization, access = await _organization(req), req.snapshot
+    organization, access = await _organization(req), req.access_state
     names = access.names(Term.KIND, "group") if req.may(Right.ADMIN, CLUSTER) else access.groups_of(req.who.holder)
 
     def administered() -> list[Team]:
@@ -97,7 +97,7 @@ async def delete(req: ApiRequest) -> None:
 
 async def members(req: ApiRequest) -> list[Json]:
     wanted, team = req.choice("role", "all", "member", "maintainer"), await _named(req)
-    access = req.snapshot
+    access = req.access_state
 
     def listed(after: str) -> Iterator[tuple[str, str]]:
         found = _members(access, team, after)
@@ -108,7 +108,7 @@ async def members(req: ApiRequest) -> list[Json]:
 
 async def member(req: ApiRequest) -> Json:
     team, account = await _named(req), records.account_in_path(req)
-    if (role := req.snapshot.role_among(team.record.members, account)) is None:
+    if (role := req.access_state.role_among(team.record.members, account)) is None:
         raise records.not_found()
     return _membership(req, team, account, role)
 
@@ -118,7 +118,7 @@ async def set_member(req: ApiRequest) -> Json:
     asked, team, account = fixed.decode(req, _Membership, {}), await _named(req), records.account_in_path(req)
 
     def patch_of(group: Record | None) -> Json:
-        writes = isinstance(group, Group) and req.snapshot.role_among(group.members, account) == "write"
+        writes = isinstance(group, Group) and req.access_state.role_among(group.members, account) == "write"
         return {"members": {account: "admin" if asked.role == "maintainer" else "write" if writes else "read"}}
 
     await records.edit(req, patch_of, of=team.group)
@@ -130,7 +130,7 @@ async def remove_member(req: ApiRequest) -> None:
 
 
 async def of_repository(req: ApiRequest) -> list[Json]:
-    access, grants = req.snapshot, req.settings(req.register).grants
+    access, grants = req.access_state, req.settings(req.register).grants
     names = await by_name.page_of(req, lambda after: ((name, name) for name in granted_groups(access, grants, after)))
     return [shown(req, team, grants[name]) for name in names for team in granted(req, [access.present_owner(name)])]
 
@@ -144,7 +144,7 @@ async def repositories(req: ApiRequest) -> list[Json]:
 
 async def repository(req: ApiRequest) -> Json | None:
     team = await _named(req, for_grant=True)
-    if (role := req.snapshot.role_among(req.settings(req.register).grants, team.group)) is None:
+    if (role := req.access_state.role_among(req.settings(req.register).grants, team.group)) is None:
         raise records.not_found()
     wants_details = ".repository" in req.request.headers.get("accept", "")
     return summary(req, req.register) | role_of(RIGHTS[role]) if wants_details else None
@@ -160,13 +160,13 @@ async def remove_repository(req: ApiRequest) -> None:
 
 def granted(req: ApiRequest, names: list[str]) -> list[Team]:
     """Converts the groups among ``names`` to teams. If a group has no organization, the repository's owner is used."""
-    groups = ((OwnerId(name), record) for name in names if isinstance(record := req.snapshot.records.get(name), Group))
+    groups = ((OwnerId(name), record) for name in names if isinstance(record := req.access_state.records.get(name), Group))
     return [Team(record.team.organization if record.team else req.name.owner_id, name, record) for name, record in groups]
 
 
 async def groups_of(req: ApiRequest, slugs: list[str]) -> list[str]:
     """Returns the group name for each team slug. The slugs are looked up in the organization that owns the repository."""
-    access, organization = req.snapshot, req.name.owner_id
+    access, organization = req.access_state, req.name.owner_id
     teams = await asyncio.to_thread(lambda: [_by_slug(access, organization, slug.lower()) for slug in slugs])
     if None in teams:
         raise fixed.invalid(f"Invalid teams: each entry must be the slug of a team in {req.name.owner}.")
@@ -196,7 +196,7 @@ def shown(req: ApiRequest, team: Team, role: Role | None = None) -> Json:
 
 async def _in_detail(req: ApiRequest, team: Team) -> Json:
     return shown(req, team) | {
-        "members_count": _count(req.snapshot, team),
+        "members_count": _count(req.access_state, team),
         "repos_count": len(await _roles(req, team)),
         "organization": organization_of(req, team.organization),
         **dict.fromkeys(("created_at", "updated_at"), timestamp(0)),
@@ -206,7 +206,7 @@ async def _in_detail(req: ApiRequest, team: Team) -> Json:
 async def _save(req: ApiRequest, team: Team, name: str, about: str | UnsetType | None, members: Json) -> Json:
     """Creates or changes a team's record, and returns the response."""
 
-    def check_names(access: Snapshot) -> None:
+    def check_names(access: AccessState) -> None:
         if (_with_slug(access, team.organization, _slug(name)) or team).group != team.group:
             raise fixed.invalid(f"Name must be unique for this org: a team or group named {_slug(name)} already exists.")
         if team.record.team and getattr(access.record(team.group), "team", None) != team.record.team:
@@ -218,14 +218,14 @@ async def _save(req: ApiRequest, team: Team, name: str, about: str | UnsetType |
         raise fixed.invalid("Invalid name: must be printable, and contain a Latin letter or a digit.")
     fields = {"organization": team.organization, "name": name, **({} if about is UNSET else {"about": about})}
     await records.edit(req, {"kind": "group", "team": fields, "members": members}, check_names, of=team.group)
-    if not isinstance(record := req.snapshot.records.get(team.group), Group):
+    if not isinstance(record := req.access_state.records.get(team.group), Group):
         raise problem("read-unavailable", "The team was saved, but this node cannot read it yet.")
     return await _in_detail(req, team._replace(record=record))
 
 
 async def _named(req: ApiRequest, *, for_grant: bool = False) -> Team:
     """Returns the team in the URL. ``for_grant`` also finds hidden teams, because a repository's admin may give them roles."""
-    organization, access = await _organization(req), req.snapshot
+    organization, access = await _organization(req), req.access_state
 
     def find() -> Team | None:
         if "team" in req.parts:
@@ -240,36 +240,36 @@ async def _named(req: ApiRequest, *, for_grant: bool = False) -> Team:
 async def _organization(req: ApiRequest) -> str:
     """Returns the organization that the path refers to, either by its name or by its ID."""
     await req.service.access.require(req.by, Right.ADMIN, SELF)  # a token with too small a scope gets 403, not a misleading 404
-    access = req.snapshot
+    access = req.access_state
     name = access.present_owner(req.parts["org"].lower()) if "org" in req.parts else _by_number(access, req.parts["org_id"])
     if not isinstance(access.record(name), Group):
         raise records.not_found("Not Found: the organization is not a group. A cluster admin can run gitquorum group add.")
     return name
 
 
-def _by_number(access: Snapshot, number: str) -> str:
+def _by_number(access: AccessState, number: str) -> str:
     return next((access.present_owner(found.name) for found in access.find(Term.GROUP_NUMBER, number)), "")
 
 
-def _by_slug(access: Snapshot, organization: str, slug: str) -> Team | None:
+def _by_slug(access: AccessState, organization: str, slug: str) -> Team | None:
     """The slug of an ordinary group is its name, so it may be a former one."""
     return _with_slug(access, organization, slug) or _with_slug(access, organization, access.present_owner(slug))
 
 
-def _with_slug(access: Snapshot, organization: str, slug: str) -> Team | None:
+def _with_slug(access: AccessState, organization: str, slug: str) -> Team | None:
     created = _created_in(access, organization)
     team = created.get(slug) or _as_team(access, organization, slug, created)
     return team if team and team.slug == slug else None
 
 
-def _created_in(access: Snapshot, organization: str) -> dict[str, Team]:
+def _created_in(access: AccessState, organization: str) -> dict[str, Team]:
     """Returns the groups that were created as teams of the organization, by slug."""
     found = (each for name in access.names_of(organization) for each in access.find(Term.TEAM, name))
     teams = (Team(organization, OwnerId(name), record) for name, _, record in found if isinstance(record, Group))
     return {team.slug: team for team in teams}
 
 
-def _as_team(access: Snapshot, organization: str, name: str, created: Mapping[str, Team]) -> Team | None:
+def _as_team(access: AccessState, organization: str, name: str, created: Mapping[str, Team]) -> Team | None:
     """Returns a group as a team of the organization. If a plain group's name is the slug of a team, the team hides it."""
     if not isinstance(record := access.record(name), Group):
         return None
@@ -289,7 +289,7 @@ def _created_here(team: Team) -> StoredTeam:
 async def _unused_name(req: ApiRequest, stem: str) -> OwnerId:
     """Returns an unused group name. Names that own repositories are skipped, or the new group would take those over."""
     for name in (stem, *(f"{stem}-{number}" for number in range(2, NUMBER_MAX))):
-        if name not in req.snapshot.records and not await req.service.directory.owns_any(name):
+        if name not in req.access_state.records and not await req.service.directory.owns_any(name):
             return OwnerId(name)
     raise fixed.invalid(f"The group names up to {stem}-{NUMBER_MAX - 1} are taken. Choose another name.")
 
@@ -298,14 +298,14 @@ def _slug(name: str) -> str:
     return re.sub(r"[^a-z0-9_]+", "-", name.lower()).strip("-")
 
 
-def _members(access: Snapshot, team: Team, after: str = "") -> Iterator[tuple[str, str, Role]]:
+def _members(access: AccessState, team: Team, after: str = "") -> Iterator[tuple[str, str, Role]]:
     """Yields each member's stored name, present name and role, in order. Removed accounts are skipped."""
     for name, role in parts.after(team.record.members, after):
         if access.user(account := access.present_owner(name)):
             yield name, account, role
 
 
-def _count(access: Snapshot, team: Team) -> int:
+def _count(access: AccessState, team: Team) -> int:
     """Counts the members. In a part, which is not read for this, removed accounts count too."""
     members = team.record.members
     return len(members) if isinstance(members, Entries) else sum(1 for _ in _members(access, team))
@@ -313,7 +313,7 @@ def _count(access: Snapshot, team: Team) -> int:
 
 async def _roles(req: ApiRequest, team: Team) -> dict[RepoId, Role]:
     """Returns the roles that have been granted to the team, sorted by repository name."""
-    access, group = req.snapshot, team.group
+    access, group = req.access_state, team.group
 
     def roles() -> dict[RepoId, Role]:
         names = sorted({name for each in access.names_of(group) for name in access.names(Term.GRANTEE, each)})

@@ -45,7 +45,7 @@ class Filter(NamedTuple):
         """Raises ``ValueError`` if a day is not valid."""
         first, last = (_start_ms(fields[name]) if fields[name] else None for name in ("from", "to"))
         before_ms = None if last is None else last + DAY_MS
-        accounts = service.access.snapshot.all_names(fields["account"].lower()) if fields["account"] else ()
+        accounts = service.access.state.all_names(fields["account"].lower()) if fields["account"] else ()
         return cls(accounts, _about(service, fields["record"].lower().rstrip("/")), fields["q"].casefold(), first, before_ms)
 
     def entries(self, changes: Iterable[RecordChange]) -> Iterator[Entry]:
@@ -117,7 +117,7 @@ async def _search(req: PageRequest, wanted: Filter) -> tuple[list[Entry], int | 
 def _about(service: Service, name: str) -> Callable[[RecordChange], bool]:
     """Selects the changes to a record, under any of its names. An owner's name also selects its repositories, and a
     repository's name its own webhooks."""
-    access, (owner, slash, rest) = service.access.snapshot, name.partition("/")
+    access, (owner, slash, rest) = service.access.state, name.partition("/")
     if not name:
         return lambda _: True
     owners = access.all_names(owner)

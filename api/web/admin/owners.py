@@ -37,17 +37,17 @@ _FLAGS = {
 async def index(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     """Lists the accounts or groups that the viewer administers. The query parameter ``q`` filters them by name."""
     await req.service.access.try_refresh()
-    snapshot, noun, wanted = req.service.access.snapshot, req.parts["kind"], req.query("q").strip().lower()
+    state, noun, wanted = req.service.access.state, req.parts["kind"], req.query("q").strip().lower()
     start = paging.start_of(req, "names")
     if req.is_admin:
         kind = "user" if noun == "account" else noun
-        names = chain([start] if start else [], snapshot.names(Term.KIND, kind, start))
+        names = chain([start] if start else [], state.names(Term.KIND, kind, start))
     else:
-        names = chain(name for name in snapshot.groups_of(req.who.holder) if name >= start and _manages(req, name))
+        names = chain(name for name in state.groups_of(req.who.holder) if name >= start and _manages(req, name))
     examined = await asyncio.to_thread(list, islice(names, EXAMINED_MAX + 1))
-    present, rest = snapshot.present_owner(wanted), "".join(examined[EXAMINED_MAX:])
+    present, rest = state.present_owner(wanted), "".join(examined[EXAMINED_MAX:])
     found = [name for name in examined[:EXAMINED_MAX] if wanted in name or name == present]
-    rows = ((name, record) for name in found if isinstance(record := snapshot.record(name), _KINDS[noun]))
+    rows = ((name, record) for name in found if isinstance(record := state.record(name), _KINDS[noun]))
     values: dict[str, Any] = {"names": paging.listed(req, "names", rows, rest), "count": None if start or rest else len(found)}
     title = f"{noun.title()}s"
     return req.page("admin_owners.html", title, status=typed.status, tab="admin", typed=typed, wanted=wanted, **values)
@@ -59,16 +59,16 @@ async def add(req: PageRequest) -> Page | Response:
 
 async def show(req: PageRequest) -> Page | Response:
     """Shows an account or a group. A former name redirects those who may see the page."""
-    present = req.service.access.snapshot.present_owner(req.parts["name"])
+    present = req.service.access.state.present_owner(req.parts["name"])
     if present != req.parts["name"] and _manages(req, present):
         return RedirectResponse(f"{req.here.rpartition('/')[0]}/{present}", 302)
     return await _page(req)
 
 
 async def _page(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
-    record, name, snapshot = await _find(req), req.parts["name"], req.service.access.snapshot
+    record, name, state = await _find(req), req.parts["name"], req.service.access.state
     if isinstance(record, User):
-        groups = req.paged([(group, snapshot.role_among(snapshot.members(group), name)) for group in snapshot.groups_of(name)])
+        groups = req.paged([(group, state.role_among(state.members(group), name)) for group in state.groups_of(name)])
         values: dict[str, Any] = {"user": record, "groups": groups, "MAY": account.MAY, "DAYS": account.DAYS}
         values["logins"] = [
             (issuer := links.issuer_of(label), subject, links.further_label(issuer, subject))
@@ -77,7 +77,7 @@ async def _page(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         values["tokens"] = tokens = paging.entries(req, "tokens", record.tokens)
         values["uses"] = await req.service.last_uses.of({**dict(tokens.rows), **record.keys})
     else:
-        issuers = {issuer for each in snapshot.names_of(name) for issuer in req.service.owners.issuers_of(each)}
+        issuers = {issuer for each in state.names_of(name) for issuer in req.service.owners.issuers_of(each)}
         values = {"group": record, "filled_by": sorted(issuers)}
         values["members"] = paging.entries(req, "members", record.members)
     return req.page(f"admin_{req.parts['kind']}.html", name, status=typed.status, tab="admin", typed=typed, **values)
@@ -91,7 +91,7 @@ async def change(req: PageRequest) -> Page | Response:
 async def _find(req: PageRequest) -> User | Group:
     """Returns the account or group named in the URL. Raises ``NotFound`` unless the viewer administers it."""
     await req.service.access.try_refresh()
-    record = req.service.access.snapshot.records.get(req.parts["name"])
+    record = req.service.access.state.records.get(req.parts["name"])
     if isinstance(record, Removed) and record.renamed_to and _manages(req, record.renamed_to):
         raise problem("conflict", f"Nothing was changed: {req.parts['name']} was renamed to {record.renamed_to}. Use its page.")
     if not (isinstance(record, _KINDS[req.parts["kind"]]) and _manages(req, req.parts["name"])):

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import Lock
 
@@ -62,10 +62,10 @@ def joined(patches: Iterable[Patch]) -> dict[str, Any]:
     return result
 
 
-def still_applies(patch: Patch, before: Snapshot, now: Snapshot) -> bool:
+def still_applies(patch: Patch, before: AccessState, now: AccessState) -> bool:
     """Whether the entries that a patch changes are as they were when it was made. Other entries may have changed."""
 
-    def entries(access: Snapshot, name: str, fields: Patch | None) -> object:
+    def entries(access: AccessState, name: str, fields: Patch | None) -> object:
         record = access.record(name)
         if fields is None or access.hook(name):
             return record

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from node.access.protect import lists_client
 from node.access.records import ROLES
 from node.access.rules import Right, Who, right_to_record
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.protocol.model.ids import RepoId
 
 SEARCHED_MAX = 1000
@@ -18,7 +18,7 @@ SEARCHED_MAX = 1000
 class Remaining:
     """Reads the records as they are after a departure."""
 
-    def __init__(self, access: Snapshot) -> None:
+    def __init__(self, access: AccessState) -> None:
         self._access = access
         self._with_admin: dict[str, bool] = {}
         self._with_account: dict[str, bool] = {}

@@ -11,22 +11,22 @@ from typing import Any
 from node.access.departure.effects import Patch
 from node.access.departure.remaining import Remaining
 from node.access.records import NAME_LISTS, Removed, protect_of
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.access.terms import Term
 
 _TOMBSTONE = Removed()
 
 
-def is_removed(access: Snapshot, name: str) -> bool:
+def is_removed(access: AccessState, name: str) -> bool:
     """Whether this is the last or a former name of a removed account or group."""
     return access.record(access.present_owner(name)) == _TOMBSTONE
 
 
-def removed_names(access: Snapshot, after: str = "") -> Iterator[str]:
+def removed_names(access: AccessState, after: str = "") -> Iterator[str]:
     return (found.name for found in access.find(Term.KIND, "removed", after) if found.value == _TOMBSTONE)
 
 
-def without_removed(access: Snapshot, shown: Mapping[str, Any]) -> dict[str, Any]:
+def without_removed(access: AccessState, shown: Mapping[str, Any]) -> dict[str, Any]:
     """Takes removed names out of the members and grants of a record, which is given as JSON."""
     result = dict(shown)
     for field in shown.keys() & {"members", "grants"}:
@@ -36,7 +36,7 @@ def without_removed(access: Snapshot, shown: Mapping[str, Any]) -> dict[str, Any
     return result
 
 
-def cleanups(access: Snapshot, name: str, after: str = "") -> Iterator[tuple[str, Patch]]:
+def cleanups(access: AccessState, name: str, after: str = "") -> Iterator[tuple[str, Patch]]:
     """Yields each record that refers to a removed name, with the fields of a merge patch that removes the references.
 
     A reference stays while it explains why a person must step in, so that ``doctor`` can report that: the role of the last

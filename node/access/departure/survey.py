@@ -38,8 +38,8 @@ from node.access.records import (
 )
 from node.access.ref_patterns import lookup
 from node.access.rules import Right, rights
-from node.access.snapshot import Snapshot
 from node.access.ssh_keys import Key
+from node.access.state import AccessState
 from node.access.terms import Term, maker_of
 from node.access.tokens import Token
 from node.protocol.features import Feature
@@ -63,7 +63,9 @@ _CREDENTIALS: Mapping[type, tuple[Kind, str, str]] = {
 class Survey:
     """``successor`` is the account that the effects' handovers go to. They must not be applied if it is empty."""
 
-    def __init__(self, access: Snapshot, name: str, now: datetime, level: int, *, removing: bool, successor: str = "") -> None:
+    def __init__(
+        self, access: AccessState, name: str, now: datetime, level: int, *, removing: bool, successor: str = ""
+    ) -> None:
         self.access, self.name, self.record, self.removing = access, name, access.record(name), removing
         self._now, self._level, self._successor = now, level, successor
         left = replace(self.record, disabled=True) if isinstance(self.record, User) and not removing else Removed()
@@ -326,7 +328,7 @@ class Survey:
         return Effect("survives", "lock", name, lock.path, text, command, lock=(repository, lock))
 
 
-def saved_settings(access: Snapshot, repository: RepoId) -> RepositoryRecord | None:
+def saved_settings(access: AccessState, repository: RepoId) -> RepositoryRecord | None:
     """Returns the settings that an undelete would restore, if the repository is in the trash."""
     listing = access.lists.get(repository)
     return access.bound(listing.settings) if listing and listing.state == "trash" and listing.settings else None

@@ -20,7 +20,7 @@ from node.access.edit import edited, storable
 from node.access.hooks import PREFIX
 from node.access.parts import ID_BYTES, split, tags_of
 from node.access.records import CREDENTIAL_PREFIX, NAME_LISTS, RecordRefused, decode, encode
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.answers.access import SettingChange, WhoAmI
 from node.answers.records import ShownRecord
 from node.command.access.records import Patch, applied, portions, records, renames_in
@@ -200,7 +200,7 @@ def _dry_run_steps(steps: list[Patch], before: dict[str, ShownRecord]) -> list[S
     """Tries the steps on a local copy, validating them as a node would, and returns their changes. This way a bad file cannot
     stop an import halfway."""
     new_id, changes = partial(secrets.token_hex, ID_BYTES), list[SettingChange]()
-    copy = Snapshot().updated(
+    copy = AccessState().updated(
         tags_of({name: split(decode(name, json.dumps(each).encode()), new_id) for name, each in before.items()})
     )
     for step in steps:

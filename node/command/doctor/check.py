@@ -51,7 +51,7 @@ def shown_losses(losses: Sequence[Loss]) -> list[str]:
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class NodeCommand:
     """A command that works only where a certain node is installed."""
 
     node: str
@@ -71,14 +71,16 @@ class Check:
     """The commands that apply the fix, in order. Each can be pasted into a shell as it is."""
     may_lose: tuple[Loss, ...] = ()
     """The data that may be lost by running the commands. Required if the commands include ``--accept-loss``."""
-    elsewhere: tuple[Step, ...] = ()
+    elsewhere: tuple[NodeCommand, ...] = ()
     """Further commands of the fix, which must be run on other machines, or outside a container."""
 
     def at(self, node: ClusterNode, *commands: str) -> "Check":
         """Adds commands that must be run where ``node`` is installed."""
         if is_here(node):
             return replace(self, commands=(*self.commands, *commands))
-        return replace(self, elsewhere=(*self.elsewhere, *(Step(node.id, node.installation.place, each) for each in commands)))
+        return replace(
+            self, elsewhere=(*self.elsewhere, *(NodeCommand(node.id, node.installation.place, each) for each in commands))
+        )
 
 
 def is_here(node: ClusterNode) -> bool:

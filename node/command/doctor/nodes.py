@@ -6,7 +6,7 @@ from urllib.parse import urlsplit
 from node.answers.members import ListedNodes
 from node.command.cluster.copies import copies_of
 from node.command.cluster.status import NodeStatus
-from node.command.doctor.check import Check, Statuses, Step, by_answer
+from node.command.doctor.check import Check, NodeCommand, Statuses, by_answer
 from node.command.doctor.network import if_moved
 from node.command.doctor.symptoms import Symptom
 from node.command.local.home import ClusterNode
@@ -76,7 +76,7 @@ def zones_known(listed: ListedNodes | None) -> list[Check]:
         installation = installation_of(name := each["node_id"], each["url"])
         if installation.zone:
             command = installation.run(f'gitquorum node update {name} --zone "$({installation.zone})"')
-            steps.append(Step(name, installation.place, command))
+            steps.append(NodeCommand(name, installation.place, command))
     detail = f"no zone is set for {', '.join(each.node for each in steps)}, so a repository's copies may share a zone"
     return [Check("zones", "note", detail, "take each node's zone from Kubernetes", elsewhere=tuple(steps))] if steps else []
 

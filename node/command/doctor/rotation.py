@@ -6,7 +6,7 @@ from node.command.doctor.check import Check
 from node.command.local.home import Home
 from node.command.output import CommandError
 from node.command.rotation.holders import survey
-from node.command.rotation.progress import TITLES, Progress
+from node.command.rotation.progress import TITLES, KeyState
 from node.crypto.shared_keys import KINDS
 
 
@@ -16,10 +16,10 @@ def shared_keys(home: Home) -> list[Check]:
         holders = survey(home).holders
     except (CommandError, ValueError, OSError):
         return []
-    return [check for kind in KINDS if (check := _check(Progress.of(kind, holders)))]
+    return [check for kind in KINDS if (check := _check(KeyState.of(kind, holders)))]
 
 
-def _check(progress: Progress) -> Check | None:
+def _check(progress: KeyState) -> Check | None:
     title, command = TITLES[progress.kind], f"gitquorum {progress.kind} rotate"
     if not progress.keys or not (progress.rotating or any(each.in_use for each in progress.holdings.values())):
         return None
@@ -38,7 +38,7 @@ def _check(progress: Progress) -> Check | None:
     return Check("rotation", "note", detail, f"when all clients have the new one: {command} --finish")
 
 
-def _disagreement(progress: Progress, command: str) -> Check:
+def _disagreement(progress: KeyState, command: str) -> Check:
     """Suggests the keys used by most nodes. Nodes with outdated keys (after downtime or a restore) are usually a minority."""
     detail = f"the nodes disagree about the {TITLES[progress.kind]}: {progress.differences}"
     most, *others = sorted((nodes for keys, nodes in progress.groups.items() if keys), key=len, reverse=True)

@@ -13,7 +13,7 @@ TITLES: dict[Kind, str] = {"ca": "CA", "hook": "webhook key", "ssh": "SSH host k
 
 
 @dataclass(frozen=True, slots=True)
-class Progress:
+class KeyState:
     """The state of one kind of key."""
 
     kind: Kind
@@ -21,7 +21,7 @@ class Progress:
     """The keys of each node."""
 
     @classmethod
-    def of(cls, kind: Kind, holders: Iterable[Holder]) -> "Progress":
+    def of(cls, kind: Kind, holders: Iterable[Holder]) -> "KeyState":
         return cls(kind, {each.name: each.holdings[kind] for each in holders if kind in each.holdings})
 
     @property

@@ -17,7 +17,7 @@ from node.command.options import Confirm, From, OwnedHome, Question, always_ask
 from node.command.output import CommandError, Exit, Output
 from node.command.rotation import followers
 from node.command.rotation.holders import survey
-from node.command.rotation.progress import TITLES, Progress
+from node.command.rotation.progress import TITLES, KeyState
 from node.crypto.keys import KeyRefused
 from node.crypto.shared_keys import KeyChange, Kind, SharedKey, new_key
 from node.crypto.tls import POLL_S
@@ -95,7 +95,7 @@ class Rotation:
         self._kind, self._output = kind, output
         self._title, self._command = TITLES[kind], f"gitquorum {kind} rotate"
         self._survey = survey(home)
-        self._progress = Progress.of(kind, self._survey.holders)
+        self._progress = KeyState.of(kind, self._survey.holders)
         self._holders = [each for each in self._survey.holders if kind in each.holdings]
         if not self._holders:
             raise CommandError(_NO_CA)
@@ -152,7 +152,7 @@ class Rotation:
         nodes = [node for node, each in holdings.items() if each.fingerprints != right.fingerprints]
         self._apply(right.keys, nodes, f"the {self._title} of {source} is copied", self._copy_command(source))
 
-    def _checked(self) -> Progress:
+    def _checked(self) -> KeyState:
         progress, copy = self._progress, f"{self._command} --copy-from NODE"
         if damaged := {node: each.damage for node, each in progress.holdings.items() if each.damage}:
             raise CommandError(f"a key file cannot be used.\n{_listed(damaged)}\nRepair it, or overwrite it with: {copy}")

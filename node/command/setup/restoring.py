@@ -14,7 +14,7 @@ from node.command.output import CommandError, Output
 from node.command.setup.folder import Record
 
 
-class Step(Output):
+class StepOutput(Output):
     """The output of a command that runs as a step of ``setup``. Its result is only progress."""
 
     def result(self, data: Any, human: RenderableType | None = None) -> None:
@@ -25,7 +25,7 @@ def restore_backup(node: ClusterNode, record: Record) -> CommandError | None:
     """Returns the error instead of raising it, because what was restored needs its copies in any case."""
     path, number = record.arguments["--restore"], int(record.arguments["--number"] or 0) or None
     try:
-        restore(node.url, Path(path), Step(), number=number)
+        restore(node.url, Path(path), StepOutput(), number=number)
     except CommandError as error:
         again = shlex.join(("gitquorum", "restore", path, *(("--number", str(number)) if number else ())))
         return CommandError(

@@ -16,7 +16,7 @@ class Urgency(IntEnum):
     BALANCE = 2
 
 
-class Step(NamedTuple):
+class NextVoters(NamedTuple):
     """The voters after the next handover."""
 
     nodes: frozenset[NodeId]
@@ -28,7 +28,7 @@ _URGENCIES = {"gone": Urgency.REPAIR, "removed": Urgency.REPAIR, "draining": Urg
 
 def next_step(
     voters: Sequence[NodeId], wanted: Sequence[NodeId], live: AbstractSet[NodeId], states: Mapping[NodeId, str], least: int
-) -> Step | None:
+) -> NextVoters | None:
     """Returns the next handover, or ``None`` if none is needed or possible now. Never goes below ``least`` voters."""
 
     def urgency(node: NodeId) -> Urgency:
@@ -40,12 +40,12 @@ def next_step(
     if 2 * len(present & live) <= len(present):
         return None
     if coming and len(present) < len(wanted) and (not leaving or leaving[0] in live):
-        return Step(present.union(coming[: 2 if len(present) == 1 and len(wanted) > 2 else 1]), Urgency.REPAIR)
+        return NextVoters(present.union(coming[: 2 if len(present) == 1 and len(wanted) > 2 else 1]), Urgency.REPAIR)
     if not leaving:
         return None
     staying = present - {leaving[0]}
     if coming:
-        return Step(staying | {coming[0]}, urgency(leaving[0]))
+        return NextVoters(staying | {coming[0]}, urgency(leaving[0]))
     if len(staying) >= max(len(wanted), least) and (staying <= live or leaving[0] not in live):
-        return Step(staying, urgency(leaving[0]))
+        return NextVoters(staying, urgency(leaving[0]))
     return None

@@ -23,7 +23,7 @@ from node.common.bounded_dict import BoundedDict
 from node.common.logs import Throttle
 from node.config import Config
 from node.placement.moves.handovers import Handovers
-from node.placement.moves.plan import Step, Urgency, next_step
+from node.placement.moves.plan import NextVoters, Urgency, next_step
 from node.placement.moves.read_replicas import ReadReplicas
 from node.ports.errors import NodeError
 from node.ports.journal import Held
@@ -72,7 +72,7 @@ class _Failure(NamedTuple):
 
 
 class _View:
-    """A snapshot of the nodes' states."""
+    """The nodes' states at one moment."""
 
     def __init__(self, config: Config, cluster: ClusterView) -> None:
         nodes, peers = cluster.nodes, cluster.peers
@@ -93,7 +93,7 @@ class _View:
         active = sum(self.states.get(node) == "active" for node in voters.nodes)
         return active < max(len(voters.nodes), self._copies)
 
-    def step(self, repository: RepoId, voters: VoterSet, wanted: tuple[NodeId, ...]) -> Step | None:
+    def step(self, repository: RepoId, voters: VoterSet, wanted: tuple[NodeId, ...]) -> NextVoters | None:
         if voters.nodes_version > self.version:
             return None
         return next_step(voters.nodes, wanted, self.live, self.states, self.least(repository, len(wanted)))

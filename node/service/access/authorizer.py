@@ -1,4 +1,4 @@
-"""Makes this node's access decisions: follows ``gitquorum/access``, and keeps a snapshot of its records.
+"""Makes this node's access decisions: follows ``gitquorum/access``, and keeps the ``AccessState`` of its records.
 
 A decision needs no other node, except in two cases:
 
@@ -29,7 +29,7 @@ from node.access import tickets as lfs_tickets
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import CLUSTER, UNDECIDED_EXPIRY, Credential, Decision, Right, Ruling, Target, Who
 from node.access.signed import Form
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.catalog.repositories import (
     CLUSTER_PREFIX,
     ENABLED_TAG,
@@ -103,13 +103,13 @@ class Access:
         stamp: StampFile | None = None,
         index_folder: IndexFolder | None = None,
     ) -> None:
-        self.snapshot = Snapshot()
-        self.stored = self.snapshot
-        """Like ``snapshot``, but includes the rights even in an open cluster. A rename must still update those rights."""
+        self.state = AccessState()
+        self.stored = self.state
+        """Like ``state``, but includes the rights even in an open cluster. A rename must still update those rights."""
         self.refs = EMPTY
         """The Git tags in which the loaded access records are stored."""
         self.changed = asyncio.Event()
-        """Set when ``snapshot`` has changed. The webhooks wait for it, and clear it."""
+        """Set when ``state`` has changed. The webhooks wait for it, and clear it."""
         self.uses = RecentUses()
         self._env, self._storage, self._cluster = env, storage, cluster
         self._replicas = replicas
@@ -124,7 +124,7 @@ class Access:
         """The incarnation in which the records were read, and their version."""
         self._unread: frozenset[RefName] = frozenset()
         self.unreadable: Sequence[RefName] = ()
-        """The first tags that ``snapshot`` cannot read, for alarms."""
+        """The first tags that ``state`` cannot read, for alarms."""
         self._started_at = env.clock.now()
         self._age = AccessAge(env, stamp)
         self._queried_at = float("-inf")
@@ -230,12 +230,12 @@ class Access:
                 return Resolved(name.owner, name.name, name.key, name, unconfirmed=True)
         if not catalog.enabled or name.key == ACCESS_REPOSITORY.key:
             return name
-        known = catalog.lists.id_of(self.snapshot.detour(name.key) or name.key)
+        known = catalog.lists.id_of(self.state.detour(name.key) or name.key)
         allowed = (await self.decide(by, Right.FETCH, known)).answer is Ruling.ALLOWED
         if allowed and (holder := catalog.lists.holder(name.key)) and self._may_be_recovered(holder):
             await self._confirm()  # no label announces a recovery; if the refresh fails, local reads use the old ID
         confirmed = not allowed or catalog.lists.holder(name.key) or await self._confirm()
-        found = catalog.lists.resolve(name, self.snapshot.detour(requested_name(name).key))
+        found = catalog.lists.resolve(name, self.state.detour(requested_name(name).key))
         return found if confirmed else Resolved(found.owner, found.name, found.key, name, unconfirmed=True)
 
     def _may_be_recovered(self, repository: RepoId) -> bool:
@@ -305,11 +305,11 @@ class Access:
     def judge(self, credential: Credential, right: Right, on: Target) -> Decision:
         """Decides from the local records, without refreshing them."""
         time, latest = self._cached_time()
-        decision = rules.decide(self.snapshot, credential, latest, right, on)
+        decision = rules.decide(self.state, credential, latest, right, on)
         if (used := credential.key or credential.sha256) and not (decision.who.problem or credential.login):
             self.uses.note(used, time.best_ms // DAY_MS)
         if decision.answer is Ruling.UNIDENTIFIED and decision.who.problem and (decision.who.ends or decision.who.expires_at):
-            if not (who := rules.identify(self.snapshot, credential, time.earliest)).problem:
+            if not (who := rules.identify(self.state, credential, time.earliest)).problem:
                 return Decision(Ruling.UNKNOWN, decision.who, UNDECIDED_EXPIRY)
             return decision._replace(reason=who.problem)
         return decision
@@ -508,7 +508,7 @@ class Access:
                 stored = replace(followed.rights, lists=replace(stored.lists, entries=followed.entries))
                 read = {**read, **followed.changed}
             if stored is not self.stored:
-                self.stored, self.snapshot = stored, Snapshot(lists=stored.lists) if self.open else stored
+                self.stored, self.state = stored, AccessState(lists=stored.lists) if self.open else stored
                 self.changed.set()
             self._unread = frozenset(ref for ref in changed if ref in refs and refs[ref].oid not in blobs)
             if version > self._version:
@@ -525,26 +525,26 @@ class Access:
 
     def _note_unreadable(self, changed: Container[RefName]) -> None:
         with suppress(ListUnreadable):  # the damage is reported where it is found
-            found = dict(islice(self.snapshot.unreadable.items(), UNREADABLE_MAX))
+            found = dict(islice(self.state.unreadable.items(), UNREADABLE_MAX))
             for tag, reason in found.items():
                 if tag in changed:
                     log.error("access record not readable", tag=tag, reason=reason)
             self.unreadable = list(found)
 
-    def _changes(self, register: Register) -> tuple[Snapshot, set[RefName]]:
-        """Returns the snapshot to update and the tags to load into it. If names and rights are on disk, their tags are skipped.
+    def _changes(self, register: Register) -> tuple[AccessState, set[RefName]]:
+        """Returns the state to update and the tags to load into it. If names and rights are on disk, their tags are skipped.
         Raises ``ReadUnavailable`` if a long list is about to move to disk, to avoid loading that list into memory."""
         refs = register.refs
         if self._follower is not None and refs.resident is not refs:
             changed = refs.resident.keys_changed_since(self.refs.resident) | self._unread
             return self.stored, {tag for tag in changed if tag.startswith(CLUSTER_PREFIX)}
-        stored, before = (Snapshot(), EMPTY) if self._on_disk else (self.stored, self.refs)
+        stored, before = (AccessState(), EMPTY) if self._on_disk else (self.stored, self.refs)
         if self._follower is not None and self._follower.move_if_due(register) and len(refs) > len(before) + IN_MEMORY_MAX:
             raise ReadUnavailable("this node is moving the list of repositories to disk; try again, or ask another node")
         return stored, refs.keys_changed_since(before) | self._unread
 
-    async def _updated(self, stored: Snapshot, register: Register, read: Mapping[RefName, bytes | None]) -> Snapshot:
-        """Builds the next snapshot. A bad record denies access. A bad list entry raises an error, so its name is not reused."""
+    async def _updated(self, stored: AccessState, register: Register, read: Mapping[RefName, bytes | None]) -> AccessState:
+        """Builds the next state. A bad record denies access. A bad list entry raises an error, so its name is not reused."""
         if missing := [tag for tag, blob in read.items() if blob == b"" and tag.startswith(LIST_PREFIXES)]:
             self._storage.damage_signs.add(register, f"records are missing: {min(missing)}")
             raise ReadUnavailable(f"the record {min(missing)} is missing on this node; ask another node")

@@ -141,11 +141,11 @@ class LastUses:
         if today == self._pruned_on:
             return
         while page := await file.unused(today - KEPT_DAYS, after, FORGET_PAGE):
-            snapshot, after = self._access.snapshot, page[-1]
-            if not self._access.known or snapshot.unreadable:
+            state, after = self._access.state, page[-1]
+            if not self._access.known or state.unreadable:
                 return
             try:
-                revoked = [each for each in page if not (snapshot.token(each) or snapshot.key_holders(each))]
+                revoked = [each for each in page if not (state.token(each) or state.key_holders(each))]
             except ListUnreadable:
                 return
             await file.forget(revoked)

@@ -24,11 +24,11 @@ import msgspec
 import structlog
 
 from node.access.records import ACCESS_REPOSITORY
-from node.access.snapshot import Snapshot, term_changes
+from node.access.state import AccessState, term_changes
 from node.access.stored_blobs import StoredBlobs
 from node.access.terms import Term, unreadable_term
 from node.catalog.index import Changes, FrozenIndex, Index, IndexVersion, changes_between
-from node.catalog.repositories import Entry, belongs_on_disk, decode_entry, is_in_snapshot, key_of, stays_on_disk
+from node.catalog.repositories import Entry, belongs_on_disk, decode_entry, is_access_tag, key_of, stays_on_disk
 from node.catalog.stored_entries import StoredEntries
 from node.common.tasks import Tasks
 from node.ports.errors import HistorySkipped, JournalDamaged, ListUnreadable, NodeError
@@ -72,7 +72,7 @@ class Followed:
 
     entries: StoredEntries
     index: Index
-    rights: Snapshot
+    rights: AccessState
     changed: Mapping[RefName, bytes | None]
 
 
@@ -82,7 +82,7 @@ class _IndexedList:
     def __init__(self, file: IndexFile) -> None:
         self.file, self.index, self.position = file, Index(file), file.position
         self.version = IndexVersion(self.index)
-        self.rights = Snapshot()
+        self.rights = AccessState()
         """The records at ``position``, once they were followed in this process."""
         self.unread: set[RefName] | None = None
         """The records to read again. After a start these are all unreadable ones, and later those whose blobs are lost."""
@@ -265,7 +265,7 @@ class ListFollower:
     async def _advance(self, known: _IndexedList, register: Register, moves: Moves) -> Followed:
         refs, unread = register.refs, known.unread
         if unread is None:
-            unread = set(map(RefName, Snapshot(index=FrozenIndex(known.index)).names(Term.UNREADABLE)))
+            unread = set(map(RefName, AccessState(index=FrozenIndex(known.index)).names(Term.UNREADABLE)))
         moves = {tag: (oid, oid) for tag in unread - moves.keys() if (oid := _oid(refs.get(tag)))} | moves
         held = {oid: known.blob(oid) for oid in {oid for pair in moves.values() for oid in pair if oid}}
         wanted = {(tag, oid) for tag, pair in moves.items() for oid in pair if oid and not held[oid]}
@@ -348,7 +348,7 @@ async def _run(tags: int, work: Callable[[*Arguments], Result], *arguments: *Arg
 
 
 def _is_indexed(tag: str) -> bool:
-    return bool(key_of(tag)) or (stays_on_disk(tag) and is_in_snapshot(tag))
+    return bool(key_of(tag)) or (stays_on_disk(tag) and is_access_tag(tag))
 
 
 def _next_page(refs: Iterator[tuple[RefName, Ref]]) -> dict[RefName, Oid] | None:
@@ -361,7 +361,7 @@ def _changes(before: Mapping[RefName, bytes | None], after: Mapping[RefName, byt
     """Returns the terms to add and remove when these tags change. Raises ``ListUnreadable``."""
     read, sides = cache(_decoded), (before, after)
     entries = ({key: read(blob) for tag, blob in each.items() if blob is not None and (key := key_of(tag))} for each in sides)
-    rights = ({tag: blob for tag, blob in each.items() if is_in_snapshot(tag)} for each in sides)
+    rights = ({tag: blob for tag, blob in each.items() if is_access_tag(tag)} for each in sides)
     return changes_between(*entries) | term_changes(*rights)
 
 

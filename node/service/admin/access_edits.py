@@ -36,7 +36,7 @@ from node.access.new_tokens import TokenRequest as TokenRequest
 from node.access.parts import ID_BYTES
 from node.access.records import KEYS_TAG, Name, RecordRefused, Removed, check_level, check_name, tag_of, tokens_of
 from node.access.rules import CLUSTER, Credential, Right, Ruling, Target, Who, client_of, right_of
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
 from node.catalog import hook_edits, wiki_edits
 from node.catalog.repository_edits import DAY_MS, Tags, touched
@@ -70,8 +70,8 @@ FORGET_S = 2.0
 
 _T = TypeVar("_T")
 Patch = Mapping[str, object]
-Check = Callable[[Snapshot], object]
-Wished = Callable[[Snapshot, Who], Changed]
+Check = Callable[[AccessState], object]
+Wished = Callable[[AccessState, Who], Changed]
 Needed = Mapping[Name, Right]
 """The rights that an edit requires. There is always at least one."""
 _TokenQueue = tuple[Credential, Name, str]
@@ -183,7 +183,7 @@ class AccessEdits:
     ) -> Edited:
         result, notes = Edited(), list[str]()
 
-        def wished(access: Snapshot, who: Who) -> Changed:
+        def wished(access: AccessState, who: Who) -> Changed:
             self._judge_all(by, dict.fromkeys(names, right_for(access, by, patch)))  # the token may have been replaced since
             if expect:
                 expect(access)
@@ -208,7 +208,7 @@ class AccessEdits:
             return changed
 
         names = [check_name(name) for name in patch] or [CLUSTER]
-        needed = dict.fromkeys(names, right_for(self._access.snapshot, by, patch))
+        needed = dict.fromkeys(names, right_for(self._access.state, by, patch))
         outcome = await self.change(by, needed, wished, dry_run=dry_run)
         result.outcome = outcome and with_notes(outcome, notes)
         return result
@@ -238,7 +238,7 @@ class AccessEdits:
         made = [new_secret(secrets.token_bytes(RANDOM_BYTES)) for _ in wishes]
         results: dict[int, Token | Exception] = {}
 
-        def wished(access: Snapshot, who: Who) -> Changed:
+        def wished(access: AccessState, who: Who) -> Changed:
             time = self._access.time
             tokens, now = tokens_of(access.record(holder)), time.earliest
             new: dict[str, Token] = {}
@@ -300,11 +300,11 @@ class AccessEdits:
 
     async def _hide_wiki(self, by: Credential, name: RepositoryName) -> list[str]:
         """Hides a repository's wiki before the repository is deleted, so that a crash in between leaves it hidden too."""
-        if not (wiki := wiki_edits.wiki_of(self._access.snapshot, name.key)):
+        if not (wiki := wiki_edits.wiki_of(self._access.state, name.key)):
             return []
         notes: list[str] = []
 
-        def wished(access: Snapshot, _: Who) -> Changed:
+        def wished(access: AccessState, _: Who) -> Changed:
             patch, note = wiki_edits.left_behind(access, name.key, wiki)
             notes[:] = [note]
             return edited(access, patch)
@@ -332,7 +332,7 @@ class AccessEdits:
             if not await self._access.try_refresh():
                 raise ReadUnavailable("access rights cannot be changed without a majority")
             old = self._access.refs
-            hooks = hook_edits.retired(self._access.snapshot, Deleted(name.key, deleted_at, self._access.time.best_ms))
+            hooks = hook_edits.retired(self._access.state, Deleted(name.key, deleted_at, self._access.time.best_ms))
             if tag_of(name.key) not in old and not hooks:
                 return deleted_at
             if (await self.last_deletion(name)) != (False, deleted_at):
@@ -378,14 +378,14 @@ class AccessEdits:
             if not await self._access.try_refresh():
                 raise ReadUnavailable("access rights cannot be changed without a majority")
             old = self._access.refs
-            changed = wished(self._access.snapshot, who := self._judge_all(by, needed))
+            changed = wished(self._access.state, who := self._judge_all(by, needed))
             if not changed:
                 return None
-            lists = self._access.snapshot.lists
-            named = (*changed, *(each for each in new_patterns(self._access.snapshot, changed) if not each.endswith("*")))
+            lists = self._access.state.lists
+            named = (*changed, *(each for each in new_patterns(self._access.state, changed) if not each.endswith("*")))
             guards = {tag: blob for name in named for tag, blob in touched(lists, name).items()}
-            guards |= authority(self._access.snapshot, changed, who.holder)
-            if adds_unique(self._access.snapshot, changed):  # the check has read other records, so serialize such edits (S3)
+            guards |= authority(self._access.state, changed, who.holder)
+            if adds_unique(self._access.state, changed):  # the check has read other records, so serialize such edits (S3)
                 guards[KEYS_TAG] = secrets.token_hex().encode()
             for name, record in changed.items():
                 if "/" in name and name.endswith("."):
@@ -418,21 +418,19 @@ class AccessEdits:
             for name, right in needed.items():
                 await self._access.require(by, right, self._target(name))
 
-        tags = storable(
-            changed, self._levels.current.active, partial(secrets.token_hex, ID_BYTES), self._access.snapshot.record
-        )
+        tags = storable(changed, self._levels.current.active, partial(secrets.token_hex, ID_BYTES), self._access.state.record)
         return await self._writer.write(self._judge_all(by, needed).name, admit, tags | guards, old)
 
     def _target(self, name: Name) -> Target:
         """Resolve a record's name to the target of an access check. Records are keyed by name, but checks use IDs."""
-        return self._access.snapshot.lists.resolve(RepositoryName.parse(name)) if "/" in name else name
+        return self._access.state.lists.resolve(RepositoryName.parse(name)) if "/" in name else name
 
     async def present_name(self, by: Credential, name: str) -> str:
         """Map a repository's former name to its current one, if the client may fetch it. So is the former owner in a
         pattern such as ``acme/*``. Other names are returned as given."""
         if name.endswith("/*"):
-            return f"{self._access.snapshot.present_owner(name.removesuffix('/*'))}/*"
-        if "/" not in name or not self._access.snapshot.lists.enabled:
+            return f"{self._access.state.present_owner(name.removesuffix('/*'))}/*"
+        if "/" not in name or not self._access.state.lists.enabled:
             return name
         found = await self._access.resolve(RepositoryName.parse(check_name(name)), by)
         return str(found).lower() if self._access.judge(by, Right.FETCH, found).answer is Ruling.ALLOWED else name

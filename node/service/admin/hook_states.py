@@ -9,7 +9,7 @@ from itertools import islice
 from node.access import hook_rights
 from node.access.hooks import PREFIX, Hook
 from node.access.rules import Ruling
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.hooks.backlog import id_of
 from node.hooks.backlogs import COUNTED_MAX
 from node.hooks.sender import Sender
@@ -38,7 +38,7 @@ class HookStates(list[HookState]):
     """The cursor of the next page."""
 
 
-class Progress:
+class HookReports:
     """The nodes' reports on some hooks."""
 
     def __init__(self, sender: Sender, reports: Iterable[HookCursorPage]) -> None:
@@ -50,7 +50,7 @@ class Progress:
             for hook_id, repository, waited_s in report.waiting or ():
                 self._waiting[hook_id][repository] = max(waited_s, self._waiting[hook_id].get(repository, 0.0))
 
-    def state(self, access: Snapshot, name: str, hook: Hook, now: datetime) -> HookState:
+    def state(self, access: AccessState, name: str, hook: Hook, now: datetime) -> HookState:
         """Returns a hook's state, counting only the repositories that ``hook`` lists and may read."""
         sender, hook_id, short = self._sender, id_of(name, hook), name.removeprefix(PREFIX)
         counted, backlog = islice(self._waiting[hook_id].items(), COUNTED_MAX), sender.backlogs.get(hook_id)

@@ -12,7 +12,7 @@ import structlog
 
 from node.access.hooks import Hook
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.access.terms import Term
 from node.catalog import hook_edits
 from node.catalog.repository_edits import DAY_MS, Tags
@@ -34,7 +34,7 @@ ENDED_MS = DAY_MS
 """How long a hook tries to report that its repository was erased."""
 PAGE = 50
 
-Edit = Callable[[Snapshot, Hook], Hook | None]
+Edit = Callable[[AccessState, Hook], Hook | None]
 
 log = structlog.get_logger()
 
@@ -71,18 +71,18 @@ class HookUpkeep:
 
     async def _edit_all(self, state: str, edit: Edit) -> None:
         after = ""
-        while names := list(islice(self._access.snapshot.names(Term.HOOK_STATE, state, after), PAGE)):
-            if (tags := partial(_edited, names, edit))(self._access.snapshot):
+        while names := list(islice(self._access.state.names(Term.HOOK_STATE, state, after), PAGE)):
+            if (tags := partial(_edited, names, edit))(self._access.state):
                 await self._writer.change(SYSTEM, tags)
             after = names[-1]
             await asyncio.sleep(0)
 
 
-def _edited(names: list[str], edit: Edit, access: Snapshot) -> Tags:
+def _edited(names: list[str], edit: Edit, access: AccessState) -> Tags:
     hooks = ((name, hook) for name in names if (hook := access.hook(name)))
     return hook_edits.tags_of({name: new for name, hook in hooks if (new := edit(access, hook)) != hook})
 
 
-def _migrated(access: Snapshot, hook: Hook) -> Hook | None:
+def _migrated(access: AccessState, hook: Hook) -> Hook | None:
     """An unreadable record may be the one that gives the creator its rights, so the migration waits for its repair."""
     return hook_edits.migrated(access, hook) if hook.owned is None and not access.unreadable else hook

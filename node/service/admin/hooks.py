@@ -24,7 +24,7 @@ from node.access.hooks import (
 )
 from node.access.records import Name, RecordRefused
 from node.access.rules import CLUSTER, SELF, Credential, Right, Who
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.access.terms import Term
 from node.catalog import hook_edits
 from node.hooks.backlog import id_of
@@ -40,7 +40,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.times import UNDECIDED
 from node.service.access.authorizer import Access
 from node.service.admin.access_edits import AccessEdits
-from node.service.admin.hook_states import HookStates, Progress
+from node.service.admin.hook_states import HookReports, HookStates
 
 PAGE = 1000
 STATES_AT_ONCE = 100
@@ -80,13 +80,13 @@ class HookService:
             raise RecordRefused('webhooks need access control, which this cluster does not use: set access = "tokens"')
         record, made = hook_name(name), list[Hook]()
         repos = [await self._edits.present_name(by, each) if "/" in check_pattern(each) else each for each in repos]
-        known = self._access.snapshot
+        known = self._access.state
         repos = [each if known.lists.holder(each) else hook_edits.present_pattern(known, each) for each in repos]
         level = self._levels.current.active
         owned = Feature.OWNED_HOOKS.allowed_at(level)
         absent = await self._absent(by, repos) if owned else {}
 
-        def wished(access: Snapshot, who: Who) -> Changed:
+        def wished(access: AccessState, who: Who) -> Changed:
             if (now := self._clock.bounds()).doubt_ms > START_DOUBT_MS_MAX:
                 raise ReadUnavailable(f"{UNDECIDED}, so the hook was not added: try again, or use another node")
             names = [_present(access, each) if owned and each not in absent else each for each in repos]
@@ -110,7 +110,7 @@ class HookService:
         for name in (each for each in repos if "/" in check_pattern(each)):
             resolved = await self._access.resolve(RepositoryName.parse(name), by)
             await self._access.require(by, Right.ADMIN, resolved)  # others must not learn whether it exists
-            lists = self._access.snapshot.lists
+            lists = self._access.state.lists
             exists, deleted_at = (
                 (lists.is_live(resolved.key), 0) if lists.complete else await self._edits.last_deletion(resolved)
             )
@@ -127,7 +127,7 @@ class HookService:
         """
         _, record, found = await self._find_whole(by, name)
 
-        def wished(access: Snapshot, who: Who) -> Changed:
+        def wished(access: AccessState, who: Who) -> Changed:
             changed = self._with_fields(hook := _same(access, record, found), fields)
             if hook.owned and changed.url != hook.url:
                 changed = msgspec.structs.replace(changed, by=_maker(who))
@@ -142,7 +142,7 @@ class HookService:
         """
         _, record, found = await self._find(by, name)
 
-        def wished(access: Snapshot, who: Who) -> Changed:
+        def wished(access: AccessState, who: Who) -> Changed:
             hook = _same(access, record, found)
             if not all(administers(access, who, scope) for scope in hook.scopes):
                 raise _shared(name)
@@ -172,14 +172,14 @@ class HookService:
         await self._access.try_refresh()  # without a majority, this node's own records are still useful
         name = repository and await self._edits.present_name(by, RepositoryName.parse(repository).key)
         who = await self._access.require(by, Right.ADMIN, SELF)
-        access, states = self._access.snapshot, HookStates()
+        access, states = self._access.state, HookStates()
         if name:
             hooks = hook_listing.of_repository(access, who, name)
         else:
             hooks, states.next = await asyncio.to_thread(hook_listing.page, access, who, after, limit)
         hook_ids = [id_of(*each) for each in hooks]
         elsewhere = await self._sender.statuses(hook_ids) if access.lists.enabled else ()
-        progress = Progress(self._sender, (self._sender.status(hook_ids), *elsewhere) if hooks else ())
+        progress = HookReports(self._sender, (self._sender.status(hook_ids), *elsewhere) if hooks else ())
         for number, each in enumerate(sorted(hooks), start=1):
             states.append(progress.state(access, *each, self._access.now))
             if number % STATES_AT_ONCE == 0:
@@ -188,11 +188,11 @@ class HookService:
 
     def overview(self, limit: int) -> HookStates:
         """Returns some hooks for a cluster admin, beginning with those that have events waiting. It contacts no peer."""
-        access, states = self._access.snapshot, HookStates()
+        access, states = self._access.state, HookStates()
         busy = islice((backlog.name for backlog in self._sender.backlogs if backlog.waiting), limit + 1)
         names = dict.fromkeys((*busy, *islice(access.names(Term.KIND, "hook"), limit + 1)))
         hooks: list[Named] = [(name, hook) for name in names if (hook := access.hook(name)) and not hook.ended]
-        progress = Progress(self._sender, [self._sender.status([id_of(*each) for each in hooks])] if hooks else ())
+        progress = HookReports(self._sender, [self._sender.status([id_of(*each) for each in hooks])] if hooks else ())
         states.extend(progress.state(access, *each, self._access.now) for each in hooks[:limit])
         states.next = hooks[limit - 1][0] if len(hooks) > limit else None
         return states
@@ -214,9 +214,9 @@ class HookService:
         Raises the errors of ``AccessEdits.edit``, and ``HookAbsent``.
         """
         who, record, found = await self._find(by, name)
-        whole = hook_listing.manages(self._access.snapshot, who, record)
+        whole = hook_listing.manages(self._access.state, who, record)
 
-        def wished(access: Snapshot, who: Who) -> Changed:
+        def wished(access: AccessState, who: Who) -> Changed:
             hook = _same(access, record, found)
             if (shown := hook_listing.visible(access, who, record, hook)) is None:
                 raise HookAbsent(name)
@@ -231,7 +231,7 @@ class HookService:
         record = hook_name(name)
         await self._access.try_refresh()
         who = await self._access.require(by, Right.ADMIN, SELF)
-        access = self._access.snapshot
+        access = self._access.state
         if (hook := access.hook(record)) and (shown := hook_listing.visible(access, who, record, hook)):
             return who, record, shown
         if hook is None and access.unreadable:
@@ -240,14 +240,14 @@ class HookService:
 
     async def _find_whole(self, by: Credential, name: str) -> tuple[Who, HookName, Hook]:
         who, record, hook = await self._find(by, name)
-        if hook_listing.manages(self._access.snapshot, who, record):
+        if hook_listing.manages(self._access.state, who, record):
             return who, record, hook
-        if hook != self._access.snapshot.hook(record):
+        if hook != self._access.state.hook(record):
             raise _shared(name)
         raise RecordRefused(f"the hook {name} belongs to {hook.by}: to take it over, run gitquorum hook adopt {name}")
 
 
-def _check_room(access: Snapshot, hook: Hook, level: int) -> None:
+def _check_room(access: AccessState, hook: Hook, level: int) -> None:
     for pattern in hook.repos:
         if len(of_pattern(access, pattern)) >= HOOKS_MAX:
             raise RecordRefused(f"{pattern} has {HOOKS_MAX} hooks already: remove one, or let one receiver pass the events on")
@@ -256,7 +256,7 @@ def _check_room(access: Snapshot, hook: Hook, level: int) -> None:
         raise RecordRefused(refusal)
 
 
-def _present(access: Snapshot, pattern: str) -> str:
+def _present(access: AccessState, pattern: str) -> str:
     """Follows a rename that has happened since the request arrived. Raises ``RepositoryAbsent`` after a deletion."""
     if "/" not in check_pattern(pattern):
         return pattern
@@ -265,7 +265,7 @@ def _present(access: Snapshot, pattern: str) -> str:
     return access.lists.name_of(repository).lower()
 
 
-def _same(access: Snapshot, record: HookName, found: Hook) -> Hook:
+def _same(access: AccessState, record: HookName, found: Hook) -> Hook:
     """Returns the hook's present record. Raises ``HookAbsent`` if the hook has been removed or replaced."""
     if (hook := access.hook(record)) is None or hook.since != found.since:
         raise HookAbsent(record.partition(":")[2])

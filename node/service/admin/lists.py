@@ -18,7 +18,7 @@ import structlog
 
 from node.access.packs import packed
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.catalog.dropped_parts import dropped_by
 from node.catalog.nodes import NODES_KEY, encode_nodes
 from node.catalog.repositories import COMPLETE, ENABLED, TRASH_DAYS, Listing, Lists, cluster_tag
@@ -117,7 +117,7 @@ class ListWriter:
         known = self._access.shared.get(oid)
         return known is not None and refs.get(known[0]) == Ref(oid)
 
-    async def change(self, actor: str, edit: Callable[[Snapshot], Tags], admit: Admit = always) -> Outcome | None:
+    async def change(self, actor: str, edit: Callable[[AccessState], Tags], admit: Admit = always) -> Outcome | None:
         """Apply ``edit`` to the newest records, write the result, and read it back. Return ``None`` if nothing changes.
 
         Raises:
@@ -287,7 +287,7 @@ class ListWriter:
         return rows[-1].repository if more else None
 
     async def _add(self, listings: Mapping[RepoId, Listing]) -> None:
-        def add(access: Snapshot) -> Tags:
+        def add(access: AccessState) -> Tags:
             new = (listed(access.lists, key, each) for key, each in listings.items() if key not in access.lists.entries)
             return {tag: blob for tags in new for tag, blob in tags.items()}
 

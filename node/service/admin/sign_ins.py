@@ -17,7 +17,7 @@ from node.access import links, logins
 from node.access.edit import edited
 from node.access.records import RESERVED, Group
 from node.access.rules import CLUSTER, RIGHTS, SELF, Credential, Login, Right, Ruling, link_of
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.config import Config, Issuer
 from node.ports.errors import AccessRefused
 from node.ports.levels import LevelStore
@@ -72,7 +72,7 @@ class SignIns:
         return Credential(Credential.of(secret).sha256, login=by.login)
 
     def _needed_claims(self, issuer: Issuer, login: Login) -> Iterator[str]:
-        if issuer.create_accounts and not _account_of(self._access.snapshot, login):
+        if issuer.create_accounts and not _account_of(self._access.state, login):
             yield issuer.name_claim
         if issuer.groups:
             yield issuer.groups_claim
@@ -89,7 +89,7 @@ class SignIns:
             raise SignInRefused(decision.reason)
         if by.login and "/" in decision.who.holder:
             raise SignInRefused("cannot sign in: the login belongs to a CI job, not a person; use a token")
-        if by.login and (link := link_of(self._access.snapshot, by.login)):  # a session names only the linked subject
+        if by.login and (link := link_of(self._access.state, by.login)):  # a session names only the linked subject
             return replace(by, login=replace(by.login, subject=link.subject))
         return by
 
@@ -97,18 +97,18 @@ class SignIns:
         """Creates the account and updates its groups in one change. A sign-in that changes nothing writes nothing."""
         by = Credential(actor=f"operator/sign-in-{issuer.name}")
         await self._access.refresh()
-        snapshot, name = self._access.snapshot, ""
-        if issuer.create_accounts and not _account_of(snapshot, login):
-            _check_no_account(snapshot, login, map(claims.get, (issuer.name_claim, "preferred_username", "email")))
+        state, name = self._access.state, ""
+        if issuer.create_accounts and not _account_of(state, login):
+            _check_no_account(state, login, map(claims.get, (issuer.name_claim, "preferred_username", "email")))
             name = await self._new_name(issuer, login, claims.get(issuer.name_claim))
         for group in issuer.filled_groups:
-            if not isinstance(snapshot.record(snapshot.present_owner(group)) or Group(), Group):
+            if not isinstance(state.record(state.present_owner(group)) or Group(), Group):
                 log.warning("group of an issuer not filled", issuer=issuer.name, group=group)
         roles = _roles(issuer, claims.get(issuer.groups_claim))
         # Nodes of earlier releases know no user IDs.
         subject = (Feature.FURTHER_LINKS.allowed_at(self._levels.current.active) and login.user_id) or login.subject
         patch = partial(_patch, login=login, new_name=name, new_subject=subject, roles=roles)
-        if patch(snapshot):
+        if patch(state):
             outcome = await self._edits.change(by, {CLUSTER: Right.ADMIN}, lambda access, _: edited(access, patch(access)))
             if outcome is not None and outcome.kind is not OutcomeKind.COMMITTED:
                 raise SignInUnavailable("too few nodes confirmed the change to your account: sign in again")
@@ -132,11 +132,11 @@ class SignIns:
         return await self._directory.owns_any(name)
 
 
-def _account_of(access: Snapshot, login: Login) -> str:
+def _account_of(access: AccessState, login: Login) -> str:
     return link.account if (link := link_of(access, login)) else ""
 
 
-def _check_no_account(access: Snapshot, login: Login, names: Iterable[object]) -> None:
+def _check_no_account(access: AccessState, login: Login, names: Iterable[object]) -> None:
     """Refuses a new account if one of the person's ``names`` is linked, as the subject of Okta's access tokens may be. The
     new account would take over that person's access with git."""
     if any(isinstance(name, str) and _account_of(access, replace(login, subject=name)) for name in names):
@@ -151,7 +151,7 @@ def _roles(issuer: Issuer, claim: object) -> Mapping[str, str | None]:
     return {**dict.fromkeys(issuer.filled_groups), **dict(given)}
 
 
-def _patch(access: Snapshot, login: Login, new_name: str, new_subject: str, roles: Mapping[str, str | None]) -> Patch:
+def _patch(access: AccessState, login: Login, new_name: str, new_subject: str, roles: Mapping[str, str | None]) -> Patch:
     """Returns the changes that a sign-in causes. The new name and subject are used only if no account has the login."""
     patch: dict[str, object] = {}
     account = _account_of(access, login)

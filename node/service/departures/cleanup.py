@@ -65,24 +65,24 @@ class Cleanup:
     async def _clean_all(self) -> None:
         name, self._unfinished = "", False
         with suppress(ListUnreadable):
-            while self._access.known and (name := next(removed_names(self._access.snapshot, name), "")):
+            while self._access.known and (name := next(removed_names(self._access.state, name), "")):
                 await self._clean(name)
                 await asyncio.sleep(0)
         self._unfinished |= not self._access.known
 
     async def _clean(self, removed: str) -> None:
         with suppress(ListUnreadable):  # the damage is reported where it is found
-            for name in self._access.snapshot.names_of(removed):
+            for name in self._access.state.names_of(removed):
                 await self._clean_name(name)
 
     async def _clean_name(self, name: str) -> None:
         after = ""
         while True:
-            snapshot, page = self._access.snapshot, []
+            state, page = self._access.state, []
             try:
-                if is_removed(snapshot, name):
-                    page = list(islice(cleanups(snapshot, name, after), STEP_RECORDS_MAX))
-                await write_in_steps(self._edits, _ACTOR, {record: fields for record, fields in page if fields}, snapshot)
+                if is_removed(state, name):
+                    page = list(islice(cleanups(state, name, after), STEP_RECORDS_MAX))
+                await write_in_steps(self._edits, _ACTOR, {record: fields for record, fields in page if fields}, state)
             except (NodeError, RecordRefused) as error:
                 log.info("removed name not cleaned up", name=name, reason=str(error))
                 self._unfinished |= isinstance(error, NodeError)

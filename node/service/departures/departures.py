@@ -122,7 +122,7 @@ class Departures:
         """Examines the next removed names. Returns, for each that has left something to revoke or hand over, such effects on
         its first page, and the name after which to continue."""
         await self._admit(by)
-        access, now, level = self._access.snapshot, self._access.now, self._journal.levels.current.active
+        access, now, level = self._access.state, self._access.now, self._journal.levels.current.active
         names = list(islice(removed_names(access, after), REMOVED_MAX))
         surveys = {name: Survey(access, name, now, level, removing=True) for name in names}
         found: dict[str, list[Effect]] = {}
@@ -146,7 +146,7 @@ class Departures:
 
     async def _survey(self, by: Credential, departure: Departure) -> Survey:
         await self._admit(by)
-        access, name, successor = self._access.snapshot, departure.name, departure.successor
+        access, name, successor = self._access.state, departure.name, departure.successor
         record = access.record(name)
         if isinstance(record, Removed) and record.renamed_to:
             raise RecordRefused(record.refusal(name))

@@ -14,7 +14,7 @@ from node.access.departure.survey import saved_settings
 from node.access.edit import CHANGED_BYTES_MAX
 from node.access.records import RepositoryRecord, stored, tag_of, with_fields
 from node.access.rules import Credential
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.catalog.repository_edits import Tags, listed
 from node.ports.errors import Busy
 from node.protocol.consensus.outcome import OutcomeKind
@@ -27,7 +27,7 @@ STEP_RECORDS_MAX = 50
 _CHANGED = "another request has just changed the same settings: try again"
 
 
-async def write_in_steps(edits: AccessEdits, by: Credential, patch: Patch, basis: Snapshot) -> list[SettingChange]:
+async def write_in_steps(edits: AccessEdits, by: Credential, patch: Patch, basis: AccessState) -> list[SettingChange]:
     """Each step requires that its entries are still as in ``basis``, so a token that was replaced meanwhile is not revoked.
 
     Raises:
@@ -42,7 +42,7 @@ async def write_in_steps(edits: AccessEdits, by: Credential, patch: Patch, basis
     return changes
 
 
-def trash_patched(repository: RepoId, fields: Patch, basis: Snapshot, now: Snapshot) -> Tags:
+def trash_patched(repository: RepoId, fields: Patch, basis: AccessState, now: AccessState) -> Tags:
     """Removes or changes credentials in the saved settings of a repository in the trash. The listing is always written, so
     the write conflicts with an undelete. Raises ``Busy`` unless those credentials are still as in ``basis``."""
     listing, settings, before = now.lists.get(repository), saved_settings(now, repository), saved_settings(basis, repository)
@@ -57,7 +57,7 @@ def trash_patched(repository: RepoId, fields: Patch, basis: Snapshot, now: Snaps
     return entries | listed(now.lists, repository, replace(listing, settings=stored(settings)))
 
 
-def trash_changes(access: Snapshot, repository: RepoId, fields: Patch) -> Iterator[SettingChange]:
+def trash_changes(access: AccessState, repository: RepoId, fields: Patch) -> Iterator[SettingChange]:
     """Lists what ``trash_patched`` changes."""
     if before := saved_settings(access, repository):
         yield from between(access.lists.name_of(repository).lower(), before, _patched(before, fields), repository)
@@ -71,12 +71,12 @@ def _patched(settings: RepositoryRecord, fields: Patch) -> RepositoryRecord:
     return settings
 
 
-def _expect(step: Patch, basis: Snapshot, now: Snapshot) -> None:
+def _expect(step: Patch, basis: AccessState, now: AccessState) -> None:
     if not still_applies(step, basis, now):
         raise Busy(_CHANGED)
 
 
-def _steps(patch: Patch, basis: Snapshot) -> Iterator[Patch]:
+def _steps(patch: Patch, basis: AccessState) -> Iterator[Patch]:
     step: dict[str, Any] = {}
     total = 0
     for name, fields in patch.items():

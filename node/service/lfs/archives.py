@@ -49,7 +49,7 @@ class LargeFileArchives:
         )
 
     def enabled(self, register: Register) -> bool:
-        return self._access.snapshot.repository(register.repository).archive_lfs
+        return self._access.state.repository(register.repository).archive_lfs
 
     async def filled(
         self,

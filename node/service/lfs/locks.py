@@ -36,7 +36,7 @@ class LockService:
     async def unlock(self, name: RepositoryName, lock: Lock, *, by: Credential, force: bool) -> Outcome:
         """Removes a lock. Removing another user's lock needs ``force`` and ``ADMIN``. Returns REJECTED if the lock is gone."""
         who = await self._access.require(by, Right.WRITE, name.key)
-        own = owns_lock(self._access.snapshot, who, lock.holder)
+        own = owns_lock(self._access.state, who, lock.holder)
         if not own and not force:
             reason = f"{self.holder_of(lock)} has locked {lock.path}: ask them, or an admin can use --force"
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
@@ -48,7 +48,7 @@ class LockService:
 
     def holder_of(self, lock: Lock) -> str:
         """Returns the name to show for a lock's holder, whose account may have been renamed."""
-        return self._access.snapshot.present_owner(lock.holder)
+        return self._access.state.present_owner(lock.holder)
 
     async def _admit(self, by: Credential, right: Right, name: RepositoryName) -> Who:
         who = await self._access.require(by, right, name.key)

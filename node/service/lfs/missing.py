@@ -97,7 +97,7 @@ class MissingFiles:
             if not (await asyncio.wait([task], timeout=wait_s))[0] or task.cancelled() or not task.result():
                 break
         unlisted, complete = self._known(register).unlisted, self._is_searched(register)
-        lost = self._access.snapshot.repository(register.repository).lost_files
+        lost = self._access.state.repository(register.repository).lost_files
         if len(unlisted) > NAMES_INLINE_MAX:
             return await asyncio.to_thread(_missing, register, unlisted, lost, complete)
         return _missing(register, unlisted, lost, complete)

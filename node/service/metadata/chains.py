@@ -6,7 +6,7 @@ merge tree. The log is compacted only when it has doubled. So a line is rewritte
 
 from collections.abc import Sequence
 
-from node.service.metadata.commits import Commit
+from node.service.metadata.commits import MetadataCommit
 
 DEPTH_MAX = 32
 """The maximum number of commits in a chain. Version 0.4.0 reads no more."""
@@ -14,7 +14,7 @@ SLACK_BYTES = 4096
 """The least growth between two compactions."""
 
 
-def messages_of(tip: Commit | None) -> list[bytes]:
+def messages_of(tip: MetadataCommit | None) -> list[bytes]:
     """Returns the parts of the log, newest first. Each part consists of whole lines, oldest first."""
     messages = []
     while tip:
@@ -23,17 +23,17 @@ def messages_of(tip: Commit | None) -> list[bytes]:
     return messages
 
 
-def text_of(tip: Commit | None) -> bytes:
+def text_of(tip: MetadataCommit | None) -> bytes:
     return b"".join(reversed(messages_of(tip)))
 
 
-def has_doubled(tip: Commit | None) -> bool:
+def has_doubled(tip: MetadataCommit | None) -> bool:
     """Whether the log is due for compaction."""
     *newer, first = map(len, messages_of(tip) or [b""])
     return bool(newer) and sum(newer) >= max(first, SLACK_BYTES)
 
 
-def appended(tip: Commit | None, lines: bytes, spare: int = 0) -> tuple[bytes, Sequence[Commit]]:
+def appended(tip: MetadataCommit | None, lines: bytes, spare: int = 0) -> tuple[bytes, Sequence[MetadataCommit]]:
     """Returns the message and the parents of a commit that appends ``lines``. The chain keeps room for ``spare`` commits."""
     if tip and tip.count >= DEPTH_MAX - spare:
         while tip.parents and (tip.count >= DEPTH_MAX - spare or len(tip.message) <= len(lines)):

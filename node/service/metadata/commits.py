@@ -28,12 +28,12 @@ _Objects = dict[bytes, tuple[bytes, bytes]]
 """The type and the content of objects, by binary ID."""
 
 
-class Commit:
+class MetadataCommit:
     """A commit with its ancestors. ``size_bytes`` and ``count`` total the messages and the commits, including this one."""
 
     __slots__ = ("count", "decoded", "message", "oid", "parents", "size_bytes")
 
-    def __init__(self, oid: Oid, message: bytes, parents: Sequence["Commit"]) -> None:
+    def __init__(self, oid: Oid, message: bytes, parents: Sequence["MetadataCommit"]) -> None:
         self.oid, self.message, self.parents = oid, message, parents
         self.size_bytes: int = len(message) + sum(each.size_bytes for each in parents)
         self.count: int = 1 + sum(each.count for each in parents)
@@ -41,14 +41,14 @@ class Commit:
         """What a reader has derived from this commit. A new tip shares its ancestors, so they are decoded only once."""
 
 
-def size_bytes_of(tip: Commit | None) -> int:
+def size_bytes_of(tip: MetadataCommit | None) -> int:
     return tip.size_bytes if tip else 0
 
 
-def parse_commits(output: bytes, tips: Collection[Oid], known: Commit | None = None) -> Mapping[Oid, Commit]:
+def parse_commits(output: bytes, tips: Collection[Oid], known: MetadataCommit | None = None) -> Mapping[Oid, MetadataCommit]:
     """Parses the output of ``git log -z`` in ``LOG_FORMAT``, which may omit ``known`` and its ancestors. Raises ``KeyError``
     if another commit is missing."""
-    listed, commits, unseen = {}, dict[str, Commit](), [known] if known else []
+    listed, commits, unseen = {}, dict[str, MetadataCommit](), [known] if known else []
     while unseen:
         commits[unseen[-1].oid] = commit = unseen[-1]
         unseen[-1:] = commit.parents
@@ -57,10 +57,10 @@ def parse_commits(output: bytes, tips: Collection[Oid], known: Commit | None = N
         oid, *parents = header.decode().split()
         listed[oid] = message, parents
 
-    def linked(oid: str) -> Commit:
+    def linked(oid: str) -> MetadataCommit:
         if oid not in commits:
             message, parents = listed[oid]
-            commits[oid] = Commit(Oid(oid), message, tuple(map(linked, parents)))
+            commits[oid] = MetadataCommit(Oid(oid), message, tuple(map(linked, parents)))
         return commits[oid]
 
     return {tip: linked(tip) for tip in tips}
@@ -74,7 +74,7 @@ class PackBuilder:
         self._person = f"gitquorum <> {now_ms // 1000} +0000"
         self._created: dict[Oid, _Objects] = {}
 
-    def commit(self, message: bytes, parents: Sequence[Commit] = (), files: Iterable[LargeFile] = ()) -> Commit:
+    def commit(self, message: bytes, parents: Sequence[MetadataCommit] = (), files: Iterable[LargeFile] = ()) -> MetadataCommit:
         objects: _Objects = {}
         pointers = sorted({file.sha256: self._add(objects, b"blob", _pointer(file)) for file in files}.items())
         tree = self._add(objects, b"tree", b"".join(b"100644 %b\0%b" % (name.encode(), blob) for name, blob in pointers))
@@ -82,9 +82,9 @@ class PackBuilder:
         header = f"tree {tree.hex()}\n{links}author {self._person}\ncommitter {self._person}\n\n"
         oid = Oid(self._add(objects, b"commit", header.encode() + message).hex())
         self._created[oid] = objects
-        return Commit(oid, message, parents)
+        return MetadataCommit(oid, message, parents)
 
-    def finish(self, tips: Iterable[Commit]) -> tuple[PackRef, InlinePack]:
+    def finish(self, tips: Iterable[MetadataCommit]) -> tuple[PackRef, InlinePack]:
         """Returns a pack of the new objects that the tips reach. Its index is the one that ``git index-pack`` would write."""
         objects: _Objects = {}
         unseen = list(tips)

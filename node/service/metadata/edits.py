@@ -8,7 +8,7 @@ from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.register import Register
 from node.protocol.model.times import Now
-from node.service.metadata.commits import Commit, PackBuilder
+from node.service.metadata.commits import MetadataCommit, PackBuilder
 from node.service.write.command import Command
 
 Value = TypeVar("Value")
@@ -27,7 +27,7 @@ class Attempt(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Applied(Generic[Value]):
-    tip: Commit
+    tip: MetadataCommit
     value: Value
     """The status or release as it is stored."""
     exempt: bool = False
@@ -50,6 +50,6 @@ class Edit(Generic[Value]):
     """One change of the content of ``ref``."""
 
     ref: RefName
-    apply: Callable[[Commit | None, Attempt], Applied[Value]]
+    apply: Callable[[MetadataCommit | None, Attempt], Applied[Value]]
     """Takes the ref's tip, or ``None`` for a missing ref. It runs in each attempt, and may raise ``EditRefused``."""
     tag: NewTag | None = None

@@ -11,7 +11,7 @@ from node.ports.object_reader import Log
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.register import Register
 from node.replica.parts import Storage
-from node.service.metadata.commits import LOG_FORMAT, Commit, parse_commits
+from node.service.metadata.commits import LOG_FORMAT, MetadataCommit, parse_commits
 from node.service.read.contents import RepositoryContents
 
 CACHE_BYTES_MAX, COMMIT_BYTES = 32 * 1024**2, 400
@@ -26,10 +26,10 @@ class Loader:
     def __init__(self, storage: Storage, contents: RepositoryContents) -> None:
         self._storage, self._contents = storage, contents
         self._limiter = ConcurrencyLimiter("reads of statuses and releases", at_once=4, at_once_each=2, waiting=512, wait_s=10)
-        self._cache = OrderedDict[tuple[RepoId, RefName], Commit]()
+        self._cache = OrderedDict[tuple[RepoId, RefName], MetadataCommit]()
         self._cache_bytes = 0
 
-    async def tips(self, register: Register, refs: Collection[RefName]) -> Mapping[RefName, Commit | None]:
+    async def tips(self, register: Register, refs: Collection[RefName]) -> Mapping[RefName, MetadataCommit | None]:
         """Returns the tip of each ref, or ``None`` if the ref does not exist."""
         oids = {ref: found.oid for ref in refs if (found := register.refs.get(ref))}
         cached = {ref: tip for ref in oids if (tip := self._cache.get((register.repository, ref)))}
@@ -51,16 +51,18 @@ class Loader:
                         return True
         return False
 
-    def remember(self, repository: RepoId, ref: RefName, tip: Commit) -> None:
+    def remember(self, repository: RepoId, ref: RefName, tip: MetadataCommit) -> None:
         self._cache_bytes += _weight(tip) - _weight(self._cache.pop((repository, ref), None))
         self._cache[repository, ref] = tip
         while self._cache_bytes > CACHE_BYTES_MAX and len(self._cache) > 1:
             self._cache_bytes -= _weight(self._cache.popitem(last=False)[1])
 
-    async def _load(self, register: Register, tips: Sequence[Oid], known: Commit | None) -> Mapping[Oid, Commit]:
+    async def _load(
+        self, register: Register, tips: Sequence[Oid], known: MetadataCommit | None
+    ) -> Mapping[Oid, MetadataCommit]:
         """Reads the commits with one git process, except ``known`` and its ancestors."""
 
-        async def read(known: Commit | None) -> Mapping[Oid, Commit]:
+        async def read(known: MetadataCommit | None) -> Mapping[Oid, MetadataCommit]:
             async with aclosing(self._log(register, tips, known.oid if known else ZERO_OID, LOG_FORMAT)) as pieces:
                 output = b"".join([piece async for piece in pieces])
             return await asyncio.to_thread(parse_commits, output, tips, known)
@@ -81,5 +83,5 @@ class Loader:
         return self._storage.store.reader.export(register.name, wanted)
 
 
-def _weight(tip: Commit | None) -> int:
+def _weight(tip: MetadataCommit | None) -> int:
     return tip.size_bytes + COMMIT_BYTES * tip.count if tip else 0

@@ -19,7 +19,7 @@ from msgspec import structs
 from node.protocol.features import Feature
 from node.protocol.model.lfs import LargeFile
 from node.service.metadata import chains, trees
-from node.service.metadata.commits import Commit, PackBuilder
+from node.service.metadata.commits import MetadataCommit, PackBuilder
 from node.service.metadata.edits import Attempt
 from node.service.metadata.records import Asset, Release
 from node.service.metadata.trees import PATH_LENGTH, Path, path_of, values_of
@@ -33,7 +33,7 @@ _DECODER = msgspec.json.Decoder(Release)
 encoded = msgspec.json.Encoder().encode_lines
 
 
-def releases_in(tip: Commit | None) -> Sequence[Release]:
+def releases_in(tip: MetadataCommit | None) -> Sequence[Release]:
     if tip is None:
         return ()
     if trees.is_folder(tip):
@@ -45,7 +45,9 @@ def releases_in(tip: Commit | None) -> Sequence[Release]:
     return releases
 
 
-def written(tip: Commit | None, old: Release | None, new: Release, attempt: Attempt, *, shrinks: bool) -> Commit:
+def written(
+    tip: MetadataCommit | None, old: Release | None, new: Release, attempt: Attempt, *, shrinks: bool
+) -> MetadataCommit:
     """Returns the tip after ``new`` has replaced ``old``, which is ``None`` for a new release."""
     builder = attempt.builder
     if tip and trees.is_folder(tip):
@@ -62,7 +64,7 @@ def written(tip: Commit | None, old: Release | None, new: Release, attempt: Atte
     return trees.changed(builder, None, {path: it for each in current for path, it in _entries(builder, None, each).items()})
 
 
-def _is_worth_rewriting(tip: Commit | None, current: Sequence[Release], attempt: Attempt, *, shrinks: bool) -> bool:
+def _is_worth_rewriting(tip: MetadataCommit | None, current: Sequence[Release], attempt: Attempt, *, shrinks: bool) -> bool:
     """Whether to replace the whole log, and not to append to it."""
     if tip is None or (Feature.RELEASE_TREES.allowed_at(attempt.level) and not attempt.tight):
         return True
@@ -75,11 +77,13 @@ def _is_worth_rewriting(tip: Commit | None, current: Sequence[Release], attempt:
     return size_bytes <= chains.SLACK_BYTES or freed_bytes >= size_bytes * (TIGHT_GAIN if attempt.tight else GAIN)
 
 
-def _entries(builder: PackBuilder, old: Release | None, new: Release) -> dict[Path, Commit | None]:
+def _entries(builder: PackBuilder, old: Release | None, new: Release) -> dict[Path, MetadataCommit | None]:
     """Returns the entries of the tree that differ between the two states of a release."""
     if new.deleted:
         return {path_of(new.id): None}
-    entries: dict[Path, Commit | None] = {("release",): builder.commit(encoded([structs.replace(new, body=None, assets=())]))}
+    entries: dict[Path, MetadataCommit | None] = {
+        ("release",): builder.commit(encoded([structs.replace(new, body=None, assets=())]))
+    }
     if old is None or old.body != new.body:
         entries["notes",] = builder.commit(encoded([new.body]))
     before, after = ({asset.id: asset for asset in assets} for assets in (old.assets if old else (), new.assets))
@@ -89,7 +93,7 @@ def _entries(builder: PackBuilder, old: Release | None, new: Release) -> dict[Pa
     return {(*path_of(new.id), *path): entry for path, entry in entries.items()}
 
 
-def _release_in(folder: Commit) -> Release:
+def _release_in(folder: MetadataCommit) -> Release:
     entries = trees.entries_of(folder)
     release = _DECODER.decode(entries.pop("release").message)
     (body,) = values_of(entries.pop("notes"), 0, lambda notes: msgspec.json.decode(notes.message))
@@ -97,7 +101,7 @@ def _release_in(folder: Commit) -> Release:
     return structs.replace(release, body=body, assets=tuple(sorted(assets, key=attrgetter("id"))))
 
 
-def _asset_in(entry: Commit) -> Asset:
+def _asset_in(entry: MetadataCommit) -> Asset:
     return msgspec.json.decode(entry.message, type=Asset)
 
 

@@ -11,7 +11,7 @@ from node.protocol.model.metadata_refs import RELEASES_REF, TREE_LEVEL_REF
 from node.protocol.model.register import Register
 from node.protocol.model.times import AGREE_MS
 from node.service.metadata import trees
-from node.service.metadata.commits import LOOP_BYTES_MAX, Commit
+from node.service.metadata.commits import LOOP_BYTES_MAX, MetadataCommit
 from node.service.metadata.edits import Applied, Attempt, Edit, NewTag
 from node.service.metadata.latest import latest_of
 from node.service.metadata.records import Asset, Release
@@ -49,7 +49,7 @@ def changing(start: Release, change: Change, *, tag: NewTag | None = None, uploa
     """Returns an edit that changes the given release, or creates it if its ID is 0. If the edit adds an asset whose file has
     been ``uploaded``, no quota applies: the caller has checked it before the upload, and the file already counts."""
 
-    def apply(tip: Commit | None, attempt: Attempt) -> Applied[Release]:
+    def apply(tip: MetadataCommit | None, attempt: Attempt) -> Applied[Release]:
         if not attempt.register.refs:  # the first push may still choose the object format
             raise EditRefused("the repository is empty; push a commit first")
         releases = releases_in(tip)

@@ -39,7 +39,7 @@ class RequiredStatuses:
             raise
         except NodeError as error:
             raise ReadUnavailable(f"cannot read the required statuses ({error}): nothing was written, try again") from error
-        is_counted = cache(partial(counts, self._access.snapshot, home))
+        is_counted = cache(partial(counts, self._access.state, home))
         return {ref: reason for ref, each in required.items() if (reason := _refusal(each, found[each.commit], is_counted))}
 
 

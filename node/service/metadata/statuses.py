@@ -15,7 +15,7 @@ from node.protocol.model.ids import RefName
 from node.protocol.model.metadata_refs import STATUSES_PREFIX
 from node.protocol.model.register import Register
 from node.service.metadata import chains, retention
-from node.service.metadata.commits import LOOP_BYTES_MAX, Commit, size_bytes_of
+from node.service.metadata.commits import LOOP_BYTES_MAX, MetadataCommit, size_bytes_of
 from node.service.metadata.edits import Applied, Attempt, Edit
 from node.service.metadata.records import State, Status
 from node.service.metadata.retention import DECODER, encoded, latest
@@ -27,7 +27,7 @@ CONTEXTS_MAX = 1000
 
 
 def adding(status: Status) -> Edit[Status]:
-    def apply(tip: Commit | None, attempt: Attempt) -> Applied[Status]:
+    def apply(tip: MetadataCommit | None, attempt: Attempt) -> Applied[Status]:
         messages, now = chains.messages_of(tip), attempt.now
         _check_room(status, messages, size_bytes_of(tip))
         last_id = DECODER.decode(messages[0][messages[0].rfind(b"\n", 0, -1) + 1 :]).id if messages and messages[0] else 0

@@ -31,7 +31,7 @@ from node.replica.parts import Environment, Storage
 from node.replica.transfer.distribute import Distributor
 from node.service.access.authorizer import Access
 from node.service.metadata import chains, retention
-from node.service.metadata.commits import LOOP_BYTES_MAX, Commit, PackBuilder, size_bytes_of
+from node.service.metadata.commits import LOOP_BYTES_MAX, MetadataCommit, PackBuilder, size_bytes_of
 from node.service.metadata.edits import Applied, Attempt, Edit, NewTag, Value
 from node.service.metadata.loader import Loader
 from node.service.read.contents import RepositoryContents
@@ -45,7 +45,7 @@ BATCH_MAX, WAITING_MAX = 64, 512
 PAUSE_S = 0.01
 """The maximum pause before retrying after a conflict with another node."""
 
-_Compaction = Callable[[PackBuilder], Commit | None]
+_Compaction = Callable[[PackBuilder], MetadataCommit | None]
 """Returns the tip to which a batch is applied."""
 
 
@@ -70,7 +70,7 @@ class _Queue:
 
 
 class _Built(NamedTuple):
-    tips: Mapping[RefName, Commit]
+    tips: Mapping[RefName, MetadataCommit]
     updates: tuple[RefUpdate, ...]
     pack: PackRef
     content: InlinePack
@@ -183,7 +183,7 @@ class MetadataStore:
                 write.result = write.applied if isinstance(write.applied, EditRefused) else None
         return built
 
-    async def _compaction(self, register: Register, ref: RefName, tip: Commit | None) -> _Compaction | None:
+    async def _compaction(self, register: Register, ref: RefName, tip: MetadataCommit | None) -> _Compaction | None:
         """Prepares the compaction of a log of statuses, if it is due."""
         is_full = size_bytes_of(tip) > retention.LOG_BYTES_MAX
         if not (ref.startswith(STATUSES_PREFIX) and (is_full or chains.has_doubled(tip))):
@@ -197,7 +197,7 @@ class MetadataStore:
         )
         newest = await self._reads.read(RepositoryName.parse(register.name), Consistency.LINEARIZABLE)
 
-        def compact(builder: PackBuilder) -> Commit | None:
+        def compact(builder: PackBuilder) -> MetadataCommit | None:
             text = retention.compacted(chains.text_of(tip), newest, now, crowded=crowded)
             is_futile = len(text) > retention.LOG_BYTES_MAX * 7 // 8 and not chains.has_doubled(tip)
             return tip if is_futile else builder.commit(text)  # every write would otherwise rewrite a full log
@@ -246,11 +246,11 @@ class MetadataStore:
 
 def _built(
     attempt: Attempt,
-    old: Mapping[RefName, Commit | None],
+    old: Mapping[RefName, MetadataCommit | None],
     compactions: Mapping[RefName, _Compaction | None],
     batch: Sequence[_Write],
 ) -> _Built | None:
-    builder, refs, new = attempt.builder, attempt.register.refs, dict[RefName, Commit]()
+    builder, refs, new = attempt.builder, attempt.register.refs, dict[RefName, MetadataCommit]()
     bases = {**old, **{ref: compact(builder) for ref, compact in compactions.items() if compact}}
     for write in batch:
         try:

@@ -12,7 +12,7 @@ from zlib import crc32
 
 import msgspec
 
-from node.service.metadata.commits import Commit, PackBuilder
+from node.service.metadata.commits import MetadataCommit, PackBuilder
 
 Path = tuple[str, ...]
 Value = TypeVar("Value")
@@ -25,17 +25,17 @@ def path_of(number: int) -> Path:
     return *f"{crc32(b'%d' % number) & 255:02x}", str(number)
 
 
-def is_folder(commit: Commit) -> bool:
+def is_folder(commit: MetadataCommit) -> bool:
     return commit.message.startswith(b"[")
 
 
-def entries_of(folder: Commit | None) -> dict[str, Commit]:
+def entries_of(folder: MetadataCommit | None) -> dict[str, MetadataCommit]:
     return dict(zip(msgspec.json.decode(folder.message), folder.parents, strict=True)) if folder else {}
 
 
-def changed(builder: PackBuilder, root: Commit | None, changes: Mapping[Path, Commit | None]) -> Commit:
+def changed(builder: PackBuilder, root: MetadataCommit | None, changes: Mapping[Path, MetadataCommit | None]) -> MetadataCommit:
     """Returns the tree with these entries replaced. ``None`` removes an entry. Empty folders are removed, except the root."""
-    entries, below = entries_of(root), defaultdict[str, dict[Path, Commit | None]](dict)
+    entries, below = entries_of(root), defaultdict[str, dict[Path, MetadataCommit | None]](dict)
     for path, entry in changes.items():
         below[path[0]][path[1:]] = entry
     for name, inner in below.items():
@@ -47,7 +47,7 @@ def changed(builder: PackBuilder, root: Commit | None, changes: Mapping[Path, Co
     return builder.commit(msgspec.json.encode(list(entries)) + b"\n", tuple(entries.values()))
 
 
-def values_of(commit: Commit, depth: int, decode: Callable[[Commit], Value]) -> tuple[Value, ...]:
+def values_of(commit: MetadataCommit, depth: int, decode: Callable[[MetadataCommit], Value]) -> tuple[Value, ...]:
     """Decodes the entries that are ``depth`` levels below ``commit``. Each commit must always be decoded in the same way."""
     if commit.decoded is None:
         parts = (values_of(each, depth - 1, decode) for each in commit.parents)

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from node.access.reach import EVERYTHING, Reach
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import CLUSTER, Right, Who, right_to_record
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.catalog.index import Kind
 from node.ports.errors import NodeError, ReadUnavailable, RepositoryAbsent, TransportError
 from node.ports.journal import Changed
@@ -51,7 +51,7 @@ class Directory:
         self._replicas = replicas
         self._reader = Reader(env, cluster)
 
-    async def reach(self, access: Snapshot, who: Who) -> Reach:
+    async def reach(self, access: AccessState, who: Who) -> Reach:
         """Returns a superset of the names of the repositories readable by the client."""
         if who.may < Right.FETCH:
             return Reach(frozenset())

@@ -96,7 +96,7 @@ class Forks:
         name. Also raises ``ReadRefused``."""
 
         async def admit() -> Who:
-            archived = self._access.snapshot.repository(source.key).archived  # no client has WRITE on an archived repository
+            archived = self._access.state.repository(source.key).archived  # no client has WRITE on an archived repository
             await self._access.require(by, Right.ADMIN if archived else Right.WRITE, source)
             if created is not None:
                 return await self._access.require(by, Right.ADMIN, name.key)
@@ -106,7 +106,7 @@ class Forks:
                 if not self._catalog.enabled or isinstance(name, Resolved):
                     await self._access.require(by, Right.ADMIN, name.key)  # a name that the caller cannot read appears absent
                 raise
-            rules = of_owner(self._access.snapshot, name.owner_id)
+            rules = of_owner(self._access.state, name.owner_id)
             await require_lift(self._access, by, rules, "fork a repository into it")  # its refs are copied unchecked
             return who
 

@@ -15,7 +15,7 @@ from node.access.changes import SettingChange
 from node.access.protect import of_owner
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.access.rules import CLUSTER, SELF, Creation, Credential, Decision, Right, Ruling, Who, right_to_record
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.catalog import repository_edits as naming
 from node.catalog import wiki_edits
 from node.catalog.index import Kind
@@ -120,7 +120,7 @@ class NameService:
 
     async def _reservation(
         self, name: RepositoryName, parent: Register | None, home: str, writer: Who | None, restores: bool
-    ) -> Callable[[Snapshot], Tags]:
+    ) -> Callable[[AccessState], Tags]:
         """Returns the edit that reserves the name. A fork is placed on its parent's nodes. If the name was used before, the new
         repository is placed on the old repository's nodes, because those nodes store the earlier idempotency keys.
         ``writer`` is the caller, if it is not an admin of the owner. The same write makes it the repository's admin.
@@ -135,13 +135,13 @@ class NameService:
             reuse = (await self._cluster.locator.find(catalog.id_of(name.key))).voters.nodes == parent.voters.nodes
         unused = await self._unused(name) if writer else None
 
-        def is_free_for(access: Snapshot, account: str) -> bool:
+        def is_free_for(access: AccessState, account: str) -> bool:
             """Creating a repository again would let a writer replace the refs that the owner's rules forbid it to rewind."""
             before = (access.lists.get(access.lists.id_of(each)) for each in access.spellings(name.key))
             evades_rules = any(each not in (None, unused) for each in before) and of_owner(access, name.owner_id).rules
             return naming.is_free_for(access, name, account) and not evades_rules
 
-        def reserve(access: Snapshot) -> Tags:
+        def reserve(access: AccessState) -> Tags:
             if access.lists.holder(name.key):
                 return {}
             if not restores:
@@ -176,7 +176,7 @@ class NameService:
         who = await admit()
         actor, now = who.name, await self._env.clock.refreshed()
 
-        def edit(access: Snapshot) -> Followed:
+        def edit(access: AccessState) -> Followed:
             listing = _listing(access.lists, name, "live")
             if listing.key != requested_name(name).key:  # the caller may think that the old name is a separate copy
                 reason = f"the repository was renamed to {listing.name}, and can be deleted only by that name"
@@ -212,7 +212,7 @@ class NameService:
             await self.admit_name(by, RepositoryName.parse(self._catalog.name_of(name.key)))
             return await self.admit_name(by, new)
 
-        def edit(access: Snapshot) -> Followed:
+        def edit(access: AccessState) -> Followed:
             listing = _listing(access.lists, name, "live")
             naming.check_present_owner(access, new)
             step = self.transitions.step("renamed", listing, who.name)
@@ -233,14 +233,14 @@ class NameService:
         """Returns the trashed repositories that the caller may undelete, sorted by ID and optionally filtered by ``owner``."""
         who = await self._access.require(by, Right.FETCH, SELF)
         await self._access.refresh()
-        access, catalog = self._access.snapshot, self._catalog
+        access, catalog = self._access.state, self._catalog
         if not owner and self._is_cluster_admin(who):
             ids = [key for _, key in catalog.index.page(Kind.TRASH, after, limit)]
             return [(key, listing) for key in ids if (listing := catalog.get(key))]
         found: dict[RepoId, Listing] = {}
         owners = [access.present_owner(owner)] if owner else (who.holder, *access.groups_of(who.holder))
         for each in (name for present in owners for name in access.names_of(present)):
-            if right_to_record(self._access.snapshot, who, RepoId(f"{each}/")) >= Right.ADMIN:
+            if right_to_record(self._access.state, who, RepoId(f"{each}/")) >= Right.ADMIN:
                 ids = sorted({*found, *catalog.index.having(Kind.TRASH_OWNER, each, after, limit)})[:limit]
                 found = {key: listing for key in ids if (listing := found.get(key) or catalog.get(key))}
                 await asyncio.sleep(0)
@@ -253,7 +253,7 @@ class NameService:
             who = await self._admit_trash(by, repository)
             return await self.admit_name(by, new) if new else who
 
-        def edit(access: Snapshot) -> Followed:
+        def edit(access: AccessState) -> Followed:
             listing = _listing(access.lists, RepositoryName.parse(repository), "trash")
             name = new or RepositoryName.parse(present_name(access, listing.name))
             naming.check_present_owner(access, name)
@@ -267,7 +267,7 @@ class NameService:
     async def purge(self, repository: RepoId, *, by: Credential) -> Outcome:
         """Erases a repository in the trash."""
 
-        def edit(access: Snapshot) -> Followed:
+        def edit(access: AccessState) -> Followed:
             listing = _listing(access.lists, RepositoryName.parse(repository), "trash")
             return wiki_edits.purged(access, repository, self.transitions.step("erased", listing, who.name))
 
@@ -292,7 +292,7 @@ class NameService:
         return await self._access.require(by, Right.ADMIN, Creation(name.owner_id))
 
     def _is_cluster_admin(self, who: Who) -> bool:
-        return right_to_record(self._access.snapshot, who, CLUSTER) >= Right.ADMIN
+        return right_to_record(self._access.state, who, CLUSTER) >= Right.ADMIN
 
     async def _admit_trash(self, by: Credential, repository: RepoId) -> Who:
         """Requires admin rights on the account that owns a trashed repository. Rights on the repository alone do not count."""
@@ -309,19 +309,19 @@ class NameService:
             raise ReadUnavailable(f"quorum not reachable ({live}/{quorum}): {', '.join(down)} unreachable; nothing was sent")
 
     async def _decided(
-        self, repository: RepoId, who: Who, edit: Callable[[Snapshot], Followed], admit: Callable[[], Awaitable[Who]]
+        self, repository: RepoId, who: Who, edit: Callable[[AccessState], Followed], admit: Callable[[], Awaitable[Who]]
     ) -> Outcome:
         outcome = await self._transition(repository, who, edit, admit)
         assert outcome is not None, "a change of state is always written"
         return outcome
 
     async def _transition(
-        self, repository: RepoId, who: Who, edit: Callable[[Snapshot], Followed], admit: Callable[[], Awaitable[Who]]
+        self, repository: RepoId, who: Who, edit: Callable[[AccessState], Followed], admit: Callable[[], Awaitable[Who]]
     ) -> Outcome | None:
         """Writes and finishes a transition. If another node finishes it first, returns the outcome of the write instead."""
         made, changes = Followed({}), list[SettingChange]()
 
-        def tags(access: Snapshot) -> Tags:
+        def tags(access: AccessState) -> Tags:
             nonlocal made
             made = edit(access)
             changes[:] = naming.transfer_changes(access, who, made.tags, filter(None, (repository, made.wiki)))

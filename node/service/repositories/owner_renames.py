@@ -11,7 +11,7 @@ from itertools import islice
 
 from node.access.records import Group, RecordRefused, Removed, User, check_level
 from node.access.rules import Credential, Right
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.access.terms import Term
 from node.catalog import owner_edits, repository_edits
 from node.catalog.index import Kind
@@ -34,7 +34,7 @@ AT_ONCE = 16
 
 
 @dataclass(slots=True)
-class Progress:
+class RenameProgress:
     """What one request has done."""
 
     renamed: bool = False
@@ -64,7 +64,7 @@ class OwnerRenames:
         self._writer = writer
         self._transitions = transitions
 
-    async def rename(self, old: OwnerId, new: OwnerId, *, by: Credential) -> Progress:
+    async def rename(self, old: OwnerId, new: OwnerId, *, by: Credential) -> RenameProgress:
         """Renames an owner or continues its rename, for about ``WORK_S``. Repeat the call until the result is ``finished``.
 
         Raises:
@@ -76,14 +76,14 @@ class OwnerRenames:
             raise RecordRefused("an open cluster has no accounts or groups: rename each repository instead")
         check_level(Removed(renamed_to=new), self._levels.current.active)
         await self._access.refresh()
-        self._renamed(old, new, self._access.snapshot)  # a mistyped name must not enable the list
+        self._renamed(old, new, self._access.state)  # a mistyped name must not enable the list
         await self._writer.enable(actor)
-        progress = Progress(await self._writer.change(actor, partial(self._renamed, old, new), admit) is not None)
+        progress = RenameProgress(await self._writer.change(actor, partial(self._renamed, old, new), admit) is not None)
         actor = (await admit()).name  # the caller may have renamed its own account
-        for former in self._access.snapshot.names_of(new)[1:]:
+        for former in self._access.state.names_of(new)[1:]:
             await self._replace(former, progress, actor, admit, ends_at)
         await self._access.refresh()
-        progress.finished = not any(map(self._remains, self._access.snapshot.names_of(new)[1:]))
+        progress.finished = not any(map(self._remains, self._access.state.names_of(new)[1:]))
         if not (progress.finished or progress.renamed or progress.steps):
             raise next(iter(progress.problems), Busy(f"other requests keep using the former names of {new}; try again"))
         return progress
@@ -92,9 +92,9 @@ class OwnerRenames:
         """Checks the next ``limit`` former names. Returns those that remain in use, each with the owner's present name, and
         where to continue. The caller checks the right to see them."""
         await self._access.try_refresh()
-        checked, found = list(islice(self._access.snapshot.names(Term.RENAMED, after=after), limit)), []
+        checked, found = list(islice(self._access.state.names(Term.RENAMED, after=after), limit)), []
         for former in checked:
-            access = self._access.snapshot
+            access = self._access.state
             if isinstance(access.record(present := access.present_owner(former)), User | Group) and self._remains(former):
                 found.append((former, present))
             await asyncio.sleep(0)
@@ -104,7 +104,7 @@ class OwnerRenames:
         """Returns the issuers whose group mapping in this node's configuration has this name."""
         return [issuer.name for issuer in self._env.config.issuers if group in issuer.filled_groups]
 
-    def _renamed(self, old: str, new: str, access: Snapshot) -> Tags:
+    def _renamed(self, old: str, new: str, access: AccessState) -> Tags:
         """Refuses a name that would bring rights: over its repositories, or for the people whom an issuer maps to it."""
         tags = owner_edits.renamed(access, old, new)
         if tags and access.present_owner(new) != old:
@@ -115,7 +115,7 @@ class OwnerRenames:
                 raise RecordRefused(f"in node.toml, the issuer {issuers[0]} maps a group to {new}: {advice}")
         return tags
 
-    async def _replace(self, former: str, progress: Progress, actor: str, admit: Admit, ends_at: float) -> None:
+    async def _replace(self, former: str, progress: RenameProgress, actor: str, admit: Admit, ends_at: float) -> None:
         """Replaces a former name wherever it remains. Repositories come first, because their new URLs work only afterwards."""
 
         def has_time() -> bool:
@@ -133,10 +133,10 @@ class OwnerRenames:
             progress.steps += 1
             progress.repositories += len(trashed)
 
-    async def _move(self, repository: RepoId, progress: Progress, actor: str, admit: Admit) -> None:
+    async def _move(self, repository: RepoId, progress: RenameProgress, actor: str, admit: Admit) -> None:
         """Moves one repository. A failure is recorded in ``progress``, so that it does not hold up the others."""
 
-        def edit(access: Snapshot) -> Tags:
+        def edit(access: AccessState) -> Tags:
             listing = access.lists.get(repository)
             if listing is None or listing.state != "live":
                 return {}
@@ -158,7 +158,7 @@ class OwnerRenames:
             progress.problems.append(ReadUnavailable(f"cannot move {self._catalog.name_of(repository)} yet: {error}"))
 
     def _remains(self, former: str) -> bool:
-        return bool(self._live(former, "") or self._trashed(former) or any(owner_edits.mentions(self._access.snapshot, former)))
+        return bool(self._live(former, "") or self._trashed(former) or any(owner_edits.mentions(self._access.state, former)))
 
     def _live(self, owner: str, after: str) -> Sequence[tuple[RepoId, RepoId]]:
         """Returns the (name, ID) pairs of an owner's next repositories."""

@@ -16,7 +16,7 @@ import structlog
 from msgspec import structs
 
 from node.access.records import SYSTEM
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.catalog import repository_edits as naming
 from node.catalog.index import Kind
 from node.catalog.repositories import Action, Event, Listing, Transition
@@ -62,7 +62,7 @@ class Transitions:
         step = self.step("trashed", before, actor, key)
         return structs.replace(step, at_ms=max(step.at_ms, now.latest_ms))
 
-    async def change(self, actor: str, edit: Callable[[Snapshot], Tags], admit: Admit = always) -> Outcome | None:
+    async def change(self, actor: str, edit: Callable[[AccessState], Tags], admit: Admit = always) -> Outcome | None:
         """Calls ``ListWriter.change``. If an earlier transition blocks the change, finishes that transition first."""
         for _ in range(TRIES):
             try:
@@ -138,7 +138,7 @@ class Transitions:
                 if (listing := catalog.get(repository)) and listing.last and now.ahead(listing.last.at_ms - AGREE_MS):
                     await self._attend(repository, lambda each, access, now: naming.redated(access.lists, each, now.latest_ms))
 
-    async def _attend(self, repository: RepoId, edit: Callable[[RepoId, Snapshot, Now], Tags] | None = None) -> None:
+    async def _attend(self, repository: RepoId, edit: Callable[[RepoId, AccessState, Now], Tags] | None = None) -> None:
         """Makes the edit by a confirmed time, and finishes any pending transition. One responsive node does this for all."""
         me, peers = self._env.config.me, self._cluster.peers
         alive = {me, *peers.others} - peers.suspected
@@ -154,7 +154,7 @@ class Transitions:
         except NodeError as error:
             log.info("rename or deletion not finished yet", repository=repository, reason=str(error))
 
-    def _erased_if_due(self, repository: RepoId, access: Snapshot, now: Now) -> Tags:
+    def _erased_if_due(self, repository: RepoId, access: AccessState, now: Now) -> Tags:
         listing = access.lists.get(repository)
         if listing is None or listing.state != "trash" or not now.passed(listing.until_ms):
             return {}

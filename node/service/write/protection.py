@@ -92,7 +92,7 @@ class Protector:
         """See ``ProtectionVerdict.grounds``."""
         if self._open:
             return None
-        access = self._access.snapshot
+        access = self._access.state
         own, owners = access.repository(name.key).protect, inherited(access, name.key)
         of_owner = (owners, right_of(access, who, owners.owner)) if owners.rules else None
         return own, of_owner, right_of(access, who, name.key), access.groups_of(who.holder), who.refs
@@ -122,7 +122,7 @@ class Protector:
             if register.head not in register.refs:  # the rules for HEAD cover more while this node knows no default branch
                 await revalidation.moved()
             judged = await self._by_rules(name, who, updates, quarantine, revalidation)
-            _require_readable(inherited(self._access.snapshot, name.key), who)
+            _require_readable(inherited(self._access.state, name.key), who)
         if isinstance(name, Resolved) and name.outpost and name.outpost.policy == "manual":
             judged.refusals.update(await self._held(name.outpost, updates))
         left = [update for update in updates if update.ref not in judged.refusals]
@@ -135,7 +135,7 @@ class Protector:
     async def admit_head(self, name: RepositoryName, by: Credential) -> Who:
         """Raises ``AccessRefused`` unless the client may choose the default branch."""
         who = await self._access.require(by, Right.ADMIN, name.key)
-        if "HEAD" in (owners := inherited(self._access.snapshot, name.key)).rules:
+        if "HEAD" in (owners := inherited(self._access.state, name.key)).rules:
             await require_lift(self._access, by, owners, "change the default branch")
         return who
 
@@ -147,7 +147,7 @@ class Protector:
             register = (await self._replicas.get(name.key)).applied_register
             return is_being_restored(register.refs) and await self._is_from_backup(register)
 
-        if inherited(self._access.snapshot, name.key).rules and not await is_restoring():
+        if inherited(self._access.state, name.key).rules and not await is_restoring():
             await revalidation.moved()
             if not await is_restoring():
                 reason = "the owner has rules, so only an unfinished gitquorum restore may write saved statuses and releases"
@@ -160,7 +160,7 @@ class Protector:
         return next(keys, "").startswith(RESTORE_KEY_PREFIX)
 
     def required_of_head(self, name: RepositoryName, who: Who) -> Sequence[RequiredStatus]:
-        return required_of_head(self._access.snapshot, who, name.key)
+        return required_of_head(self._access.state, who, name.key)
 
     async def refuses_head(self, name: RepositoryName, head: RefName, required: Requirement) -> str:
         """Returns why the branch lacks the statuses of a default branch, or an empty string."""
@@ -179,10 +179,10 @@ class Protector:
         self, name: RepositoryName, who: Who, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
     ) -> ProtectionVerdict:
         register = (await self._replicas.get(name.key)).applied_register
-        may_be_exempt = inherited(self._access.snapshot, name.key).rules and mentions_restore(updates, register.refs)
+        may_be_exempt = inherited(self._access.state, name.key).rules and mentions_restore(updates, register.refs)
         from_backup = bool(may_be_exempt) and await self._is_from_backup(register)
         head, grounds = register.head, self.grounds(name, who)
-        judge = partial(refused, self._access.snapshot, who, name.key, head, updates, register.refs, from_backup=from_backup)
+        judge = partial(refused, self._access.state, who, name.key, head, updates, register.refs, from_backup=from_backup)
         characters = "".join(update.ref for update in updates)  # the time to match patterns grows with the length of the names
         found, if_rewound, contexts = await offloaded(characters, judge)
         doubtful = [update for update in updates if update.ref in if_rewound]
@@ -196,7 +196,7 @@ class Protector:
         found |= dict.fromkeys((update.ref for update in doubtful[REWINDS_MAX:]), _TOO_MANY)
         if contexts and (gated := [update for update in updates if update.ref in contexts and update.ref not in found]):
             required = {each.ref: Requirement(each.peeled or each.new, contexts[each.ref]) for each in gated[:REWINDS_MAX]}
-            found |= await self._statuses.unmet(self._access.snapshot.lists.home_id(name.key), required)
+            found |= await self._statuses.unmet(self._access.state.lists.home_id(name.key), required)
             found |= dict.fromkeys((update.ref for update in gated[REWINDS_MAX:]), _TOO_MANY)
         return ProtectionVerdict(found, grounds, head)
 
@@ -218,7 +218,7 @@ class Protector:
         account = who.name if who.holder == CLUSTER else who.holder
         environment = {
             "GITQUORUM_ACCOUNT": account,
-            "GITQUORUM_REPOSITORY": self._access.snapshot.lists.shown(replica.applied_register),
+            "GITQUORUM_REPOSITORY": self._access.state.lists.shown(replica.applied_register),
             **_option_variables(options),
         }
         async with self._judged.turn(name.key, client_of(who.name)):

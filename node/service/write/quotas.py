@@ -68,8 +68,8 @@ class QuotaService:
 
     def limits(self, repository: str) -> Mapping[str, int]:
         """Returns the repository's own quota and its owner's quota, keyed by name."""
-        records, name = self._access.snapshot.records, self._access.snapshot.lists.subject(repository)
-        owner = self._access.snapshot.present_owner(name.partition("/")[0])
+        records, name = self._access.state.records, self._access.state.lists.subject(repository)
+        owner = self._access.state.present_owner(name.partition("/")[0])
         names = () if owner == SYSTEM else (name, owner)
         return {name: limit for name in names if (limit := quota_of(records.get(name))) is not None}
 
@@ -88,15 +88,15 @@ class QuotaService:
     async def usage(self, name: str) -> QuotaUsage:
         """Returns the usage of a repository, given by its id, or of an owner. Raises ``NodeError``."""
         await self._access.try_refresh()
-        name = self._access.snapshot.present_owner(self._access.snapshot.lists.subject(name))
-        return QuotaUsage(await self.count(name, exact=True), quota_of(self._access.snapshot.records.get(name)))
+        name = self._access.state.present_owner(self._access.state.lists.subject(name))
+        return QuotaUsage(await self.count(name, exact=True), quota_of(self._access.state.records.get(name)))
 
     async def reserve_transfer(
         self, repository: RepoId, owner: str, wiki: RepoId | None = None
     ) -> AbstractContextManager[None]:
         """Reserves space in the new owner's quota for the transfer of a repository and its wiki. See ``reserve``."""
         before = self._cluster.catalog.name_of(repository).lower().partition("/")[0]
-        moves = self.limits(owner) and self._access.snapshot.present_owner(before) != owner
+        moves = self.limits(owner) and self._access.state.present_owner(before) != owner
         return await self.reserve(
             owner, await self._sum([repository, wiki] if wiki else [repository], exact=True) if moves else 0
         )
@@ -110,7 +110,7 @@ class QuotaService:
             return await self._count_here(name)
         if "/" in name:
             return await self._sum([each] if (each := catalog.lists.holder(name)) else [], exact=exact)
-        present, *former = self._access.snapshot.names_of(name)  # a repository that moves meanwhile is counted, perhaps twice
+        present, *former = self._access.state.names_of(name)  # a repository that moves meanwhile is counted, perhaps twice
         return sum([await self._count_below(each, exact=exact) for each in (*former, present)])
 
     async def _count_below(self, name: str, *, exact: bool) -> int:

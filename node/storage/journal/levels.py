@@ -17,7 +17,7 @@ from node.storage.journal.tables.epochs import Submit
 from node.storage.journal.tables.rows import row_sum
 
 
-class Step(NamedTuple):
+class FormatChange(NamedTuple):
     """The changes from the previous format to this format."""
 
     level: int
@@ -25,22 +25,22 @@ class Step(NamedTuple):
 
 
 FORMATS = {
-    10: Step(LOWEST),
-    11: Step(
+    10: FormatChange(LOWEST),
+    11: FormatChange(
         2,
         ("CREATE TABLE level (one INTEGER PRIMARY KEY CHECK (one = 1), active INTEGER NOT NULL, sum INTEGER NOT NULL) STRICT",),
     ),
-    12: Step(2, ("CREATE TABLE unrestored (repository TEXT PRIMARY KEY, sum INTEGER NOT NULL) STRICT, WITHOUT ROWID",)),
-    13: Step(3),
-    14: Step(
+    12: FormatChange(2, ("CREATE TABLE unrestored (repository TEXT PRIMARY KEY, sum INTEGER NOT NULL) STRICT, WITHOUT ROWID",)),
+    13: FormatChange(3),
+    14: FormatChange(
         3,
         (
             "CREATE TABLE list_totals (one INTEGER PRIMARY KEY CHECK (one = 1), count INTEGER NOT NULL,"
             " checksum INTEGER NOT NULL, total TEXT NOT NULL, sum INTEGER NOT NULL) STRICT",
         ),
     ),
-    15: Step(4),
-    16: Step(5),
+    15: FormatChange(4),
+    16: FormatChange(5),
 }
 
 

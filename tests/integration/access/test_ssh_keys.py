@@ -95,4 +95,4 @@ async def test_only_one_of_three_concurrent_additions_of_a_key_succeeds(tmp_path
         results = await asyncio.gather(*edits, return_exceptions=True)
         assert sorted(isinstance(each, Outcome) for each in results) == [False, False, True], results
         await made.service.access.try_refresh()
-        assert len(made.service.access.snapshot.key_holders(fingerprint_of_line(KEY))) == 1
+        assert len(made.service.access.state.key_holders(fingerprint_of_line(KEY))) == 1

@@ -94,12 +94,12 @@ async def test_the_cleanup_of_an_expired_token_is_not_a_revocation(tmp_path, mon
 
             for node in w.regions:
                 w.cluster[node].clock.ahead_ms += 3 * 86_400_000
-            await w.wait_for(lambda: access.snapshot.token(bad["revoked-late"].sha256).token.ended(access.time.earliest))
+            await w.wait_for(lambda: access.state.token(bad["revoked-late"].sha256).token.ended(access.time.earliest))
             await token(w, "reused", may="read")
             await token(w, "revoked")
             await token(w, "next", "eve")
             await w.site.edit({"bob": {"tokens": {"late": None}}, "eve": None})
-            assert not any(access.snapshot.token(each.sha256) for each in (good | bad).values())
+            assert not any(access.state.token(each.sha256) for each in (good | bad).values())
         assert await arrived(w) == (set(good), set(bad))
 
 
@@ -126,7 +126,7 @@ async def test_a_revoked_credential_cannot_write_after_its_name_is_reused(tmp_pa
             new = await issue("new")
             await push_branches(w, old)
             w.heal()
-            await w.wait_for(lambda: near.access.snapshot.records == w.cluster[A].service.access.snapshot.records)
+            await w.wait_for(lambda: near.access.state.records == w.cluster[A].service.access.state.records)
             await push_branches(w, new)
             await token(w, "unrelated")
         assert await arrived(w) == (set(new), set(old))

@@ -86,7 +86,7 @@ async def doctor(shell):
 async def test_the_command_rest_and_the_page_show_the_same_and_change_nothing(world, capsys, monkeypatch):
     async with terminal(world, capsys) as shell:
         root = await world.account("boss", admin=True)
-        before = world.service.access.snapshot
+        before = world.service.access.state
         assert by_fate((await ran(shell, "user disable bob --dry-run"))["effects"]) == BOBS
         page, printed = (
             await root.post("/-/admin/accounts/bob", {"do": "disable"}),
@@ -97,7 +97,7 @@ async def test_the_command_rest_and_the_page_show_the_same_and_change_nothing(wo
 
         monkeypatch.setattr(departures, "EXAMINED_MAX", 1)
         paged = (await ran(shell, "user disable bob --dry-run"))["effects"]
-        assert (by_fate(paged), world.service.access.snapshot) == (BOBS, before)
+        assert (by_fate(paged), world.service.access.state) == (BOBS, before)
 
         for line, code in (
             ("user remove nobody --yes", 3),
@@ -110,13 +110,13 @@ async def test_the_command_rest_and_the_page_show_the_same_and_change_nothing(wo
         ):
             await shell.run(line, code=code)
         assert (await shell.rest("GET", "/-/departures/bob?cursor=eA")).status == 422
-        assert world.service.access.snapshot is before
+        assert world.service.access.state is before
 
 
 async def test_disabling_names_commands_that_work_as_printed(world, capsys):
     async with terminal(world, capsys) as shell:
         result = await ran(shell, "user disable bob")
-        await until(lambda: world.service.access.snapshot.user("bob").disabled)
+        await until(lambda: world.service.access.state.user("bob").disabled)
         assert result["may_know"] == [{"key": "deploy", "repository": "acme/web"}, {"token": "read", "repository": "acme/web"}]
         commands = [each["command"] for each in result["effects"] if each["command"]]
         assert len(commands) == 4
@@ -130,8 +130,8 @@ async def test_a_removed_name_is_hidden_and_cleaned_up_and_doctor_settles_the_re
         access = world.service.access
         await shell.run("user remove bob --yes")
         assert "bob" not in (await shell.run("group list")).out
-        await until(lambda: access.snapshot.members("acme") == {"ada": "admin"} and not access.snapshot.named(WEB.key).grants)
-        assert access.snapshot.named(WEB.key).protect["refs/heads/shared"].push == ("ada",)
+        await until(lambda: access.state.members("acme") == {"ada": "admin"} and not access.state.named(WEB.key).grants)
+        assert access.state.named(WEB.key).protect["refs/heads/shared"].push == ("ada",)
         await shell.run("user add bob", code=2)
         await shell.run("user remove bob --yes", code=3)
 
@@ -139,9 +139,9 @@ async def test_a_removed_name_is_hidden_and_cleaned_up_and_doctor_settles_the_re
         assert note.commands == ("gitquorum user remove bob --yes --revoke --hand-over root",)
         assert "revokes credentials, locks and the webhooks that cannot be handed over" in note.fix
         await shell.run(note.commands[0].removeprefix("gitquorum "))
-        await until(lambda: access.snapshot.members("solo") == {"root": "admin"})
-        await until(lambda: access.snapshot.named(WEB.key).protect["refs/heads/release"].push == ("root",))
-        now = access.snapshot
+        await until(lambda: access.state.members("solo") == {"root": "admin"})
+        await until(lambda: access.state.named(WEB.key).protect["refs/heads/release"].push == ("root",))
+        now = access.state
         assert (set(now.named(WEB.key).tokens), now.named(WEB.key).keys) == ({"write"}, {})
         assert (now.hook("hook:owned").by, now.hook("hook:mine")) == ("root", None)
         assert now.named("bob/notes").grants == {"root": "admin"}
@@ -154,10 +154,10 @@ async def test_a_handover_on_the_page_needs_the_token_and_keeps_credentials_work
     form = {"do": "disable", "sure": "yes", "successor": "ada"}
     asked = await root.post(path, form)
     assert (asked.status, asked.body.count(b'name="successor"')) == (403, 1)
-    assert not world.service.access.snapshot.user("bob").disabled
+    assert not world.service.access.state.user("bob").disabled
     assert (await root.post(path, form | {"token": root.token})).status == 303
     await world.service.access.try_refresh()
-    now = world.service.access.snapshot
+    now = world.service.access.state
     assert now.user("bob").disabled
     assert now.named(WEB.key).tokens["read"].by == now.named(WEB.key).keys["deploy"].by == "ada/from-bob"
     assert now.named(WEB.key).protect["refs/heads/release"].push == ("bob", "ada")
@@ -180,7 +180,7 @@ async def test_removing_a_group_shows_what_its_members_lose(world, capsys):
             },
         }
         await world.service.access.try_refresh()
-        now = world.service.access.snapshot
+        now = world.service.access.state
         assert (now.record("acme"), now.named(WEB.key).grants, now.hook("hook:old").owned) == (
             Removed(),
             {"ada": "admin"},
@@ -195,7 +195,7 @@ async def test_the_page_settles_what_an_account_creates_just_before_its_removal(
 
     async def overtaken(*arguments):
         await service.access.refresh()
-        if service.access.snapshot.user("bob"):
+        if service.access.state.user("bob"):
             page = await settle(*arguments)
             await world.edit({WEB.key: {"tokens": {"late": late}}})
             return page
@@ -206,7 +206,7 @@ async def test_the_page_settles_what_an_account_creates_just_before_its_removal(
     monkeypatch.setattr(service.departures, "settle", overtaken)
     answer = await root.post("/-/admin/accounts/bob", {"do": "remove", "sure": "yes", "revoke": "yes", "token": root.token})
     await service.access.refresh()
-    assert ("late" in service.access.snapshot.named(WEB.key).tokens) == fails
+    assert ("late" in service.access.state.named(WEB.key).tokens) == fails
     said = "is removed, but not everything was revoked" if fails else "The account is removed."
     assert said in await root.reads(answer.headers["location"])
 
@@ -237,15 +237,15 @@ async def test_the_page_shows_what_a_successor_gains_before_it_hands_over(world)
     root, path = await world.account("boss", admin=True), "/-/admin/accounts/bob"
     form = {"do": "remove", "sure": "yes", "successor": "ada", "token": root.token}
     assert "solo: member ada: none → admin" in words(await root.post(path, form | {"previewed": ""}))
-    assert world.service.access.snapshot.user("bob")
+    assert world.service.access.state.user("bob")
     assert (await root.post(path, form | {"previewed": "ada"})).status == 303
 
 
 async def test_a_dry_run_of_a_patch_lists_its_changes_and_writes_nothing(world, capsys):
     async with terminal(world, capsys) as shell:
-        patch, before = {"acme/web": {"public": True, "grants": {"bob": None}}}, world.service.access.snapshot
+        patch, before = {"acme/web": {"public": True, "grants": {"bob": None}}}, world.service.access.state
         planned = (await shell.rest("PATCH", "/access?dry_run=true", patch)).body
-        assert (planned["changed"], world.service.access.snapshot) == (False, before)
+        assert (planned["changed"], world.service.access.state) == (False, before)
         assert places(planned["changes"]) == {("acme/web", "public", ""), ("acme/web", "grants", "bob")}
         assert (await shell.rest("PATCH", "/access", patch)).body["changes"] == planned["changes"]
         assert (await shell.rest("PATCH", "/access?dry_run=true", {"acme/none": {"public": True}})).status == 404
@@ -276,4 +276,4 @@ async def test_a_transfer_lists_only_the_hooks_that_its_caller_may_see(world, ca
         said = (await shell.run("repo rename acme/web ada/web", token="ada-all")).out
         assert "hook:owned: removed" in said
         assert "solo" not in said
-        assert world.service.access.snapshot.hook("hook:wide").repos == ("solo/tool",)
+        assert world.service.access.state.hook("hook:wide").repos == ("solo/tool",)

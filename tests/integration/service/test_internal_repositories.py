@@ -5,7 +5,7 @@ import json
 import pytest
 
 from node.access.records import RecordRefused, RepositoryRecord, check_level
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.protocol.levels import Levels
 from tests.support.asgi import ask
 from tests.support.github import Api, validate
@@ -95,8 +95,8 @@ async def test_a_list_reads_no_internal_repository_for_a_client_that_is_not_an_a
     async with forwarding_site(tmp_path, (A,), replicas=1) as here:  # its list is complete, so lists use the index
         await here.create("acme/wiki", internal=True)
         await here.create("acme/web", internal=True, tokens=tokens("acme/web", "write"))
-        job, named, read = Api(here, token="acme/web-write"), Snapshot.named, set()
-        monkeypatch.setattr(Snapshot, "named", lambda snapshot, name: read.add(name) or named(snapshot, name))
+        job, named, read = Api(here, token="acme/web-write"), AccessState.named, set()
+        monkeypatch.setattr(AccessState, "named", lambda state, name: read.add(name) or named(state, name))
         assert await names(Api(here), "/api/v3/orgs/acme/repos?type=internal") == []
         assert await names(job, "/api/v3/orgs/acme/repos?type=internal") == ["acme/web"]
         query = '{search(query:"user:acme is:internal",type:REPOSITORY,first:9){nodes{...on Repository{name}}}}'

@@ -39,7 +39,7 @@ async def test_sessions_and_tickets_expire_together_with_their_short_lived_token
                 assert {(await box.service.access.decide(each, Right.WRITE, "bob/web")).answer for each in shown} == {ruling}
         await world.service.edits.create_token(BOB, job("next", minutes=1))
         await here.try_refresh()
-        assert {"job", "next"} & here.snapshot.user("bob").tokens.keys() == {"next"}
+        assert {"job", "next"} & here.state.user("bob").tokens.keys() == {"next"}
 
 
 @simulated
@@ -50,7 +50,7 @@ async def test_rotating_a_token_keeps_its_limits():
             await world.service.edits.create_token(BOB, job(rotate=True, default_lifetime=True))
         assert (await world.service.edits.create_token(BOB, job(rotate=True, minutes=9))).token.refs == (MAIN,)
         await world.service.access.try_refresh()
-        assert world.service.access.snapshot.user("bob").tokens["job~"] == old
+        assert world.service.access.state.user("bob").tokens["job~"] == old
 
 
 def test_a_token_restricted_to_tags_cannot_shadow_a_branch():
@@ -77,7 +77,7 @@ async def test_everything_stored_at_level_1_is_readable_by_older_nodes(tmp_path)
         await service.edits.create_token(OPERATOR, job())
         await service.hooks.add(OPERATOR, "ci", URL, ["*"])
         await service.access.try_refresh()
-        stored = b"".join(map(encode, service.access.snapshot.records.values()))
+        stored = b"".join(map(encode, service.access.state.records.values()))
         assert b'"job"' in stored
         assert not any(field in stored for field in (b"refs", b"expires_at", b"quota", b"format"))
 

@@ -51,7 +51,7 @@ def overtake(here, monkeypatch):
 
 async def now(here, name):
     await here.service.access.refresh()
-    return here.service.access.snapshot.record(name)
+    return here.service.access.state.record(name)
 
 
 async def test_the_commands_start_over(here, overtake, capsys, tmp_path):

@@ -38,7 +38,7 @@ async def readable(here, name, token=""):
 
 
 def live(here):
-    lists = here.service.access.snapshot.lists
+    lists = here.service.access.state.lists
     return sorted(each.name for key, _ in lists.entries.items() if (each := lists.get(key)) and each.state == "live")
 
 
@@ -60,7 +60,7 @@ async def test_what_closes_a_repository_closes_its_wiki_and_what_opens_it_does_n
         for option, archived in (("--archived", True), ("--no-archived", False)):
             await shell.run(f"repo edit {APP} {option}")
             await here.service.access.refresh()
-            assert here.service.access.snapshot.named(WIKI).archived is archived
+            assert here.service.access.state.named(WIKI).archived is archived
 
         for line in (f"repo grant {APP} bob read", f"repo edit {APP} --public"):
             (note,) = json.loads((await shell.run(f"{line} --json")).out)["notes"]

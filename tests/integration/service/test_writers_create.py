@@ -42,7 +42,7 @@ async def test_a_writer_creates_a_repository_and_becomes_its_admin(tmp_path, cap
         assert made.json["permissions"]["admin"]
         await create(carol, "acme/NEW", 409)
         await create(bob, "acme/fork", 409, **{"from": "acme/web"})
-        grants = {name: dict(here.service.access.snapshot.named(f"acme/{name}").grants) for name in ("new", "fork", "web")}
+        grants = {name: dict(here.service.access.state.named(f"acme/{name}").grants) for name in ("new", "fork", "web")}
         assert grants == {"new": {"bob": "admin"}, "fork": {"carol": "admin"}, "web": {}}
 
         browser = await here.account("bob")
@@ -76,7 +76,7 @@ async def test_a_writer_cannot_take_a_name_that_others_have_used(tmp_path):
         await bob("DELETE", "/repos/acme/own")
         await create(carol, "acme/own", 403)
         await create(bob, "acme/own")
-        settings = here.service.access.snapshot.named("acme/own")
+        settings = here.service.access.state.named("acme/own")
         assert (settings.about, dict(settings.grants)) == ("", {"bob": "admin"})
         assert (await bob.get("/-/trash"))["repositories"] == []
         await create(ada, "acme/trashed")

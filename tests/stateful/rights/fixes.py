@@ -3,7 +3,7 @@
 from api.rest import access as access_routes
 from node.access import log, protect
 from node.access.departure.survey import Survey
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.catalog import repository_edits, wiki_edits
 from node.command.access import groups, records, transfer, users
 from node.command.access import protect as protect_command
@@ -190,7 +190,7 @@ _FIXES = (
         "former-owner-url",
         "restore_after_a_rename",
         "An owner's former name leads to all of its repositories.",
-        replaced(Snapshot, "detour", lambda *_: ""),
+        replaced(AccessState, "detour", lambda *_: ""),
     ),
     _fix(
         "former-name-records",

@@ -15,7 +15,7 @@ import msgspec
 from node.access.edit import edited
 from node.access.records import RecordRefused, encode, tag_of, tokens_of
 from node.access.roles import roles_of
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.access.tokens import Token, added, sha256_of
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import NameRefused
@@ -28,18 +28,18 @@ class AccessNode(Server):
 
     def __init__(self, records: Mapping[str, Mapping[str, Any]] | None = None, *repositories: str) -> None:
         super().__init__(otherwise=self._answer)
-        self.snapshot: Snapshot = access(records or {})
+        self.state: AccessState = access(records or {})
         self.repositories = list(repositories)
         self._numbers = count(1)
 
     def record(self, name: str) -> dict[str, Any]:
-        return msgspec.to_builtins(self.snapshot.records[name])
+        return msgspec.to_builtins(self.state.records[name])
 
     def _answer(self, asked: Asked) -> Answer:
         parts = urlsplit(asked.path)
         wish = json.loads(asked.body) if asked.body else {}
         secret = asked.headers.get("Authorization", "").removeprefix("Bearer ")
-        if secret and not secret.startswith("gqo_") and not self.snapshot.token(sha256_of(secret)):
+        if secret and not secret.startswith("gqo_") and not self.state.token(sha256_of(secret)):
             return 401, {"detail": "This token is unknown or was revoked."}, {}
         try:
             match asked.method, parts.path:
@@ -56,32 +56,32 @@ class AccessNode(Server):
                     names = (name for name in self.repositories if name.lower().startswith(prefix))
                     return 200, {"repositories": [{"repo_id": name} for name in names]}, {}
                 case "GET", path if path.endswith("/access"):
-                    roles = roles_of(self.snapshot, RepoId(path[len("/repos/") : -len("/access")]), NOW)
+                    roles = roles_of(self.state, RepoId(path[len("/repos/") : -len("/access")]), NOW)
                     return 200, {"access": [{"who": who, "may": str(may), "because": why} for _, (who, may, why) in roles]}, {}
         except (RecordRefused, NameRefused) as error:
             return 422, {"detail": f"{error}."}, {}
         return 404, {"detail": "No such path."}, {}
 
     def _who(self, secret: str) -> dict[str, Any]:
-        held = self.snapshot.token(sha256_of(secret))
+        held = self.state.token(sha256_of(secret))
         name = f"{held.holder}/{held.name}" if held else "operator/node-1" if secret else "anonymous"
         return {"access": "tokens", "name": name, "account": held.holder if held else "", "cluster_admin": bool(secret)}
 
     def _page(self, query: Mapping[str, list[str]]) -> dict[str, Any]:
         """Returns at most two records per page, to force every client to paginate."""
-        names = sorted(name for name in self.snapshot.records if name > query.get("cursor", [""])[0])
+        names = sorted(name for name in self.state.records if name > query.get("cursor", [""])[0])
         return {"records": {name: self.record(name) for name in names[:2]}, "next": names[1] if len(names) > 2 else None}
 
     def _edit(self, patch: dict[str, Any]) -> bool:
-        changed = edited(self.snapshot, patch)
-        self.snapshot = self.snapshot.updated(
+        changed = edited(self.state, patch)
+        self.state = self.state.updated(
             {tag_of(name): encode(record) if record is not None else None for name, record in changed.items()}
         )
         return bool(changed)
 
     def _token(self, wish: dict[str, Any]) -> Answer:
         holder, name = wish["for"], wish["name"]
-        old = tokens_of(self.snapshot.records.get(holder)).get(name)
+        old = tokens_of(self.state.records.get(holder)).get(name)
         if old is not None and not wish["rotate"]:
             return 409, {"detail": "There is one already."}, {}
         secret = f"gqt_{next(self._numbers)}"

@@ -12,7 +12,7 @@ from typing import Any, Self
 from node.access.edit import HookAbsent, new_hook
 from node.access.hooks import Format, Hook, hook_name
 from node.access.rules import Credential
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.ports.hooks import Checkpoint, CursorKey, Reception
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import HookCursor
@@ -117,7 +117,7 @@ class FakeHooks:
     async def add(
         self, by: Credential, name: str, url: str, repos: Sequence[str], format_: Format | None = None, **fields: object
     ) -> NewHook:
-        return NewHook("whsec_c2VjcmV0", new_hook(Snapshot(), hook_name(name), url, repos, "alice", 0), self._DONE)
+        return NewHook("whsec_c2VjcmV0", new_hook(AccessState(), hook_name(name), url, repos, "alice", 0), self._DONE)
 
     async def states(self, by: Credential, repository: str = "", after: str = "", limit: int = 1) -> HookStates:
         return HookStates([HookState("ci", self._CI)])

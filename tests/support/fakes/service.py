@@ -46,7 +46,7 @@ from node.service.departures.departures import EffectPage
 from node.service.read.inspector import ReplicaView
 from node.service.read.reads import Consistency
 from node.service.repositories.fork import Forked
-from node.service.repositories.owner_renames import Progress
+from node.service.repositories.owner_renames import RenameProgress
 from node.service.write.quotas import QuotaUsage
 from tests.support.fakes.hooks import FakeHooks
 from tests.support.values.access import FakeAccess
@@ -127,7 +127,7 @@ class FakeOutposts:
 
 class FakeOwners:
     async def rename(self, old, new, *, by):
-        return Progress(renamed=True, finished=True)
+        return RenameProgress(renamed=True, finished=True)
 
     async def unfinished(self, after, limit):
         return [], None
@@ -212,10 +212,10 @@ class FakeService:
 
     async def edit(self, by: Credential, patch: Mapping[str, object]) -> Outcome | None:
         self._called("edit access")
-        changed = edited(self.access.snapshot, patch)
+        changed = edited(self.access.state, patch)
         if changed and self.fate is OutcomeKind.COMMITTED:
             self.access = FakeAccess(
-                self.access.snapshot.updated({tag_of(name): record and encode(record) for name, record in changed.items()}),
+                self.access.state.updated({tag_of(name): record and encode(record) for name, record in changed.items()}),
                 open_=self.access.open,
             )
         return self._outcome(self.fate, "quorum not reached (1/2): node-2 no answer") if changed else None
@@ -231,7 +231,7 @@ class FakeService:
 
     async def create_token(self, by: Credential, wish: TokenRequest) -> NewToken:
         token = Token(sha256_of(wish.name), wish.may or "write")
-        old = tokens_of(self.access.snapshot.records.get(check_name(wish.holder)))
+        old = tokens_of(self.access.state.records.get(check_name(wish.holder)))
         if wish.name in old and not wish.rotate:
             raise TokenExists(f"{wish.holder} has a token {wish.name} already")
         outcome = await self.edit(by, {wish.holder: {"tokens": {wish.name: asdict(token)}}})

@@ -69,8 +69,8 @@ class World:
         return Browser(self.here, self.corp)
 
     def roles(self, name: str) -> dict[str, str]:
-        snapshot = self.here.service.access.snapshot
-        return {group: snapshot.members(group)[name] for group in snapshot.groups_of(name)}
+        state = self.here.service.access.state
+        return {group: state.members(group)[name] for group in state.groups_of(name)}
 
     async def refusal(self, status: int = 422, **claims: Any) -> str:
         """Expects a sign-in to fail, and returns the text of the page."""

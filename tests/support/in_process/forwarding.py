@@ -90,7 +90,7 @@ async def forwarding_site(folder, nodes=NODES, **settings):
             each.model_copy(update={"url": f"http://127.0.0.1:{sockets[each.id].getsockname()[1]}"}) for each in cluster.members
         )
         await stack.enter_async_context(cluster)
-        await until(lambda: all(cluster[node].service.access.snapshot.lists.complete for node in nodes), every_s=0.02)
+        await until(lambda: all(cluster[node].service.access.state.lists.complete for node in nodes), every_s=0.02)
         site = ForwardingSite(cluster, folder)
         for node in nodes:
             stack.push_async_callback(site.workers[node].close)

@@ -27,7 +27,7 @@ class Client:
 
     @property
     def lists(self):
-        return self.service.access.snapshot.lists
+        return self.service.access.state.lists
 
     async def resolve(self, name):
         return await self.service.access.resolve(parse(name), self.by)

@@ -12,7 +12,7 @@ from typing import Any
 
 from node.access.records import Name, tag_of
 from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Who, decide
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.access.tokens import sha256_of
 from node.ports.errors import AccessRefused
 from node.protocol.model.ids import NodeId
@@ -21,8 +21,8 @@ from node.service.access.authorizer import EVERYBODY
 NOW = datetime(2027, 6, 1, tzinfo=UTC)
 
 
-def access(records: Mapping[str, Mapping[str, Any]]) -> Snapshot:
-    return Snapshot().updated({tag_of(name): json.dumps(record).encode() for name, record in records.items()})
+def access(records: Mapping[str, Mapping[str, Any]]) -> AccessState:
+    return AccessState().updated({tag_of(name): json.dumps(record).encode() for name, record in records.items()})
 
 
 def user(name: str, **fields: Any) -> dict[str, Any]:
@@ -44,9 +44,9 @@ def shows(secret: str) -> Credential:
 class FakeAccess:
     """A fake ``Access`` based on the given records. Without records, it allows everything. Operators use ``gqo_…`` secrets."""
 
-    def __init__(self, snapshot: Snapshot | None = None, *, open_: bool | None = None) -> None:
-        self.open = snapshot is None if open_ is None else open_
-        self.snapshot = snapshot or Snapshot()
+    def __init__(self, state: AccessState | None = None, *, open_: bool | None = None) -> None:
+        self.open = state is None if open_ is None else open_
+        self.state = state or AccessState()
         self.known = True
         self.now = NOW
 
@@ -56,7 +56,7 @@ class FakeAccess:
         return Credential.of(secret) if secret else Credential()
 
     async def resolve(self, name, by):
-        return self.snapshot.lists.resolve(name)
+        return self.state.lists.resolve(name)
 
     async def try_refresh(self) -> bool:
         return self.known
@@ -66,7 +66,7 @@ class FakeAccess:
     async def decide(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Decision:
         if self.open:
             return Decision(Ruling.ALLOWED, EVERYBODY)
-        return decide(self.snapshot, credential, self.now, right, on)
+        return decide(self.state, credential, self.now, right, on)
 
     async def require(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Who:
         decision = await self.decide(credential, right, on)

@@ -67,13 +67,13 @@ def test_urllib_and_yarl_agree_on_the_host_and_port_of_a_hook_url(pieces: list[s
     ids=str,
 )
 def test_an_invalid_hook_record_is_treated_as_unreadable(fields: dict[str, object]) -> None:
-    snapshot = access({"hook:ci": {**HOOK, **fields}})
-    assert (snapshot.hooks, list(snapshot.unreadable)) == ({}, ["refs/tags/hook/ci"])
+    state = access({"hook:ci": {**HOOK, **fields}})
+    assert (state.hooks, list(state.unreadable)) == ({}, ["refs/tags/hook/ci"])
 
 
 def test_the_path_of_a_hook_url_is_not_logged() -> None:
     assert name_of(tag_of("hook:ci")) == "hook:ci"
-    snapshot = access({"hook:ci": HOOK, "ci": {"kind": "user"}})
-    assert for_logs(snapshot.hooks["hook:ci"])["url"] == "https://ci.example.org"
-    after = snapshot.updated({RefName("refs/tags/hook/ci"): None})
+    state = access({"hook:ci": HOOK, "ci": {"kind": "user"}})
+    assert for_logs(state.hooks["hook:ci"])["url"] == "https://ci.example.org"
+    after = state.updated({RefName("refs/tags/hook/ci"): None})
     assert (after.hooks, list(after.records)) == ({}, ["ci"])

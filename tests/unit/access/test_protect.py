@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from node.access.protect import ALWAYS, RefusedUpdates, refused
 from node.access.rules import identify
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import RefName, RepoId
 from tests.simulation.scenarios.values import oid
@@ -23,7 +23,7 @@ UPDATES = {
 }
 
 
-def world(protect: dict[str, Any]) -> Snapshot:
+def world(protect: dict[str, Any]) -> AccessState:
     return access(
         {
             **{name: user(name) for name in ("ada", "bob", "carol", "dave")},

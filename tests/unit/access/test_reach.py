@@ -5,7 +5,7 @@ from itertools import product
 from node.access.reach import Reach
 from node.access.records import Group, RepositoryRecord, User, encode, tag_of
 from node.access.rules import Right, Who, right_to_record
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 
 OWNERS = ["ada", "ada-2", "ada0", "bob", "team"]
 NAMES = sorted(f"{owner}/{name}" for owner in OWNERS for name in ("a", "a-b", "b", "c"))
@@ -23,7 +23,7 @@ RECORDS = {
 
 
 def test_reach_covers_exactly_the_readable_names_in_order():
-    access = Snapshot().updated({tag_of(name): encode(record) for name, record in RECORDS.items()})
+    access = AccessState().updated({tag_of(name): encode(record) for name, record in RECORDS.items()})
     prefixes = ["", *(f"{owner}/" for owner in OWNERS)]
     for holder, prefix, after in product(("", "ada", "bob", "bob/c"), prefixes, ["", *NAMES]):
         later = [name for name in NAMES if name > after and name.startswith(prefix)]

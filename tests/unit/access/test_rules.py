@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from node.access.records import Name, check_name
 from node.access.roles import roles_of
 from node.access.rules import CLUSTER, Credential, Login, Right, Ruling, decide, hidden, identify, right_of
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.protocol.model.ids import NodeId, RepoId
 from tests.support.values.access import NOW, access, group, shows, tokens, user
 from tests.unit.access.worlds import ACCOUNTS, REPOSITORIES, World, role, weaker, worlds
@@ -33,7 +33,7 @@ WORLD = access(
 )
 
 
-def asked(who: Credential | str, right: Right, on: str, world: Snapshot = WORLD) -> Ruling:
+def asked(who: Credential | str, right: Right, on: str, world: AccessState = WORLD) -> Ruling:
     name: Name = CLUSTER if on == CLUSTER else check_name(on)
     return decide(world, who if isinstance(who, Credential) else shows(who), NOW, right, name).answer
 
@@ -157,11 +157,11 @@ def test_the_access_list_shows_who_has_which_role_and_why() -> None:
 
 @given(worlds, st.sampled_from(ACCOUNTS), st.sampled_from(REPOSITORIES), st.sampled_from(["read", "write", "all"]))
 def test_rights_agree_with_the_slow_model(world: World, account: str, repository: str, may: str) -> None:
-    snapshot, right = access(world), Right.NONE
+    state, right = access(world), Right.NONE
     if account in world and not world[account]["disabled"]:
         right = Right[weaker(role(world, account, repository), "admin" if may == "all" else may).upper()]
-    who = identify(snapshot, shows(f"{account}-{may}"), NOW)
-    assert right_of(snapshot, who, RepoId(repository)) is right
+    who = identify(state, shows(f"{account}-{may}"), NOW)
+    assert right_of(state, who, RepoId(repository)) is right
 
 
 @given(worlds, st.sampled_from(REPOSITORIES))

@@ -8,18 +8,18 @@ from node.access.reach import EVERYTHING, Reach
 from node.access.records import Group, RepositoryRecord, User, encode, tag_of
 from node.access.rules import Right, Who, right_to_record
 from node.access.search import FIELDS, Search
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 
 DESCRIBED = FIELDS - {"name"}
 OWNERS = {"ada": User(), "bob": User(), "acme": Group(members={"ada": "read"})}
 RECORD = RepositoryRecord(about="Deployment of the Straße-API (v2), 支付系统", topics=("machine-learning", "go"))
 
 
-def snapshot_of(records) -> Snapshot:
-    return Snapshot().updated({tag_of(name): encode(record) for name, record in (OWNERS | records).items()})
+def state_of(records) -> AccessState:
+    return AccessState().updated({tag_of(name): encode(record) for name, record in (OWNERS | records).items()})
 
 
-def candidates(search: Search, access: Snapshot, reach: Reach, prefix: str = "", after: str = "") -> list[str]:
+def candidates(search: Search, access: AccessState, reach: Reach, prefix: str = "", after: str = "") -> list[str]:
     return [name for name, _ in search.narrowed(access, reach).parts(prefix, after)]
 
 
@@ -55,7 +55,7 @@ _RECORDS = st.dictionaries(
     st.sampled_from(["", "acme/a"]),
 )
 def test_the_index_finds_every_readable_match_and_ignores_hidden_repositories(records, query, holder, prefix, after) -> None:
-    search, access, who = Search.parse(query or "topic:go", DESCRIBED), snapshot_of(records), Who("", Right.READ, holder)
+    search, access, who = Search.parse(query or "topic:go", DESCRIBED), state_of(records), Who("", Right.READ, holder)
     readable = {name: each for name, each in records.items() if right_to_record(access, who, name) >= Right.FETCH}
     matches = {
         name for name, each in records.items() if name.startswith(prefix) and name > after and search.matches(name, each)
@@ -64,13 +64,13 @@ def test_the_index_finds_every_readable_match_and_ignores_hidden_repositories(re
     assert found == sorted(set(found))
     assert matches & readable.keys() <= set(found)
     assert matches <= set(candidates(search, access, EVERYTHING, prefix, after))
-    without_hidden = snapshot_of(readable)
+    without_hidden = state_of(readable)
     assert found == candidates(search, without_hidden, Reach.of(without_hidden, holder), prefix, after)
 
 
 def test_the_rarest_word_bounds_the_work(monkeypatch: pytest.MonkeyPatch) -> None:
     common = {f"acme/r{number:03}": RepositoryRecord(about="common", public=number % 2 == 0) for number in range(500)}
-    access, read = snapshot_of(common | {"acme/r250": RepositoryRecord(about="common rare")}), []
+    access, read = state_of(common | {"acme/r250": RepositoryRecord(about="common rare")}), []
     reach, terms = Reach.of(access, "ada"), access.index.terms
     monkeypatch.setattr(access.index, "terms", lambda *given: read.extend(page := terms(*given)) or page)
     assert candidates(Search.parse("common rare", DESCRIBED), access, reach) == ["acme/r250"]

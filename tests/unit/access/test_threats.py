@@ -9,15 +9,15 @@ from hypothesis import strategies as st
 from node.access.edit import edited
 from node.access.records import RecordRefused, check_name, encode, tag_of
 from node.access.rules import CLUSTER, Right, Ruling, decide, identify, right_of
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.access.tokens import Token, added, sha256_of
 from node.protocol.model.ids import OwnerId, RepoId
 from tests.support.values.access import NOW, access, group, shows, tokens, user
 from tests.unit.access.worlds import ACCOUNTS, GROUPS, REPOSITORIES, World, worlds
 
 
-def after(world: Snapshot, patch: dict[str, object]) -> Snapshot:
-    """Applies a patch and returns the new snapshot. Changed records are encoded and decoded, as in real storage."""
+def after(world: AccessState, patch: dict[str, object]) -> AccessState:
+    """Applies a patch and returns the new state. Changed records are encoded and decoded, as in real storage."""
     changed = edited(world, patch)
     return world.updated({tag_of(name): None if record is None else encode(record) for name, record in changed.items()})
 
@@ -91,7 +91,7 @@ def test_access_is_denied_by_default(world: World, on: str, right: Right) -> Non
     """Without records, a client has no rights. A repository without a record is open only to its owner and to admins."""
     name = check_name(on)
     assert decide(access(world), shows("a guess"), NOW, right, name).answer is Ruling.UNIDENTIFIED
-    assert decide(Snapshot(), shows("ada-all"), NOW, right, name).answer is Ruling.UNIDENTIFIED
+    assert decide(AccessState(), shows("ada-all"), NOW, right, name).answer is Ruling.UNIDENTIFIED
     owners = access({owner: record for owner, record in world.items() if "/" not in owner and not record.get("admin")})
     for account in ACCOUNTS:
         if decide(owners, shows(f"{account}-all"), NOW, right, name).answer is Ruling.ALLOWED:

@@ -270,7 +270,7 @@ async def test_a_fetch_fails_if_access_is_revoked_before_its_request_ends(
 
     def body() -> Iterator[bytes]:
         yield pkt(b"command=ls-refs")
-        service.access.snapshot = access({"bob": user("bob", disabled=True)})
+        service.access.state = access({"bob": user("bob", disabled=True)})
         yield FLUSH_PKT
 
     async def app(scope: Any, receive: Any, send: Any) -> None:

@@ -135,11 +135,11 @@ async def test_the_record_of_an_ended_hook_is_removed_once_its_last_event_has_ha
         await world.drop("eve/web")
         await world.service.names.purge("eve/web", by=EVE)
         await world[A].runtime.admin.hook_upkeep.expire()
-        assert (await listed(world, EVE), len(world.service.access.snapshot.hooks)) == ({"both": ("eve/api",)}, 2)
+        assert (await listed(world, EVE), len(world.service.access.state.hooks)) == ({"both": ("eve/api",)}, 2)
         monkeypatch.setattr(hook_upkeep, "ENDED_MS", 1000)
         monkeypatch.setattr(hook_upkeep, "EXPIRY_ROUNDS", 2)
         await world.settle(30)
-        assert {name: hook.deleted for name, hook in world.service.access.snapshot.hooks.items()} == {"hook:both": ()}
+        assert {name: hook.deleted for name, hook in world.service.access.state.hooks.items()} == {"hook:both": ()}
 
 
 @pytest.mark.parametrize(("by", "keep_access", "kept"), [(EVE, False, False), (EVE, True, True), (ADA, False, True)])
@@ -219,12 +219,12 @@ async def test_the_migration_keeps_secrets_and_cursors_and_gives_no_hook_more_ri
         await world.drop("eve/gone")
         await world.move("eve/web", ["one"])
         await world.settle(10)
-        before, delivery = dict(world.service.access.snapshot.hooks), world[A].runtime.hooks.delivery
+        before, delivery = dict(world.service.access.state.hooks), world[A].runtime.hooks.delivery
         assert {hook.owned for hook in before.values()} == {None}
 
         await world.finalize()
         await world.settle(10)
-        after = dict(world.service.access.snapshot.hooks)
+        after = dict(world.service.access.state.hooks)
         assert [name for name, hook in after.items() if hook.owned] == ["hook:web"]
         assert [delivery.secret(*each) for each in after.items()] == [delivery.secret(*each) for each in before.items()]
         await world.make("eve/gone")

@@ -63,14 +63,14 @@ async def test_only_the_owner_and_cluster_admins_can_manage_a_hook() -> None:
 async def test_only_a_cluster_admin_may_write_a_hook_record_directly() -> None:
     async with HookCluster() as world:
         await world.hook("bob/*")
-        record = as_json(world.service.access.snapshot.hooks["hook:ci"], hashes=True)
+        record = as_json(world.service.access.state.hooks["hook:ci"], hashes=True)
         for patch in ({"hook:ci": {"by": "ada"}}, {"hook:ci": {"repos": ["*"]}}, {"hook:new": record}):
             with pytest.raises(AccessRefused):
                 await world.edit(patch, BOB)
         await world.service.hooks.test(BOB, "ci")
         await world.edit({"hook:ci": None}, BOB)
         await world.edit({"hook:ci": record, "hook:evil": {**record, "url": "http://169.254.169.254/"}}, ADA)
-        assert as_json(world.service.access.snapshot.hooks["hook:ci"], hashes=True) == record
+        assert as_json(world.service.access.state.hooks["hook:ci"], hashes=True) == record
         await world.make("bob/web")
         await world.move("bob/web")
         await world.settle()
@@ -143,12 +143,12 @@ async def test_stale_access_records_do_not_leak_events_of_a_recreated_repository
         await world.hook("eve/web")
         await world.settle()
         access = world[world.sender("eve/web")].service.access
-        old, refs, taken = access.snapshot, access.refs, access._loaded
+        old, refs, taken = access.state, access.refs, access._loaded
         await world.drop("eve/web")
         await world.make("eve/web")
         await world.move("eve/web", ["secret"])
         await world.settle(0.001)
-        access.snapshot, access.refs, access._loaded = old, refs, taken  # as if the sender had missed the change
+        access.state, access.refs, access._loaded = old, refs, taken  # as if the sender had missed the change
         await world.settle()
         assert not [posted for posted in world.receiver.tried if posted.data["exists"]]
 
@@ -166,7 +166,7 @@ async def test_access_to_a_recreated_repository_does_not_expose_events_of_its_pr
         await world.make("eve/web")
         await world.edit({"eve/web": {"public": True}})
         await world.settle()
-        hook = world.service.access.snapshot.hooks["hook:ci"]
+        hook = world.service.access.state.hooks["hook:ci"]
         for version in (pushed, pushed + 1):
             with pytest.raises(Superseded):
                 await world[A].runtime.hooks.delivery.deliver("hook:ci", hook, "eve/web", 0, version)  # type: ignore[arg-type]

@@ -6,7 +6,7 @@ import pytest
 
 from node.access.hooks import Hook
 from node.access.records import encode, tag_of
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.hooks import backlogs, follower
 from node.protocol.messages import HookCursor, HookCursors
 from tests.support.in_process.runtime import A, simulated
@@ -17,34 +17,34 @@ async def work_beside(count, monkeypatch):
     """Counts what the nodes read and exchange for a push, while ``count`` idle repositories each have a hook and a cursor."""
     idle = {f"hook:h{number}": Hook(URL, (f"eve/r{number}",), "eve", 1, owned=True) for number in range(count)}
     others, work, stored = (
-        Snapshot().updated({tag_of(name): encode(hook) for name, hook in idle.items()}),
+        AccessState().updated({tag_of(name): encode(hook) for name, hook in idle.items()}),
         Counter(),
-        Snapshot.stored,
+        AccessState.stored,
     )
 
-    def counted(snapshot, tag):
+    def counted(state, tag):
         work["hook records"] += tag.startswith("refs/tags/hook/")
-        return stored(snapshot, tag)
+        return stored(state, tag)
 
     async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/web")
         await world.settle()
-        access = world.service.access.snapshot
+        access = world.service.access.state
         both = others.updated({tag_of(name): encode(record) for name, record in access.records.items()})
         for box in world.boxes.values():
-            box.service.access.snapshot = both  # writing this many records through the protocol would take minutes
+            box.service.access.state = both  # writing this many records through the protocol would take minutes
             box.cursors.cursors |= {
                 (f"{name}@1", *hook.repos): HookCursor(f"{name}@1", *hook.repos, 2, 2) for name, hook in idle.items()
             }
             box.cursors.read_count = 0
         world.network.log.clear()
         with monkeypatch.context() as patched:
-            patched.setattr(Snapshot, "stored", counted)
+            patched.setattr(AccessState, "stored", counted)
             await world.move("bob/web")
             await world.settle(5)
         assert world.spans() == [("bob/web", 1, 2)]
-        assert all(len(box.service.access.snapshot.hooks) == count + 1 for box in world.boxes.values())
+        assert all(len(box.service.access.state.hooks) == count + 1 for box in world.boxes.values())
         work["cursors read"] = sum(box.cursors.read_count for box in world.boxes.values())
         work["cursors asked for"] = sum(len(each.events) for *_, each in world.network.log if isinstance(each, HookCursors))
         assert not [backlog for box in world.boxes.values() for backlog in box.runtime.hooks.backlogs]

@@ -206,5 +206,5 @@ async def test_a_founder_that_connects_late_becomes_a_member_without_rejoining()
         assert (await cluster.create(A)).kind is COMMITTED
         assert cluster[C].runtime.membership.view().waits_for == "the answers of all members to a second round"
         cluster.network.rule = lambda *_: 0.001
-        await until(lambda: cluster[C].service.access.snapshot.lists.complete, every_s=0.1)
+        await until(lambda: cluster[C].service.access.state.lists.complete, every_s=0.1)
         assert cluster[C].journal.identity.incarnation == 1

@@ -19,7 +19,7 @@ async def test_a_recovered_repository_gets_the_original_name_once_it_has_three_v
             return cluster[node].service.recovery.recover("operator", name, accept_loss=accept_loss)
 
         def lists(node=C):
-            return cluster[node].service.access.snapshot.lists
+            return cluster[node].service.access.state.lists
 
         await cluster.settle(1)
         await cluster[A].crash()

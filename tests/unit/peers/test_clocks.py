@@ -186,7 +186,7 @@ async def test_no_credential_is_issued_with_a_longer_lifetime(days):
         assert access.ticket(lasting, NAME.key, Right.READ) == ""
         long = await token(cluster, "long", 1000, node=B)
         await access.refresh()
-        assert (access.snapshot.token(long.sha256).token.ends - cluster[A].service.access.now.date()).days <= 1000
+        assert (access.state.token(long.sha256).token.ends - cluster[A].service.access.now.date()).days <= 1000
 
 
 @simulated

@@ -175,7 +175,7 @@ async def test_concurrent_edits_do_not_undo_each_other() -> None:
         acme = {"acme": {"kind": "group"}}
         await edit(cluster, acme)
         await asyncio.gather(*(edit(cluster, {"acme": {"members": {name: "write"}}}, node) for node, name in patches))
-        await until(lambda: len(cluster[A].service.access.snapshot.members("acme")) == 3)
+        await until(lambda: len(cluster[A].service.access.state.members("acme")) == 3)
 
 
 @simulated
@@ -302,7 +302,7 @@ async def test_a_rejected_duplicate_creation_does_not_alter_the_existing_setting
         await make(cluster, "ada/Web", "ada-all")
         await edit(cluster, {"ada/web": {"grants": {"bob": "read"}, "archived": True}}, by=Credential.of("ada-all"))
         assert (await make(cluster, "ada/WEB", "ada-all")).kind is OutcomeKind.REJECTED
-        assert cluster[A].service.access.snapshot.repository("ada/web").archived
+        assert cluster[A].service.access.state.repository("ada/web").archived
 
 
 @simulated
@@ -485,7 +485,7 @@ async def test_only_a_cluster_admin_can_attribute_a_job_to_another_user() -> Non
         ):
             await edit(cluster, {"bob/web": {"jobs": {"ci": job}}}, by=Credential.of(secret))
             await cluster[A].service.access.try_refresh()
-            assert cluster[A].service.access.snapshot.repository("bob/web").jobs["ci"].by == by
+            assert cluster[A].service.access.state.repository("bob/web").jobs["ci"].by == by
 
 
 @simulated
@@ -579,7 +579,7 @@ async def test_records_not_yet_written_because_of_a_full_disk_are_not_treated_as
         cluster[C].store.failures["apply"] = DiskFull("disk full")
         await edit(cluster, {"ada": {"tokens": {"read": None}}})
         await cluster.settle(3)
-        assert not cluster[C].service.access.snapshot.unreadable
+        assert not cluster[C].service.access.state.unreadable
         with pytest.raises(ReadUnavailable):
             await cluster[C].service.access_log.page(0, 10, Consistency.LINEARIZABLE)
         cluster[C].store.failures.clear()

@@ -77,7 +77,7 @@ async def test_a_successor_joins_the_rule_and_is_told_what_else_it_needs():
         assert any(each.text.endswith("gitquorum repo grant acme/web eve write") for each in planned.effects)
         await service.departures.settle(OPERATOR, departure, "")
         await service.access.refresh()
-        now = service.access.snapshot.named(WEB.key)
+        now = service.access.state.named(WEB.key)
         assert (now.grants, now.protect.keys(), now.protect["refs/heads/a"].push) == ({}, rules.keys(), ("bob", "eve"))
 
 
@@ -97,7 +97,7 @@ async def test_tokens_and_members_in_parts_are_found_revoked_and_cleaned_up():
             cursor = (await service.departures.settle(OPERATOR, Departure("bob", True, True, "eve"), cursor)).next
         await edit(cluster, {"bob": None})
         await cluster.settle()
-        now = service.access.snapshot
+        now = service.access.state
         assert {token.by for token in now.named(WEB.key).tokens.values()} == {"ada/all"}
         assert (len(now.members("big")), now.members("big")["eve"], now.groups_of("bob")) == (151, "admin", [])
 
@@ -105,11 +105,11 @@ async def test_tokens_and_members_in_parts_are_found_revoked_and_cleaned_up():
 @simulated
 async def test_a_token_that_was_replaced_meanwhile_is_not_revoked():
     async with company(tokens=tokens("old", "read")) as cluster:
-        service, basis = cluster[A].service, cluster[A].service.access.snapshot
+        service, basis = cluster[A].service, cluster[A].service.access.state
         await edit(cluster, {WEB.key: {"tokens": tokens("new", "read")}})
         with pytest.raises(Busy):
             await write_in_steps(service.edits, OPERATOR, {WEB.key: {"tokens": {"read": None}}}, basis)
-        assert service.access.snapshot.token(Credential.of("new-read").sha256)
+        assert service.access.state.token(Credential.of("new-read").sha256)
 
 
 @simulated
@@ -119,9 +119,9 @@ async def test_the_daily_pass_cleans_up_if_the_node_that_removed_a_name_crashes(
         await cluster[A].crash()
         await cluster.settle()
         access = cluster[B].service.access
-        assert (access.snapshot.record("bob"), access.snapshot.groups_of("bob")) == (Removed(), ["acme", "qa"])
+        assert (access.state.record("bob"), access.state.groups_of("bob")) == (Removed(), ["acme", "qa"])
         await asyncio.sleep(FIRST_PASS_S)
-        assert (access.snapshot.groups_of("bob"), access.snapshot.named(WEB.key).grants) == ([], {})
+        assert (access.state.groups_of("bob"), access.state.named(WEB.key).grants) == ([], {})
 
 
 @simulated
@@ -137,7 +137,7 @@ async def test_an_aborted_cleanup_is_repeated_within_seconds(monkeypatch):
         monkeypatch.setattr(cleanup, "write_in_steps", write)
         assert (await cluster[B].service.edits.edit(OPERATOR, {"bob": None})).kind is OutcomeKind.COMMITTED
         await cluster.settle(30)
-        assert (failures, cluster[A].service.access.snapshot.groups_of("bob")) == ([], [])
+        assert (failures, cluster[A].service.access.state.groups_of("bob")) == ([], [])
 
 
 @simulated
@@ -199,7 +199,7 @@ async def test_credentials_in_the_trash_are_shown_and_stay_settled_after_an_unde
             cursor = (await service.departures.settle(OPERATOR, Departure("bob", True, revoke, "eve"), cursor)).next
         assert await listed(cluster, "survives") == []
         await service.names.undelete(repository, RepositoryName.parse("acme/old"), by=OPERATOR)
-        now, heirs = service.access.snapshot, set() if revoke else {"eve/from-bob"}
+        now, heirs = service.access.state, set() if revoke else {"eve/from-bob"}
         old = now.named("acme/old")
         assert {each.by for each in old.tokens.values()} == {"ada/all"} | heirs
         assert ({each.by for each in old.keys.values()}, len(old.tokens)) == (heirs, count // 2 if revoke else count)
@@ -211,7 +211,7 @@ async def test_credentials_in_the_trash_are_shown_and_stay_settled_after_an_unde
 async def test_a_revocation_in_the_trash_is_refused_if_the_repository_was_undeleted_meanwhile():
     async with company(7, tokens=tokens("ci", "read")) as cluster:
         service, repository = cluster[A].service, await trash_web(cluster)
-        basis = service.access.snapshot
+        basis = service.access.state
         await service.names.undelete(repository, None, by=OPERATOR)
         with pytest.raises(Busy):
-            trash_patched(repository, {"tokens": {"read": None}}, basis, service.access.snapshot)
+            trash_patched(repository, {"tokens": {"read": None}}, basis, service.access.state)

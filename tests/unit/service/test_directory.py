@@ -60,7 +60,7 @@ async def test_a_node_is_ready_for_writes_only_if_the_access_records_have_a_quor
         writer, listener = (cluster[node] for node in SEVEN if node not in voters)
         assert (await writer.service.edits.edit(operator, {"bob": {"kind": "user"}})).kind is OutcomeKind.COMMITTED
         await cluster.settle(0.1)  # shorter than the lag detector's delay
-        assert listener.service.access.snapshot.user("bob")
+        assert listener.service.access.state.user("bob")
 
         for node in (writer.node, listener.node, *voters[:2]):
             await cluster[node].crash()

@@ -11,7 +11,7 @@ from tests.support.in_process.runtime import A, simulated
 
 @simulated
 async def test_a_failed_expiry_is_repeated_in_the_next_round():
-    access = Mock(**{"snapshot.names.return_value": ()})
+    access = Mock(**{"state.names.return_value": ()})
     upkeep = HookUpkeep(A, Mock(), Mock(others=(), suspected=set()), Mock(), access, Mock())
     upkeep.expire = AsyncMock(side_effect=[ReadUnavailable("the write was aborted"), None])
     running = asyncio.create_task(upkeep.run())

@@ -142,7 +142,7 @@ async def test_settings_follow_a_repository_to_its_new_name():
         committed(await client.create(WEB))
         await cluster.settle(1)
         assert (await stranger.main(SITE), await client.main(WEB)) == (2, 0)
-        assert client.service.access.snapshot.named(SITE).about == "by its old name"
+        assert client.service.access.state.named(SITE).about == "by its old name"
         for outsider in (stranger, deployer):
             with pytest.raises(AccessRefused):
                 await outsider.main(WEB)
@@ -156,10 +156,10 @@ async def test_a_concurrent_rename_leaves_no_setting_under_the_old_name():
         other = Client(cluster, B)
         overtake(other, client.rename(WEB, SITE))
         committed(await other.service.edits.edit(OPERATOR, {WEB: {"archived": True}}))
-        assert set(other.service.access.snapshot.records) == {SITE}
+        assert set(other.service.access.state.records) == {SITE}
         overtake(client, other.service.edits.edit(OPERATOR, {SITE: {"public": True}}))
         committed(await client.rename(SITE, WEB))
-        assert set(client.service.access.snapshot.records) == {WEB}
+        assert set(client.service.access.state.records) == {WEB}
 
 
 @simulated
@@ -176,7 +176,7 @@ async def test_a_transfer_requires_rights_for_both_owners_and_drops_the_old_gran
         assert await deployer.main(WEB) == 1
         committed(await client.rename(WEB, "bob/web"))
         await cluster.settle(1)
-        assert (await new.main(WEB), client.service.access.snapshot.named("bob/web").about) == (1, "stays")
+        assert (await new.main(WEB), client.service.access.state.named("bob/web").about) == (1, "stays")
         for outsider in (old, deployer):
             with pytest.raises(AccessRefused) as refused:
                 await outsider.main(WEB)

@@ -57,7 +57,7 @@ def _one_write_per_request(monkeypatch):
 
 def decisions(service):
     """Returns what each credential may do, which branches it may not push, and what it finds in listings."""
-    access, found = service.access.snapshot, {}
+    access, found = service.access.state, {}
     updates = [RefUpdate(ref, oid(0), oid(1)) for ref in BRANCHES]
     for secret, repository in product(SECRETS, REPOSITORIES):
         who, name = identify(access, shows(secret), NOW), access.lists.name_of(repository)
@@ -91,7 +91,7 @@ async def test_no_step_of_a_rename_changes_a_decision(monkeypatch, inline):
                 if done.finished:
                     break
         assert steps > 20
-        access = service.access.snapshot
+        access = service.access.state
         assert await service.owners.unfinished("", 10) == ([], None)
         assert [access.lists.name_of(each) for each in REPOSITORIES] == [each.replace("bob", "bo") for each in REPOSITORIES]
         assert dict(access.named("eve/shared").grants) == {"acme": "write", "bo": "admin", "lea": "write"}
@@ -101,7 +101,7 @@ async def test_no_step_of_a_rename_changes_a_decision(monkeypatch, inline):
         for name in ("bob/notes", "bo/notes"):
             assert (await Client(world, by=BOB).resolve(name)).key == "bob/notes"
         committed(await Client(world, by=BOB).undelete("acme/gone"))
-        assert right_of(world[A].service.access.snapshot, identify(access, shows("eve-all"), NOW), "acme/gone") is Right.READ
+        assert right_of(world[A].service.access.state, identify(access, shows("eve-all"), NOW), "acme/gone") is Right.READ
 
 
 @simulated
@@ -112,14 +112,14 @@ async def test_a_role_is_withdrawn_by_either_name_while_the_rename_is_unfinished
         await world.edit({"qa": {"members": {"bob": None}}, "acme/api": {"grants": {"bob": "write"}}})
         for _ in range(2):
             await world.service.access.refresh()
-            access = world.service.access.snapshot
+            access = world.service.access.state
             rights = {each: right_of(access, identify(access, BOB, NOW), each) for each in REPOSITORIES[:4]}
             assert list(rights.values()) == [Right.WRITE, Right.NONE, Right.ADMIN, Right.READ]
             await finish(world, "bob", "rob")
         await world.edit({"rob": {"disabled": True}})
         await world.service.access.refresh()
         for credential in (BOB, Credential(maker="bob"), Credential(actor="bob/all")):
-            assert "rob is disabled" in decide(world.service.access.snapshot, credential, NOW, Right.READ, "bob/notes").reason
+            assert "rob is disabled" in decide(world.service.access.state, credential, NOW, Right.READ, "bob/notes").reason
 
 
 @simulated

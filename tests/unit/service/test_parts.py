@@ -63,7 +63,7 @@ async def test_500_parallel_requests_for_tokens_through_all_nodes_succeed_in_few
         assert {each.outcome.kind for each in made} == {OutcomeKind.COMMITTED}
         assert len({each.outcome.position for each in made}) <= 15
         await world.service.access.refresh()
-        held = [world.service.access.snapshot.token(sha256_of(each.secret)) for each in made]
+        held = [world.service.access.state.token(sha256_of(each.secret)) for each in made]
         assert [(each.holder, each.name) for each in held] == [(WEB, f"j{n}") for n in range(500)]
 
 
@@ -123,7 +123,7 @@ async def test_parts_follow_their_repository_and_are_removed_with_it():
         shop = await resolved(world, "bob/shop")
         await names.delete(shop, by=BOB, key=None)
         assert await entries_left(world) == 221
-        assert world.service.access.snapshot.token(token.sha256) is None
+        assert world.service.access.state.token(token.sha256) is None
         with pytest.raises(RecordRefused, match="same secret as another token"):
             await world.edit({WEB: {"tokens": {"copy": {"sha256": token.sha256}}}})
         await names.undelete(shop.key, None, by=BOB)

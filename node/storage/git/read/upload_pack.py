@@ -47,7 +47,7 @@ SETTINGS = {
 }
 """Sparse filters are disabled: any reader could use such a filter to make pack-objects fail, which would look like damage."""
 
-SNAPSHOT_SETTINGS = {"pack.window": "0"}
+ONE_COMMIT_SETTINGS = {"pack.window": "0"}
 """Disables the delta search for ``clone --depth 1`` of one branch. In the Flask, Starlette and git repositories, that search
 took two fifths of the CPU time, and made the pack only 0 to 4% smaller."""
 _WANT = re.compile(f"want ({OID_PATTERN})".encode())
@@ -66,8 +66,8 @@ def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request: byte
         folder = find()
         extra = {"GIT_PROTOCOL": protocol} if protocol else {}
         arguments = ["upload-pack", "--stateless-rpc", "--strict", str(folder)]
-        snapshot = _DEPTH_1.search(request) and b"have " not in request and len(set(_WANT.findall(request))) == 1
-        settings = SETTINGS | (SNAPSHOT_SETTINGS if snapshot else {})
+        one_commit = _DEPTH_1.search(request) and b"have " not in request and len(set(_WANT.findall(request))) == 1
+        settings = SETTINGS | (ONE_COMMIT_SETTINGS if one_commit else {})
         spawned = git.spawn(arguments, git.environment(settings, extra), folder, nice=NICE)
         git.memory.add(spawned)
         return spawned

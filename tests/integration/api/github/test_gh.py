@@ -107,7 +107,7 @@ async def test_gh_manages_repositories_deploy_keys_and_releases(tmp_path):
         gh, accesses = Gh(home, proxy, certificate), [here.cluster[node].service.access for node in here.cluster.nodes]
 
         async def everywhere(condition):
-            await until(lambda: all(condition(each.snapshot) for each in accesses), every_s=0.01)
+            await until(lambda: all(condition(each.state) for each in accesses), every_s=0.01)
 
         await here.edit({"ada": {"kind": "user"}, "acme": {"kind": "group", "members": {"ada": "admin"}}})
         token = (await here.service.edits.create_token(OPERATOR, TokenRequest("ada", "gh", "all", None, False))).secret

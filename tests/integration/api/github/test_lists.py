@@ -32,7 +32,7 @@ async def test_rest_and_graphql_listings_respect_filters_and_read_permissions(tm
         await ada("POST", "forks")
         await here.edit({"bob/shared": {"grants": {"ada": "read"}}})
         nodes = [here.cluster[node].service for node in here.cluster.nodes]
-        await until(lambda: all(each.access.snapshot.named("bob/shared").grants for each in nodes))
+        await until(lambda: all(each.access.state.named("bob/shared").grants for each in nodes))
         outsider, _ = await here.places("acme/web")
         ada, bob, guest = (Api(here, outsider, token) for token in (*tokens.values(), ""))
 

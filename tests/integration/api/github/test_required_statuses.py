@@ -173,7 +173,7 @@ async def test_an_option_changes_only_the_setting_that_it_names(tmp_path, capsys
 
         async def after(options):
             said = await shell.run(f"repo protect {WEB} main {options}")
-            rule = here.service.access.snapshot.named(WEB).protect[MAIN]
+            rule = here.service.access.state.named(WEB).protect[MAIN]
             return rule.statuses, rule.strict, rule.bypass, "still exempts ada" in said.err
 
         assert await after("--status ci --strict --bypass ada") == (("ci",), True, ("ada",), False)

@@ -94,7 +94,7 @@ async def test_every_setting_can_be_changed_and_read_back(tmp_path, monkeypatch)
 async def check_refusals(here, ada):
     """A refused request changes nothing, even if other fields of the request are valid."""
     await here.create("acme/taken")
-    before, hook = here.service.access.snapshot.records, {"config": {"url": URL}}
+    before, hook = here.service.access.state.records, {"config": {"url": URL}}
     patches = [
         ({"has_wiki": True}, "set has_wiki to false"),
         ({"allow_squash_merge": False}, "set allow_squash_merge to true"),
@@ -141,7 +141,7 @@ async def check_refusals(here, ada):
     await ada("POST", "/api/v3/orgs/acme/repos", {"name": "new", "has_issues": True}, 422, accept=TERRAFORM)
     for method, path, status in (("POST", "pages", 404), ("PUT", "vulnerability-alerts", 422)):
         assert "terraform untaint" in (await ada(method, path, {}, status, accept=TERRAFORM)).json["message"]
-    assert here.service.access.snapshot.records == before
+    assert here.service.access.state.records == before
     shown = await ada.get(REPOSITORY)
     assert (shown["name"], shown["default_branch"]) == ("web", "main")
     await ada("GET", "/api/v3/repos/acme/new", status=404)
@@ -152,7 +152,7 @@ async def check_repository(here, ada):
     assert (shown["has_issues"], shown["allow_merge_commit"], shown["merge_commit_title"]) == (False, True, "MERGE_MESSAGE")
     body = {"name": "Shop", "description": "The shop", "visibility": "public", "default_branch": "next", "archived": True}
     assert body.items() <= (await ada.shows("FullRepository", "PATCH", REPOSITORY, body)).items()
-    assert here.service.access.snapshot.named("acme/shop").archived
+    assert here.service.access.state.named("acme/shop").archived
     body = {"name": "web", "description": None, "private": True, "default_branch": "main", "archived": False}
     assert body.items() <= (await ada("PATCH", "/api/v3/repos/acme/shop", body)).json.items()
     for given, names in ((["Shop", "go", "go"], ["go", "shop"]), ([], [])):
@@ -169,7 +169,7 @@ async def check_keys(here, ada):
     bodies = [{"title": title, "key": f"{public_line()} ada@laptop\n", "read_only": title == "ci"} for title in titles]
     made = [await ada.shows("DeployKey", "POST", "keys", body, 201) for body in bodies]
     assert [each["title"] for each in made] == [*titles[:3], "ada-laptop"]
-    stored = {name: key.may for name, key in here.service.access.snapshot.named(WEB).keys.items()}
+    stored = {name: key.may for name, key in here.service.access.state.named(WEB).keys.items()}
     assert stored == {"ci": "read", "ci-2": "read", "flux-system-main-.-clusters-production": "write", "ada-laptop": "write"}
     await ada.refuses("POST", "keys", bodies[0], "already")
     assert await ada.get(f"keys/{made[1]['id']}") == made[1]
@@ -200,7 +200,7 @@ async def check_hooks(here, ada, root):
     await ada("POST", f"{path}/pings", status=204)
     assert (await event("first sécret", form=True)).hook_id == made["id"]
 
-    ((name, stored),) = here.service.access.snapshot.hooks.items()
+    ((name, stored),) = here.service.access.state.hooks.items()
     for client, target in ((ada, "/access"), (ada, "/hooks"), (root, "/access/log?limit=256")):
         text = (await client("GET", target)).body.decode()
         assert (name.removeprefix("hook:") in text, stored.secret in text, "first s" in text) == (True, False, False)
@@ -284,7 +284,7 @@ async def check_teams(here, root, ada, eve):
 
         await root.shows("TeamMembership", "PUT", f"{team}/memberships/eve", {"role": "maintainer"})
         await eve("PUT", f"{team}/memberships/bob")
-        assert here.service.access.snapshot.members(stored) == {"eve": "admin", "bob": "read"}
+        assert here.service.access.state.members(stored) == {"eve": "admin", "bob": "read"}
         assert (await eve.shows("TeamMembership", "GET", f"{team}/memberships/bob"))["role"] == "member"
         assert [each["login"] for each in await eve.shows("SimpleUser", "GET", f"{team}/members?role=member")] == ["bob"]
         await eve("DELETE", f"{team}/memberships/bob", status=204)
@@ -372,7 +372,7 @@ async def check_protection(here, ada, bob, eve):
     assert not (await ada.shows("ProtectedBranchAdminEnforced", "GET", f"{RULE}/required_signatures"))["enabled"]
     for part in ("/required_signatures", "/required_pull_request_reviews", ""):
         await ada("DELETE", RULE + part, status=204)
-    assert here.service.access.snapshot.named(WEB).protect.keys() == {"refs/heads/next"}
+    assert here.service.access.state.named(WEB).protect.keys() == {"refs/heads/next"}
     await ada.create("refs", ref="refs/heads/data/protection", sha=(await ada.get("branches/main"))["commit"]["sha"])
     assert (await bob.get("branches/data/protection"))["name"] == "data/protection"
 

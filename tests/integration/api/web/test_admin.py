@@ -75,14 +75,14 @@ async def confirm(visitor: Visitor, path: str, fields: dict[str, str], **more: A
 
 async def records(here: WebSite) -> Any:
     await here.service.access.refresh()
-    return here.service.access.snapshot
+    return here.service.access.state
 
 
 async def test_each_form_checks_permission_origin_and_confirmation(here: WebSite) -> None:
     boss, eve = await here.account("boss", admin=True), await here.account("eve")
     weak = await here.account("boss", admin=True, may="write", token="weak")
     for step in STEPS:
-        before = here.service.access.snapshot.records
+        before = here.service.access.state.records
         assert (await confirm(boss, step.path, step.fields, origin="http://127.0.0.1:3002")).status == 403
         for other in (here.stranger(), eve, weak):
             assert (await confirm(other, step.path, step.fields)).status in (401, 403, 404, 422), step
@@ -104,7 +104,7 @@ async def test_each_form_checks_permission_origin_and_confirmation(here: WebSite
 async def test_a_refused_form_shows_the_reason_and_keeps_the_input(here: WebSite) -> None:
     boss = await here.account("boss", admin=True)
     await here.edit({"bob": {"kind": "user"}, "acme": {"kind": "group"}, "ada": {"links": {"corp": "taken"}}})
-    before = here.service.access.snapshot.records
+    before = here.service.access.state.records
     for path, fields, typed, said in (
         (ACCOUNTS, {"do": "add"}, {"name": "bob"}, "already exists"),
         (ACCOUNTS, {"do": "add"}, {"name": "acme"}, "acme exists already"),

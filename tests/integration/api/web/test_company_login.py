@@ -76,7 +76,7 @@ async def test_a_sign_in_is_refused_for_an_invalid_id_token_or_an_unusable_accou
             ({"sub": "new one", "preferred_username": "carol", "groups": ["Staff"]}, "user link NAME corp 'new one'"),
         ):
             assert said in await it.refusal(**claims)
-        assert list(it.here.service.access.snapshot.records) == ["bob"]
+        assert list(it.here.service.access.state.records) == ["bob"]
         await it.here.edit({"bob": {"disabled": True}})
         assert "the account bob is disabled" in await it.refusal()
 
@@ -109,12 +109,12 @@ async def test_a_first_sign_in_creates_an_account_unless_the_name_is_taken(tmp_p
         await names.rename(RepositoryName.parse("bob/old"), RepositoryName.new("moved/old"), by=OPERATOR)
         await names.delete(await access.resolve(RepositoryName.parse("moved/old"), OPERATOR), by=OPERATOR, key=None)
         assert [(key, each.name) for key, each in await names.trash(OPERATOR, "", 2)] == [("bob/old", "moved/old")]
-        it.corp.user_info, before = {"sub": "new"}, dict(it.here.service.access.snapshot.records)
+        it.corp.user_info, before = {"sub": "new"}, dict(it.here.service.access.state.records)
         for name in ("ada", "Ada@example.org", "bob", "qa", "gone", "orphan", "moved", "acme", "admin", "git"):
             assert re.search(r"the name \w+ is taken: .* user link", await it.refusal(sub="new", preferred_username=name))
         for name in (None, "two words", 7):
             assert "no valid account name" in await it.refusal(sub="new", preferred_username=name)
-        assert it.here.service.access.snapshot.records == before
+        assert it.here.service.access.state.records == before
         browser = it.browser()
         for name in ("Carol@example.org", "renamed"):
             await browser.sign_in(sub="new", preferred_username=name, groups=["Staff"])
@@ -146,7 +146,7 @@ async def test_a_sign_in_updates_only_the_groups_configured_for_the_issuer(tmp_p
         await it.here.edit({"bob": {"disabled": True}})
         assert "is disabled" in await it.refusal(groups=["Staff"])
         assert "user link" in await it.refusal(sub="new", preferred_username="carol", groups=["Staff"])
-        assert (it.roles("bob"), it.here.service.access.snapshot.members("acme")) == ({"qa": "read"}, {})
+        assert (it.roles("bob"), it.here.service.access.state.members("acme")) == ({"qa": "read"}, {})
 
 
 async def test_a_company_login_user_signs_in_again_to_confirm_an_action(tmp_path: Path) -> None:

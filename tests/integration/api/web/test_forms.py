@@ -31,7 +31,7 @@ class SignedInSite:
 
     @property
     def records(self) -> Any:
-        return self.site.service.access.snapshot
+        return self.site.service.access.state
 
     async def register(self, name: str) -> Any:
         return await self.site.service.reads.read(RepositoryName.parse(name), Consistency.LINEARIZABLE)

@@ -18,7 +18,7 @@ async def test_an_ssh_key_can_be_added_listed_and_removed(tmp_path: Path) -> Non
             assert (await ada.post(page, {**fields, "sure": "1", "token": "gqt_other"})).status == 403
             assert (await ada.post(page, {**fields, "sure": "1", "token": ada.token})).status == 303
             assert "desk SHA256:" in await ada.reads(page)
-            assert made.service.access.snapshot.records[holder].keys["desk"].by == "ada/browser"
+            assert made.service.access.state.records[holder].keys["desk"].by == "ada/browser"
             assert "there is already a key named desk" in words(await ada.post(page, {**fields, "key": public_line()}))
             private = await ada.post(page, {**fields, "key": new_pair()})
             assert (private.status, "a private key" in words(private), b"BEGIN" in private.body) == (422, True, False)
@@ -47,5 +47,5 @@ async def test_a_write_token_cannot_add_a_key(tmp_path: Path) -> None:
         ada = await made.account("ada", may="write")
         fields = {"do": "key", "name": "desk", "key": public_line(), "sure": "1", "token": ada.token}
         assert (await ada.post("/-/account", fields)).status == 403
-        assert not made.service.access.snapshot.user("ada").keys
+        assert not made.service.access.state.user("ada").keys
         assert (await made.stranger().get("/-/ssh")).headers["content-type"].startswith("text/plain")

@@ -65,7 +65,7 @@ def advised(text, name):
 
 async def links_of(it, name):
     await it.here.service.access.refresh()
-    return it.here.service.access.snapshot.user(name).links
+    return it.here.service.access.state.user(name).links
 
 
 async def test_one_okta_link_admits_both_tokens_of_a_person_and_none_of_another(tmp_path):

@@ -62,7 +62,7 @@ def test_every_field_of_an_access_record_is_listed_unless_it_was_restored(name, 
 @pytest.mark.slow
 async def test_a_restore_into_another_cluster_restores_or_lists_everything(tmp_path, capsys, monkeypatch):
     async def shop(op):
-        name = op.site.service.access.snapshot.lists.resolve(RepositoryName.parse("acme/shop"))
+        name = op.site.service.access.state.lists.resolve(RepositoryName.parse("acme/shop"))
         register = await op.site.service.reads.read(name, Consistency.LINEARIZABLE)
         return replace(register, refs=dict(register.refs), files=set(register.files)), str(name)
 

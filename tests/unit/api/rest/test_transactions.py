@@ -79,5 +79,5 @@ async def test_a_grant_applies_immediately_even_on_a_lagging_node() -> None:
         await cluster[A].service.edits.edit(OPERATOR, {NAME.key: {"grants": {"eve": "read"}}})
         await cluster.settle(0.05)
         cluster.network.cut.clear()
-        assert not cluster[C].service.access.snapshot.repository(NAME.key).grants
+        assert not cluster[C].service.access.state.repository(NAME.key).grants
         assert await find(cluster[C].service, EVE, hidden["private"], None, admin=False)

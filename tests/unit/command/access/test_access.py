@@ -180,7 +180,7 @@ def test_a_group_has_members_with_roles(node: AccessNode, capsys: Capture) -> No
 
 
 def test_only_an_existing_user_or_group_can_be_removed(node: AccessNode) -> None:
-    before = node.snapshot.records
+    before = node.state.records
     for remove, name, said in (
         (departure.remove_group, "bob", "bob is a user, not a group"),
         (departure.remove_user, "acme", "acme is a group, not a user"),
@@ -189,7 +189,7 @@ def test_only_an_existing_user_or_group_can_be_removed(node: AccessNode) -> None
     ):
         with refused(Exit.NOT_FOUND, said):
             remove(node.url, name, Recorder(), Choices(), lambda _: True)
-    assert node.snapshot.records == before
+    assert node.state.records == before
 
 
 # ---------------------------------------------------------------- tokens
@@ -279,7 +279,7 @@ def test_a_mass_revocation_revokes_the_tokens_of_the_caller_last(node: AccessNod
     tokens.revoke_everybodys(node.url, Recorder(), lambda question: True)
     patched = [list(json.loads(each.body)) for each in node.asked if each.method == "PATCH"]
     assert patched[-1] == ["ada"]
-    assert not any(node.record(name).get("tokens") for name in node.snapshot.records)
+    assert not any(node.record(name).get("tokens") for name in node.state.records)
 
 
 def test_a_token_created_during_a_mass_revocation_is_reported(node: AccessNode, monkeypatch: pytest.MonkeyPatch) -> None:

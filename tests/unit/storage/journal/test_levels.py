@@ -70,7 +70,7 @@ async def test_a_migration_runs_only_if_the_journal_is_prepared_for_the_required
     prepared.mkdir(), unprepared.mkdir()
     await reopened(prepared, FINAL)
     await reopened(unprepared)
-    monkeypatch.setitem(levels.FORMATS, 99, levels.Step(HIGHEST, ("CREATE TABLE more (one INTEGER) STRICT",)))
+    monkeypatch.setitem(levels.FORMATS, 99, levels.FormatChange(HIGHEST, ("CREATE TABLE more (one INTEGER) STRICT",)))
     assert [await reopened(folder) for folder in (prepared, prepared, unprepared)] == [FINAL, FINAL, INITIAL]
     assert sql(prepared, "SELECT schema, (SELECT count(*) FROM more) FROM identity") == [(99, 0)]
     assert sql(unprepared, "SELECT schema FROM identity") == [(10,)]

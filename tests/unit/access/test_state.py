@@ -1,4 +1,4 @@
-"""Tests how snapshots of the access records are updated, and how they handle unreadable records."""
+"""Tests how states of the access records are updated, and how they handle unreadable records."""
 
 import json
 from functools import partial
@@ -10,7 +10,7 @@ from hypothesis import given
 from node.access.editable import editable
 from node.access.records import KEYS_TAG, tag_of
 from node.access.rules import CLUSTER, Right, Ruling, Who, decide, right_to_record
-from node.access.snapshot import Snapshot
+from node.access.state import AccessState
 from node.protocol.model.ids import OwnerId, RefName, RepoId
 from tests.support.values.access import NOW, access, group, shows, tokens, user
 from tests.unit.access.worlds import World, worlds
@@ -28,12 +28,12 @@ def blobs(world: World) -> dict[RefName, bytes | None]:
     return {tag_of(name): json.dumps(record).encode() for name, record in world.items()}
 
 
-def content(snapshot: Snapshot) -> object:
-    return dict(snapshot.records), snapshot.index.terms("", "~", 10_000)
+def content(state: AccessState) -> object:
+    return dict(state.records), state.index.terms("", "~", 10_000)
 
 
 @given(worlds, worlds)
-def test_an_updated_snapshot_equals_one_built_from_scratch(before: World, after: World) -> None:
+def test_an_updated_state_equals_one_built_from_scratch(before: World, after: World) -> None:
     gone = {tag_of(name): None for name in before.keys() - after.keys()}
     assert content(access(before).updated(blobs(after) | gone)) == content(access(after))
 
@@ -46,20 +46,20 @@ def test_the_index_finds_every_record_that_a_client_may_edit(world: World) -> No
         f"hook:h{number}": hook | {"repos": [each], "by": "ada", "owned": number % 2 == 0}
         for number, each in enumerate(patterns)
     }
-    snapshot = access({**world, **hooks})
-    names = sorted(snapshot.records)
+    state = access({**world, **hooks})
+    names = sorted(state.records)
     assert len(names) == 2 * len(world)
     for holder, after in product(world, ["", *names[::3]]):
         who = Who(holder, Right.ADMIN, holder)
-        expected = [name for name in names if name > after and right_to_record(snapshot, who, name) >= Right.ADMIN]
-        assert list(editable(snapshot, who, after)) == expected
+        expected = [name for name in names if name > after and right_to_record(state, who, name) >= Right.ADMIN]
+        assert list(editable(state, who, after)) == expected
 
 
 def test_a_term_that_its_record_lacks_grants_nothing() -> None:
     real, forged = access(WORLD), access(WORLD | {"eve": user("mallory", admin=True), "acme": group(eve="admin")})
-    snapshot = Snapshot(real.blobs, forged.index)
+    state = AccessState(real.blobs, forged.index)
     assert forged.token(shows("mallory-all").sha256)
-    assert (snapshot.token(shows("mallory-all").sha256), snapshot.groups_of("eve"), list(snapshot.admins())) == (
+    assert (state.token(shows("mallory-all").sha256), state.groups_of("eve"), list(state.admins())) == (
         None,
         [],
         ["ada"],
@@ -68,20 +68,20 @@ def test_a_term_that_its_record_lacks_grants_nothing() -> None:
 
 def test_a_lost_term_lifts_no_restriction() -> None:
     real = access(WORLD).updated({tag_of("acme/web"): b"{"})
-    snapshot = Snapshot(real.blobs, access(WORLD).index)
-    assert not snapshot.unreadable
-    assert decide(snapshot, shows("bob-write"), NOW, Right.WRITE, RepoId("acme/web")).answer is Ruling.FORBIDDEN
+    state = AccessState(real.blobs, access(WORLD).index)
+    assert not state.unreadable
+    assert decide(state, shows("bob-write"), NOW, Right.WRITE, RepoId("acme/web")).answer is Ruling.FORBIDDEN
 
 
 def test_unknown_tokens_and_names_evict_no_record(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.access.snapshot.CACHED_BYTES_MAX", 20_000)
-    snapshot, reads = access(WORLD), []
-    push = partial(decide, snapshot, shows("bob-write"), NOW, Right.WRITE, RepoId("acme/web"))
+    monkeypatch.setattr("node.access.state.CACHED_BYTES_MAX", 20_000)
+    state, reads = access(WORLD), []
+    push = partial(decide, state, shows("bob-write"), NOW, Right.WRITE, RepoId("acme/web"))
     assert push().answer is Ruling.ALLOWED
     for number in range(500):
-        assert decide(snapshot, shows(f"wrong-{number}"), NOW, Right.READ, RepoId(f"x/{number}")).answer is Ruling.UNIDENTIFIED
-    monkeypatch.setattr(snapshot.index, "terms", lambda *bounds: reads.append(bounds))
-    monkeypatch.setattr(type(snapshot.blobs), "get", lambda _, tag: reads.append(tag))
+        assert decide(state, shows(f"wrong-{number}"), NOW, Right.READ, RepoId(f"x/{number}")).answer is Ruling.UNIDENTIFIED
+    monkeypatch.setattr(state.index, "terms", lambda *bounds: reads.append(bounds))
+    monkeypatch.setattr(type(state.blobs), "get", lambda _, tag: reads.append(tag))
     assert (push().answer, reads) == (Ruling.ALLOWED, [])
 
 
@@ -90,14 +90,14 @@ def test_a_token_secret_can_be_moved_to_another_record() -> None:
     assert content(first.updated(blobs({"ada": user("ada"), "bob": user("bob")}))) == content(second)
 
 
-def test_a_snapshot_never_changes() -> None:
+def test_a_state_never_changes() -> None:
     before = access(WORLD)
     before.updated({tag_of("bob"): None, tag_of("acme/web"): b"broken"})
     assert content(before) == content(access(WORLD))
 
 
 def test_the_ssh_keys_tag_is_not_treated_as_a_record() -> None:
-    assert content(Snapshot().updated({KEYS_TAG: b"any"})) == content(Snapshot())
+    assert content(AccessState().updated({KEYS_TAG: b"any"})) == content(AccessState())
 
 
 @pytest.mark.parametrize("tag", ["refs/tags/owner/eve", "refs/tags/repo/acme/api", "refs/tags/hook/ci"])

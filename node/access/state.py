@@ -1,12 +1,12 @@
 """The access records at one version, on which a node bases every access decision.
 
-A snapshot consists of the blobs by tag, and an index of their terms (``terms.py``). Both are read on demand, so the same code
-serves records in memory and on disk (N7). On disk, any lookup may raise ``ListUnreadable``.
+An ``AccessState`` consists of the blobs by tag, and an index of their terms (``terms.py``). Both are read on demand, so the
+same code serves records in memory and on disk (N7). On disk, any lookup may raise ``ListUnreadable``.
 
-A term is only a hint: it counts if the tag that it leads to has that term in this snapshot. A damaged index therefore grants
+A term is only a hint: it counts if the tag that it leads to has that term in this state. A damaged index therefore grants
 nothing. It lifts no restriction either, as long as restrictions are read from their records and never searched for.
 
-A snapshot never changes, so a reader can keep using an old snapshot while the node switches to a new one.
+A state never changes, so a reader can keep using an old state while the node switches to a new one.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -78,7 +78,7 @@ class Blobs(Protocol):
 
 
 class _Parts:
-    """The entries of parts in one snapshot. Cached records refer to this, so it must not refer to the snapshot in turn: such a
+    """The entries of parts in one state. Cached records refer to this, so it must not refer to the state in turn: such a
     cycle would keep outdated snapshots in memory."""
 
     def __init__(self, blobs: Blobs, index: FrozenIndex) -> None:
@@ -95,7 +95,7 @@ class _Parts:
 
 
 class _Caches:
-    """The lookups in one snapshot. Misses have a cache of their own, so that asking for unknown names evicts no record."""
+    """The lookups in one state. Misses have a cache of their own, so that asking for unknown names evicts no record."""
 
     __slots__ = ("absent", "bound", "found", "parts", "stored")
 
@@ -108,7 +108,7 @@ class _Caches:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Snapshot:
+class AccessState:
     """The records at one version of ``gitquorum/access``."""
 
     blobs: Blobs = field(default_factory=Table[RefName, bytes], repr=False)
@@ -117,7 +117,7 @@ class Snapshot:
     """The catalog at the same version as the records, so that names and rights are consistent (N4)."""
     _caches: _Caches = field(default_factory=_Caches, repr=False)
 
-    def updated(self, blobs: Mapping[RefName, bytes | None]) -> "Snapshot":
+    def updated(self, blobs: Mapping[RefName, bytes | None]) -> "AccessState":
         """Returns a copy with the changed tags applied in memory. A ``None`` value deletes a tag.
 
         Raises:
@@ -128,11 +128,11 @@ class Snapshot:
         if not (rights := {tag: blob for tag, blob in blobs.items() if tag not in listed and tag != KEYS_TAG}):
             return replace(self, lists=lists)
         terms = term_changes({tag: self.blobs.get(tag) for tag in rights}, rights)
-        return Snapshot(self.blobs.changed(rights), self.index.changed(terms), lists)
+        return AccessState(self.blobs.changed(rights), self.index.changed(terms), lists)
 
-    def followed_by(self, blobs: Blobs, index: FrozenIndex, changed: Iterable[RefName]) -> "Snapshot":
+    def followed_by(self, blobs: Blobs, index: FrozenIndex, changed: Iterable[RefName]) -> "AccessState":
         """Returns the records of a later version, in which only the ``changed`` tags differ. The other tags stay cached."""
-        later = Snapshot(blobs, index)
+        later = AccessState(blobs, index)
         later._caches.stored = self._caches.stored.without(changed)
         return later
 
@@ -161,7 +161,7 @@ class Snapshot:
         return cache.get(stored.tag) or cache.put(stored.tag, self.bound(record), ENTRY_BYTES + len(stored.blob))
 
     def bound(self, record: Some) -> Some:
-        """Makes the parts of a decoded record readable. Records that the snapshot returns are bound already."""
+        """Makes the parts of a decoded record readable. Records that the state returns are bound already."""
         self._caches.parts = source = self._caches.parts or _Parts(self.blobs, self.index)
         return parts.bound(record, source)
 
