@@ -1,4 +1,5 @@
-"""``/repos``: creates, lists, shows, sweeps and deletes repositories, and shows their refs, replicas and history.
+"""``/repos``: creates, lists, shows and deletes repositories, collects their garbage, and shows their refs, replicas and
+history.
 
 A thin layer: it checks the request, calls the ``Service``, and translates the result into HTTP. Every read of one repository
 begins with ``Reads.read``, which provides the requested consistency. The list of repositories is always a ``local`` read.
@@ -196,7 +197,7 @@ class RepositoryRoutes:
         add("GET", one, self.show, "showRepository", read(Repository))
         add("GET", f"{one}/refs", self.refs, "listRefs", refs, query=["cursor", "limit", "incomplete"])
         add("GET", f"{one}/replicas", self.replicas, "listReplicas", read(Replicas))
-        add("GET", f"{one}/sweep", self.swept, "showSweep", read(SweepState))
+        add("GET", f"{one}/sweep", self.show_sweep, "showSweep", read(SweepState))
         add("GET", f"{one}/history", self.history, "listHistory", read(HistoryAnswer), query=["since", "limit"])
 
     # ------------------------------------------------------------ writes
@@ -414,7 +415,7 @@ class RepositoryRoutes:
         shown = Replicas(repo_id=self._shown(register), version=position.version, digest=position.digest, replicas=states)
         return answer(shown, headers=read_headers(register, fresh.consistency))
 
-    async def swept(self, request: Request, name: Name, fresh: Fresh) -> Response:
+    async def show_sweep(self, request: Request, name: Name, fresh: Fresh) -> Response:
         """Show the repository's size, and whether a sweep of unreachable objects is running."""
         register = await self._read(request, name, fresh)
         packs = register.needs(0).packs

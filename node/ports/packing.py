@@ -1,4 +1,4 @@
-"""Interfaces for repacking (K2), sweeping (K3) and removing replaced packs (K4) on this node's disk."""
+"""Interfaces for repacking (K2), collecting garbage (K3) and removing replaced packs (K4) on this node's disk."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from collections.abc import Set as AbstractSet
@@ -35,18 +35,18 @@ class Repacker(Protocol):
         """Checks that the staged pack yields the expected index, and has exactly the same objects as ``replaced`` (K2)."""
         ...
 
-    async def sweep(
+    async def collect(
         self, name: str, packs: Sequence[PackRef], roots: Collection[Oid], without: Collection[PackRef] = ()
     ) -> PackRef:
         """Like ``join``, but omits objects that are unreachable from ``roots`` or already stored in the ``without`` packs."""
         ...
 
-    async def check_swept(self, swept: PackRef, roots: Collection[Oid]) -> None:
+    async def check_collected(self, retained: PackRef, roots: Collection[Oid]) -> None:
         """Checks that the staged pack yields the expected index, and has exactly the objects reachable from ``roots`` (K3)."""
         ...
 
     async def check_piece(self, name: str, piece: PackRef, beside: Sequence[PackRef], roots: Collection[Oid]) -> None:
-        """Like ``check_swept``, but also accepts reachable objects that are stored only in the ``beside`` packs (K3)."""
+        """Like ``check_collected``, but also accepts reachable objects that are stored only in the ``beside`` packs (K3)."""
         ...
 
     async def is_reusable(self, name: str, pack: PackRef, stored: Sequence[PackRef], roots: Collection[Oid]) -> bool:

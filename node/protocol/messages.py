@@ -245,11 +245,13 @@ class Stage:
     version: int = 0
     """A repository version that still contains the packs in ``replaces``."""
     marked: int = 0
-    """For a sweep, the version of the mark that started it. The new pack contains only the objects to be retained (K3)."""
+    """For a garbage collection, the version of the mark that started it. The new pack contains only the objects to be retained
+    (K3)."""
     parent: str = ""
     """For a fork, the parent repository. If the receiver stores the parent, it reuses the parent's packs by linking them."""
     part: Literal["piece", "rest"] | Unset = UNSET
-    """Set if a sweep is split into several packs (level 3). The last pack is ``rest``, and the others are ``piece`` (K3)."""
+    """Set if a garbage collection is split into several packs (level 3). The last pack is ``rest``, and the others are
+    ``piece`` (K3)."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)

@@ -17,7 +17,8 @@ OBJECTS_FACTOR = 4
 CROWDED_PACKS = REPLACED_MAX // 2
 """This many packs force a repack, whatever their sizes. Garbage collection, forks and snapshots allow only twice as many."""
 PIECE_BYTES = 512 * 1024**2
-"""A larger sweep or outpost backlog is split into pieces of about this size. An interruption loses at most one piece."""
+"""A larger garbage collection or outpost backlog is split into pieces of about this size. An interruption loses at most one
+piece."""
 
 _INDEX_HEAD_BYTES = 1032
 _ENTRY_BYTES = 8

@@ -411,7 +411,8 @@ class Applier:
         return bool(deletions)
 
     def _skip_replaced(self) -> None:
-        """Skip to a queued repack or sweep after a failed write. The packs that it replaces may be gone from every node."""
+        """Skip to a queued repack or garbage collection after a failed write. The packs that it replaces may be gone from every
+        node."""
         written = min(
             (version for version, commit in self._pending_commits if not commit.done() or unwritten(commit)), default=inf
         )

@@ -21,9 +21,9 @@ class DirtyEntry:
     walked: bool = False
     """Whether git has verified, during a scrub, that every object is present."""
     marked: bool | None = None
-    """Whether this node coordinated the start of a sweep. The value is ``None`` if no sweep has started."""
-    swept: bool = False
-    """A sweep may have ended."""
+    """Whether this node coordinated the start of a garbage collection. The value is ``None`` if none has started."""
+    collected: bool = False
+    """A garbage collection may have ended."""
     replaced: bool = False
     """Packs may have been removed from the repository's list."""
     mine: bool = False
@@ -48,10 +48,10 @@ class DirtySet:
         if kind is not ChangeKind.UPDATE:
             if kind is None or kind in REPLACING:
                 move.replaced, move.filled = True, None
-            move.checked |= kind is ChangeKind.HANDOVER  # a new voter must resume any unfinished sweep
+            move.checked |= kind is ChangeKind.HANDOVER  # a new voter must resume any unfinished garbage collection
             if kind is ChangeKind.MARK:
                 move.marked = mine
-            move.swept |= kind is ChangeKind.SWEEP or (kind is None and register.marked > 0)
+            move.collected |= kind is ChangeKind.SWEEP or (kind is None and register.marked > 0)
         if move.filled is None and register.packs.count >= self._packs_full:
             move.filled = mine
 

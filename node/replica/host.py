@@ -457,9 +457,9 @@ class ReplicaHost:
         accepted = self.voter.record.in_doubt
         return needed.union(self.register.packs, (pack.name for pack in (accepted.packs if accepted else ())))
 
-    async def is_swept(self) -> bool:
-        """Calls ``Packs.is_swept`` with the value on disk."""
-        return await self.packs.is_swept(self.disk_register, lambda: self.register)
+    async def is_collected(self) -> bool:
+        """Calls ``Packs.is_collected`` with the value on disk."""
+        return await self.packs.is_collected(self.disk_register, lambda: self.register)
 
     async def sync(self, timeout_s: float = WRITE_OUT_S) -> None:
         """Ends the deferral of a sync, and waits for that sync. ``synced`` shows whether it has succeeded."""

@@ -17,7 +17,7 @@ from node.command.repo.repositories import path_of, repository_name
 from node.command.writes import settled, write
 
 RESTORE_TIMEOUT_S = 600.0
-"""The timeout is long because, during a sweep, the node has to repack the restored objects."""
+"""The timeout is long because, during a garbage collection, the node has to repack the restored objects."""
 
 
 def reflog(

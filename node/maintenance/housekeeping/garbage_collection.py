@@ -1,15 +1,16 @@
 """Garbage collection (K3) of one repository. It keeps exactly the objects that are reachable from the roots (``gc_roots.py``).
 
-The roots are fixed when the repository is marked. Later pushes resend any other objects they need, so they cannot race a sweep.
+The roots are fixed when the repository is marked. Later pushes resend any other objects they need, so they race no collection.
 
-Any node may sweep. From cluster level 3 on, a large repository is swept in pieces, each verified and added like a pushed pack:
+Any node may collect. From cluster level 3 on, a large repository is collected in pieces, each verified and added like a pushed
+pack:
 
 1. A large pack without garbage is listed again as it is.
 2. The other marked packs are rewritten in groups, omitting objects that are already in a pack added after the mark.
 3. The last group's pack contains all remaining retained objects, and replaces all marked packs.
 
 No pack is removed before step 3, so the links between listed objects are never broken. The list of packs is the only record of
-progress, so any node can continue an interrupted sweep.
+progress, so any node can continue an interrupted garbage collection.
 """
 
 from collections.abc import Sequence
@@ -36,15 +37,15 @@ from node.protocol.unset import UNSET
 from node.replica.parts import Environment, Storage
 
 FREED_BYTES_MIN = 1024**2
-"""The least space that an automatic sweep must free."""
+"""The least space that an automatic garbage collection must free."""
 REUSED_SHARE_MIN = 1 / 8
 """A pack smaller than this fraction of ``PIECE_BYTES`` is always rewritten, because small packs compress better together."""
 
 log = structlog.get_logger()
 
 
-def obstacle_to_sweep(config: Config, store: ObjectStore, register: Register) -> str:
-    """Returns why this node cannot start a sweep of the repository, or an empty string."""
+def obstacle_to_collection(config: Config, store: ObjectStore, register: Register) -> str:
+    """Returns why this node cannot start a garbage collection of the repository, or an empty string."""
     if register.repository.startswith(f"{SYSTEM}/"):
         return f"repositories below {SYSTEM}/ are never garbage collected"
     if store.obsolete_packs is None:
@@ -56,20 +57,21 @@ def obstacle_to_sweep(config: Config, store: ObjectStore, register: Register) ->
 
 
 class GarbageCollector:
-    """Runs sweeps, and verifies the sweeps of peers. Methods raise ``NodeError``."""
+    """Runs garbage collections, and verifies those of peers. Methods raise ``NodeError``."""
 
     def __init__(self, env: Environment, storage: Storage, peers: Peers, replacing: PackReplacement) -> None:
         self._env, self._storage, self._peers = env, storage, peers
         self._replacing = replacing
 
     def may_free_enough(self, register: Register) -> bool:
-        """Whether the repository is large enough for a sweep. This cheap check avoids loading small repositories."""
+        """Whether the repository is large enough for a garbage collection. This cheap check avoids loading small
+        repositories."""
         return bool(self._env.config.sweep_share) and _pack_bytes(register) >= FREED_BYTES_MIN
 
     async def consider(self, register: Register) -> None:
-        """Marks the repository for garbage collection if a sweep would free enough space."""
+        """Marks the repository for garbage collection if that would free enough space."""
         size = _pack_bytes(register)
-        if obstacle_to_sweep(self._env.config, self._storage.store, register):
+        if obstacle_to_collection(self._env.config, self._storage.store, register):
             return
         keeps_from = await oldest_kept(self._env, self._storage.journal, self._peers, register)
         roots = await roots_of(self._storage.journal, register, keeps_from, register.position.version)
@@ -77,7 +79,7 @@ class GarbageCollector:
         if freed >= max(FREED_BYTES_MIN, size * self._env.config.sweep_share):
             await self._replacing.submit(ChangeKind.MARK, register, keeps_from=keeps_from)
 
-    async def sweep(self, register: Register) -> None:
+    async def collect(self, register: Register) -> None:
         """Replaces the marked packs of ``register`` with packs of the retained objects."""
         repacker, began_at, packs = self._replacing.repacker, self._env.clock.now(), _marked(register)
         roots, size_before = await self._roots(register), sum(map(size_of, packs))
@@ -90,27 +92,30 @@ class GarbageCollector:
 
         async def checked() -> PackRef:
             stored = _stored(register) if in_pieces else ()
-            swept = await repacker.sweep(register.name, register.needs(0).packs, roots, stored)
+            retained = await repacker.collect(register.name, register.needs(0).packs, roots, stored)
             await (
-                repacker.check_piece(register.name, swept, stored, roots) if in_pieces else repacker.check_swept(swept, roots)
+                repacker.check_piece(register.name, retained, stored, roots)
+                if in_pieces
+                else repacker.check_collected(retained, roots)
             )
-            return swept
+            return retained
 
-        swept = await self._replacing.make(ChangeKind.SWEEP, register, packs, checked)
+        retained = await self._replacing.make(ChangeKind.SWEEP, register, packs, checked)
         await self._replacing.propose(
             ChangeKind.SWEEP,
             register,
-            swept,
+            retained,
             register.marked_packs,
-            partial(drop_files, self._storage.journal, self._replacing, register, swept),
+            partial(drop_files, self._storage.journal, self._replacing, register, retained),
             "rest" if in_pieces else UNSET,
         )
         took_ms = round((self._env.clock.now() - began_at) * 1000)
-        size = sum(map(size_of, (swept, *(_stored(register) if in_pieces else ()))))
+        size = sum(map(size_of, (retained, *(_stored(register) if in_pieces else ()))))
         log.info("packs swept", repository=register.repository, count=count, bytes=size, bytes_before=size_before, ms=took_ms)
 
     async def _reuse_packs(self, register: Register, roots: set[Oid]) -> Register:
-        """Reuses large packs that contain no garbage. Skips the smallest pack, because a sweep must replace some pack."""
+        """Reuses large packs that contain no garbage. Skips the smallest pack, because a garbage collection must replace some
+        pack."""
         repacker = self._replacing.repacker
         for pack in sorted(_marked(register), key=size_of)[:0:-1]:
             if size_of(pack) < repack.PIECE_BYTES * REUSED_SHARE_MIN:
@@ -124,12 +129,12 @@ class GarbageCollector:
     async def _rewrite(self, register: Register, group: Sequence[PackRef], roots: set[Oid]) -> Register:
         """Stores the retained objects that exist only in this group of packs."""
         packs = register.needs(0).packs
-        build = partial(self._replacing.repacker.sweep, register.name, packs, roots, set(packs).difference(group))
+        build = partial(self._replacing.repacker.collect, register.name, packs, roots, set(packs).difference(group))
         piece = await self._replacing.make(ChangeKind.SWEEP, register, group, build)
         return register if is_empty(piece) else await self._store_piece(register, piece, roots)
 
     async def _store_piece(self, register: Register, piece: PackRef, roots: set[Oid]) -> Register:
-        """Verifies and commits a staged piece of a sweep. Returns the repository's updated register."""
+        """Verifies and commits a staged piece of a garbage collection. Returns the repository's updated register."""
         check = partial(self._replacing.repacker.check_piece, register.name, piece, register.needs(0).packs, roots)
         await self._replacing.make(ChangeKind.SWEEP, register, (), check)
         await self._replacing.propose(ChangeKind.SWEEP, register, piece, register.marked_packs, part="piece")
@@ -147,7 +152,7 @@ class GarbageCollector:
             beside = on_disk.needs(0).packs if message.part == "piece" else _stored(on_disk)
             await repacker.check_piece(on_disk.name, message.packs[0], beside, roots)
         else:
-            await repacker.check_swept(message.packs[0], roots)
+            await repacker.check_collected(message.packs[0], roots)
 
     async def _roots(self, register: Register) -> set[Oid]:
         return await roots_of(
@@ -156,12 +161,12 @@ class GarbageCollector:
 
 
 def _marked(register: Register) -> list[PackRef]:
-    """Returns the packs marked for sweeping, oldest first."""
+    """Returns the marked packs, oldest first."""
     return [pack for pack in register.needs(0).packs if register.packs[pack.name].version < register.marked]
 
 
 def _stored(register: Register) -> tuple[PackRef, ...]:
-    """Returns the packs added after the garbage collection mark. The sweep does not remove these packs."""
+    """Returns the packs added after the garbage collection mark. The collection does not remove them."""
     return register.needs(register.marked).packs
 
 

@@ -1,5 +1,5 @@
-"""Finds the roots of a sweep, which retains all objects reachable from them (K3). The roots are all ref values between a given
-version and the garbage collection mark, plus the objects that were stored without a ref in that period.
+"""Finds the roots of a garbage collection, which retains all objects reachable from them (K3). The roots are all ref values
+between a given version and the garbage collection mark, plus the objects that were stored without a ref in that period.
 
 Roots depend only on history, so all nodes find the same roots. Functions raise ``StorageError``, even for a gap in history.
 """
@@ -27,7 +27,8 @@ _ROOT_PREFIX = "object "
 
 
 async def oldest_kept(env: Environment, journal: Journal, peers: Peers, register: Register) -> int:
-    """Returns the version that was current ``sweep_days`` ago, but never a version that the last sweep has dropped.
+    """Returns the version that was current ``sweep_days`` ago, but never a version that the last garbage collection has
+    dropped.
 
     Unordered timestamps do no harm, as the search advances only to versions that a majority has confirmed as old. Raises
     ``ReadUnavailable`` if the current time cannot be read from a majority.
@@ -87,8 +88,8 @@ def with_root(request: Request, root: Oid | None, level: int) -> Request:
     """Encodes an object without a ref as a root. History has no field for it, so it takes the place of the idempotency key,
     which such a request lacks. Only this function and ``root_of`` know that format.
 
-    The request needs a pack, because voters check the sweep mark only for requests with packs or updates. At a lower cluster
-    level, older nodes would not find the root."""
+    The request needs a pack, because voters check the garbage collection mark only for requests with packs or updates. At a
+    lower cluster level, older nodes would not find the root."""
     if root and request.packs and Feature.STORED_OBJECTS.allowed_at(level):
         return replace(request, key=_ROOT_PREFIX + root)
     return request
@@ -124,7 +125,8 @@ async def roots_of(journal: Journal, register: Register, first: int, last: int) 
 
 
 async def _page(journal: Journal, register: Register, since: int, limit: int) -> list[HistoryEntry]:
-    """Returns a non-empty page of history. A gap is an error, because the sweep would delete a missing change's objects."""
+    """Returns a non-empty page of history. A gap is an error, because the garbage collection would delete a missing change's
+    objects."""
     entries = list(await journal.history(register.repository, since, limit))
     if not entries or [entry.change.base.version for entry in entries] != list(range(since, since + len(entries))):
         raise StorageError(f"this node lacks the history after version {since}")

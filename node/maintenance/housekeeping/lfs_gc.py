@@ -1,7 +1,8 @@
-"""Drops large files that are no longer referenced by any LFS pointer, as part of a sweep (L5).
+"""Drops large files that are no longer referenced by any LFS pointer, as part of a garbage collection (L5).
 
-It runs after a quorum has checked the swept pack, and before that pack is proposed. So if this node dies, the node that takes
-over redoes both the drop and the sweep. The retained objects are those in the swept pack and in the packs added after the mark.
+It runs after a quorum has checked the new pack, and before that pack is proposed. So if this node dies, the node that takes
+over redoes both the drop and the garbage collection. The retained objects are those in the new pack and in the packs added
+after the mark.
 """
 
 import asyncio
@@ -24,13 +25,13 @@ TRIES = 20
 log = structlog.get_logger()
 
 
-async def drop_files(journal: Journal, replacing: PackReplacement, marked: Register, swept: PackRef) -> None:
+async def drop_files(journal: Journal, replacing: PackReplacement, marked: Register, retained: PackRef) -> None:
     """Drops unreferenced large files, unless they are newer than the oldest retained version. Raises ``NodeError``."""
     if not marked.files:
         return
     register, keeps_from = await replacing.newest_on_disk(marked), await kept_by_mark(journal, marked)
     unnamed = await asyncio.to_thread(lambda: {name for name, each in marked.files.items() if each.version <= keeps_from})
-    searched, staged, count, tries = set[PackRef](), [swept], 0, 0
+    searched, staged, count, tries = set[PackRef](), [retained], 0, 0
     while unnamed and register.marked == marked.marked:
         packs = [each.pack for each in register.packs.values() if each.version > marked.marked and each.pack not in searched]
         if packs or staged:

@@ -22,7 +22,7 @@ PAGES_S = 5.0
 """How long the web UI's git processes may run. The web UI is a separate process, and enforces this limit itself."""
 
 BITMAP_LATER_S = 2.0
-SWEPT_MAX = 4096
+REPOSITORIES_MAX = 4096
 SYNC_S = 10.0
 
 log = structlog.get_logger()
@@ -43,9 +43,9 @@ class ObsoletePackRemoval:
         self._obsolete_packs = obsolete_packs
         self.bitmaps = Bitmaps(env, storage.store)
         self._keep_s = env.config.replaced_packs_keep_s
-        self._swept_go_at = BoundedDict[RepoId, float](SWEPT_MAX)
-        """For each repository, the deadline for deleting swept packs (K3). A bitmap build is aborted at this deadline."""
-        self._hidden_at = BoundedDict[RepoId, dict[str, float]](SWEPT_MAX)
+        self._collected_go_at = BoundedDict[RepoId, float](REPOSITORIES_MAX)
+        """For each repository, the deadline for deleting collected packs (K3). A bitmap build is aborted at this deadline."""
+        self._hidden_at = BoundedDict[RepoId, dict[str, float]](REPOSITORIES_MAX)
         """When this process hid each pack, by the monotonic clock. A jump of the wall clock falsifies the files' ages."""
 
     async def has_unlisted(self, register: Register) -> bool:
@@ -55,7 +55,8 @@ class ObsoletePackRemoval:
 
     async def round(self, repository: RepoId, *, urgent: Callable[[], bool] = lambda: False) -> float | None:
         """Renews the bitmap, and hides or deletes obsolete packs. Returns the seconds until the next round. ``urgent`` reports
-        whether a sweep has happened, even during this call. If so, no bitmap is built first. Raises ``NodeError``."""
+        whether a garbage collection has happened, even during this call. If so, no bitmap is built first. Raises
+        ``NodeError``."""
         replica = await self._replicas.get(repository)
         if not await replica.write_out(patient=True):  # wait, or this round would miss a half-written repack
             raise RemovalDeferred("the repository's latest changes are not written to disk yet")
@@ -81,7 +82,7 @@ class ObsoletePackRemoval:
             await self._step(register, hide, delete)
             self._hidden_at[repository] = hidden_at | dict.fromkeys(hide, self._clock.now())
         if urgent():
-            self._swept_go_at[repository] = self._clock.now() + self._keep_s + BITMAP_LATER_S
+            self._collected_go_at[repository] = self._clock.now() + self._keep_s + BITMAP_LATER_S
         spent_s = self._clock.now() - began_at
         waits_s = [self._keep_s - age_s - spent_s for name, age_s in hidden_s.items() if name not in delete]
         if any(name not in register.packs and name not in hidden_s for name in (*files.shown, *files.hidden_s)):
@@ -89,9 +90,9 @@ class ObsoletePackRemoval:
         return min([*waits_s, BITMAP_LATER_S] if bitmap_due else waits_s, default=None)
 
     def _time_for_bitmap_s(self, repository: RepoId, hidden_s: Iterable[float]) -> float | None:
-        """Returns how long a bitmap build may take before swept packs must be deleted, or ``None`` if there are no such packs.
-        Packs that were hidden before a restart shorten this time."""
-        left_s = self._swept_go_at.get(repository, 0.0) - self._clock.now()
+        """Returns how long a bitmap build may take before collected packs must be deleted, or ``None`` if there are no such
+        packs. Packs that were hidden before a restart shorten this time."""
+        left_s = self._collected_go_at.get(repository, 0.0) - self._clock.now()
         return min(left_s, self._keep_s - max(hidden_s, default=0.0) + BITMAP_LATER_S) if left_s > 0 else None
 
     def _needed(self, register: Register) -> set[str] | None:

@@ -1,4 +1,5 @@
-"""The steps common to repacks and sweeps: build a pack locally, have a quorum verify it, and only then propose it (K2).
+"""The steps common to repacks and garbage collections: build a pack locally, have a quorum verify it, and only then propose it
+(K2).
 
 Verifying during the vote is too late: an accepted change must be finished (C3), so rejecting it could block the repository.
 """
@@ -50,7 +51,7 @@ class _Making:
     register: Register
     replaces: frozenset[str]
     marked: int
-    """For a sweep, the version of its garbage collection mark. For a repack, 0."""
+    """For a garbage collection, the version of its mark. For a repack, 0."""
     limit: asyncio.Timeout
     why_ended: str = ""
 
@@ -61,7 +62,7 @@ class _Making:
 
 
 class PackReplacement:
-    """Builds, verifies and proposes the packs of this node's repacks and sweeps. Methods raise ``NodeError``."""
+    """Builds, verifies and proposes the packs of this node's repacks and garbage collections. Methods raise ``NodeError``."""
 
     def __init__(
         self, env: Environment, storage: Storage, cluster: ClusterView, replicas: Replicas, distributor: Distributor
@@ -126,8 +127,8 @@ class PackReplacement:
         checked: Callable[[], Awaitable[None]] | None = None,
         part: Literal["piece", "rest"] | Unset = UNSET,
     ) -> None:
-        """Proposes a pack that was built from ``register``. Calls ``checked`` once a quorum has verified the pack. If a sweep
-        runs in pieces, an intermediate piece is an ordinary update that replaces no packs. See ``Stage.part``."""
+        """Proposes a pack that was built from ``register``. Calls ``checked`` once a quorum has verified the pack. If a garbage
+        collection runs in pieces, an intermediate piece is an ordinary update that replaces no packs. See ``Stage.part``."""
         version, marked = register.position.version, register.marked if kind is ChangeKind.SWEEP else 0
         store, needs = self._storage.store, Needs(register.repository, Position(sys.maxsize, pack.sha256), (pack,))
         parent = register.repository if part and pack.name in register.packs else ""  # peers reuse their local copy of the pack

@@ -1,5 +1,5 @@
-"""Decides when this node repacks (``repack.py``) or sweeps (``garbage_collection.py``) a repository, and when it checks for
-obsolete packs and renews a bitmap (``obsolete_packs.py``).
+"""Decides when this node repacks a repository (``repack.py``) or collects its garbage (``garbage_collection.py``), and when it
+checks for obsolete packs and renews a bitmap (``obsolete_packs.py``).
 
 Applied changes and the scrub trigger the work. The node that decided the triggering change runs the job. If it does not, the
 others step in much later, one by one. A node runs one job at a time, and defers it while pushes are queued (K8).
@@ -39,7 +39,8 @@ GIVE_WAY_S_MAX = 10.0
 REPACK_BYTES_PER_S = 2e6
 """The assumed repack speed, used to estimate how long to wait for another node's repack."""
 REPACK_BYTES = 2 * 1024**3
-"""Repacks up to this size ignore ``pack_bytes_max``. Otherwise a low limit could leave too many packs for a sweep or a fork."""
+"""Repacks up to this size ignore ``pack_bytes_max``. Otherwise a low limit could leave too many packs for a garbage collection
+or a fork."""
 RETRY = Backoff(5.0, 3600.0)
 ROUND_AGAIN_S = 60.0
 ROUNDS_MAX = 16
@@ -52,7 +53,7 @@ log = structlog.get_logger()
 
 @dataclass(slots=True)
 class _Plan:
-    """The schedule for one repository's next repack or sweep."""
+    """The schedule for one repository's next repack or garbage collection."""
 
     at: float
     quiet: bool
@@ -68,7 +69,7 @@ class Pushes(Protocol):
 
 
 class PackScheduler:
-    """Schedules this node's repacks, sweeps and removals of obsolete packs."""
+    """Schedules this node's repacks, garbage collections and removals of obsolete packs."""
 
     def __init__(
         self,
@@ -93,12 +94,12 @@ class PackScheduler:
         self._thresholds = Thresholds(config.join_packs, config.join_bytes, config.join_quiet_packs, bytes_max)
         self._removal = ObsoletePackRemoval(env, storage, report, replicas, obsolete_packs) if obsolete_packs else None
         self._plans = BoundedDict[RepoId, _Plan](PLANS_MAX)
-        self._sweeps = BoundedDict[RepoId, _Plan](PLANS_MAX)
-        """The planned sweeps of marked repositories."""
+        self._collections = BoundedDict[RepoId, _Plan](PLANS_MAX)
+        """The planned garbage collections of marked repositories."""
         self._suggested = BoundedDict[RepoId, _Plan](PLANS_MAX)
         """Candidates for garbage collection. These have the lowest priority, because a thorough scrub can suggest thousands."""
-        self._swept: set[RepoId] = set()
-        """Swept repositories whose small packs may still be in the journal's files."""
+        self._collected: set[RepoId] = set()
+        """Collected repositories whose small packs may still be in the journal's files."""
         self._obsolete_at = BoundedDict[RepoId, float](PLANS_MAX)
         self._rounds: set[RepoId] = set()
         self._working = False
@@ -110,37 +111,38 @@ class PackScheduler:
         if self._removal is not None:
             await self._resume(self._removal)
         while self._removal is not None:
-            if not (self._plans or self._sweeps or self._suggested or self._obsolete_at or self._rounds or self._working):
+            if not (self._plans or self._collections or self._suggested or self._obsolete_at or self._rounds or self._working):
                 await moves.wait()
             await asyncio.sleep(TICK_S)
             taken = moves.drain()
-            if any(move.marked is not None or move.swept for move in taken):
+            if any(move.marked is not None or move.collected for move in taken):
                 self._tasks.spawn(self._renew_copies())
             for move in taken:
                 self._replacing.moved(move.register)
                 self._plan(move)
-                self._plan_sweep(move)
+                self._plan_collection(move)
                 await self._plan_removal(move, self._removal)
             if self._replicas.open:
                 self._begin(self._removal)
 
     async def _resume(self, removal: ObsoletePackRemoval) -> None:
-        """After a restart, resumes interrupted sweeps and the deletion of swept packs, even in idle repositories (K3)."""
+        """After a restart, resumes interrupted garbage collections and the deletion of their obsolete packs, even in idle
+        repositories (K3)."""
         marked: Sequence[RepoId] = ()
         with suppress(NodeError):  # the scrub reports damage, and also visits these repositories
             marked = await self._storage.journal.integrity.marked(RESUMED_MAX)
         for repository in marked:
             with suppress(NodeError):
                 register = (await self._storage.journal.load(repository, self._env.config.voters)).register
-                if register.marked_packs and await self._began_sweep(register):
-                    self._sweeps[repository] = _Plan(self._env.clock.now(), quiet=False)
+                if register.marked_packs and await self._began_collection(register):
+                    self._collections[repository] = _Plan(self._env.clock.now(), quiet=False)
                 if register.exists and await removal.has_unlisted(register):
-                    self._storage.dirty.changed(register, None, mine=False)  # swept packs must not wait for a new bitmap
+                    self._storage.dirty.changed(register, None, mine=False)  # collected packs must not wait for a new bitmap
                 else:
                     self._storage.dirty.checked(register)
 
-    async def _began_sweep(self, register: Register) -> bool:
-        """Whether this node started the garbage collection. Other nodes wait a long time before they take over the sweep."""
+    async def _began_collection(self, register: Register) -> bool:
+        """Whether this node started the garbage collection. Other nodes wait a long time before they take it over."""
         with suppress(NodeError):  # a snapshot may have skipped the mark (K10)
             entries = await self._storage.journal.history(register.repository, register.marked - 1, 1)
             return any(entry.change.requests[0].node == self._env.config.me for entry in entries)
@@ -148,12 +150,12 @@ class PackScheduler:
 
     async def check(self, sender: NodeId, message: Stage) -> str:
         """Calls ``PackReplacement.check``. Also postpones this node's job, because a peer is already doing the same work."""
-        plans, job = (self._sweeps, self._collector) if message.marked else (self._plans, self._repack_job)
+        plans, job = (self._collections, self._collector) if message.marked else (self._plans, self._repack_job)
         if (plan := plans.get(message.repository)) is not None:
             plan.at = max(
                 plan.at, self._env.clock.now() + self._patience_s(message.repository, sum(map(size_of, message.packs)))
             )
-        with self._report.packing(message.repository, sweeps=bool(message.marked)):
+        with self._report.packing(message.repository, collects=bool(message.marked)):
             return await self._replacing.check(sender, message, job.check)
 
     # ------------------------------------------------------------ planning
@@ -176,18 +178,18 @@ class PackScheduler:
         )
         self._plans[register.repository] = _Plan(self._env.clock.now() + wait_s, quiet=not now)
 
-    def _plan_sweep(self, move: DirtyEntry) -> None:
+    def _plan_collection(self, move: DirtyEntry) -> None:
         register = move.register
         repository, now = register.repository, self._env.clock.now()
-        if move.swept and register.exists:
-            self._swept.add(repository)
-            if not register.marked_packs:  # keep the plan of an unfinished sweep, or a restart or snapshot would delay it
-                self._sweeps.pop(repository, None)
-        if move.marked is None and (repository in self._sweeps or not (move.replaced or move.checked or move.walked)):
+        if move.collected and register.exists:
+            self._collected.add(repository)
+            if not register.marked_packs:  # keep the plan until the end, or a restart or snapshot would delay it
+                self._collections.pop(repository, None)
+        if move.marked is None and (repository in self._collections or not (move.replaced or move.checked or move.walked)):
             return
         if register.marked_packs:
             size = sum(size_of(each.pack) for each in register.packs.values())
-            self._sweeps[repository] = _Plan(now + (0 if move.marked else self._patience_s(repository, size)), quiet=False)
+            self._collections[repository] = _Plan(now + (0 if move.marked else self._patience_s(repository, size)), quiet=False)
         elif move.walked and self._collector.may_free_enough(register):
             alive = set(register.voters.nodes) - self._cluster.peers.suspected
             if preferred(repository, register.voters, alive) == self._env.config.me:
@@ -208,7 +210,7 @@ class PackScheduler:
         with suppress(NodeError):  # damage is reported by the component that checked the folder
             if not (register := move.register).exists:
                 return
-            if move.swept:
+            if move.collected:
                 removal.bitmaps.interrupt(register.repository)
             if move.replaced or (move.checked and await removal.has_unlisted(register)) or await removal.bitmaps.due(register):
                 self._obsolete_in(register.repository, 0.0)
@@ -227,7 +229,7 @@ class PackScheduler:
                 self._rounds.add(repository)
                 self._tasks.spawn(self._round(repository, removal))
         due_at = now - (GIVE_WAY_S_MAX if self._pushes.load.waiting else 0)
-        if not self._working and (due := _first(due_at, self._plans, self._sweeps) or _first(due_at, self._suggested)):
+        if not self._working and (due := _first(due_at, self._plans, self._collections) or _first(due_at, self._suggested)):
             self._working = True
             self._tasks.spawn(self._work(*due))
 
@@ -239,11 +241,11 @@ class PackScheduler:
             if not replica.votes:
                 pass  # only voters propose changes (P15)
             elif joins and (packs := chosen(_repackable(register), self._thresholds, quiet=True)):
-                with self._report.packing(repository, sweeps=False):
+                with self._report.packing(repository, collects=False):
                     await self._repack_job.join(register, packs)
-            elif plans is self._sweeps and register.marked_packs:
-                with self._report.packing(repository, sweeps=True):
-                    await self._collector.sweep(register)
+            elif plans is self._collections and register.marked_packs:
+                with self._report.packing(repository, collects=True):
+                    await self._collector.collect(register)
             elif plans is self._suggested and register.exists and not register.marked_packs:
                 await self._collector.consider(register)
             done = True
@@ -264,21 +266,21 @@ class PackScheduler:
 
     async def _round(self, repository: RepoId, removal: ObsoletePackRemoval) -> None:
         wait_s: float | None = min(ROUND_AGAIN_S, self._env.config.replaced_packs_keep_s)
-        swept = repository in self._swept
-        self._swept.discard(repository)
+        collected = repository in self._collected
+        self._collected.discard(repository)
         try:
-            left_s = await removal.round(repository, urgent=lambda: swept or repository in self._swept)
-            if swept and not await self._storage.journal.integrity.erase_deleted():
+            left_s = await removal.round(repository, urgent=lambda: collected or repository in self._collected)
+            if collected and not await self._storage.journal.integrity.erase_deleted():
                 raise RemovalDeferred("the journal's log cannot be truncated now")
-            wait_s, swept = left_s, False
+            wait_s, collected = left_s, False
         except RepositoryAbsent:
-            wait_s, swept = None, False
+            wait_s, collected = None, False
         except NodeError as error:
             log.info("replaced packs stay", repository=repository, reason=str(error))
         finally:
             self._rounds.discard(repository)
-            if swept:
-                self._swept.add(repository)
+            if collected:
+                self._collected.add(repository)
             if wait_s is not None:
                 self._obsolete_in(repository, wait_s)
 
@@ -289,5 +291,5 @@ def _first(due_at: float, *kinds: BoundedDict[RepoId, _Plan]) -> tuple[BoundedDi
 
 
 def _repackable(register: Register) -> list[PackRef]:
-    """Returns the packs that may be repacked. Packs marked for a sweep are excluded (K3)."""
+    """Returns the packs that may be repacked. Packs marked for a garbage collection are excluded (K3)."""
     return [each.pack for each in register.packs.values() if each.version > register.marked]

@@ -113,7 +113,7 @@ class FileRepair:
     @asynccontextmanager
     async def _undeleted(self, register: Register) -> AsyncIterator[Register]:
         """Pauses changes, and yields the on-disk register. Only its listed packs may be restored (K3). If this node restored a
-        deleted or swept pack, it would accept pushes that all other nodes reject. Raises ``Unrepaired``."""
+        deleted or collected pack, it would accept pushes that all other nodes reject. Raises ``Unrepaired``."""
         async with self._checker.paused(register.repository) as now:
             if now.deleted_at_version != register.deleted_at_version:
                 raise Unrepaired(f"{register.name} was deleted during the repair")

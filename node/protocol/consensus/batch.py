@@ -166,8 +166,8 @@ def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Re
     if reason := register.refuses_format(asked.request):
         batch.rejected.append((pending, reason))
         return None
-    swept = asked.request.marked != register.marked or asked.request.dropped != register.dropped
-    if swept and (asked.request.updates or asked.request.packs):
+    is_outdated = asked.request.marked != register.marked or asked.request.dropped != register.dropped
+    if is_outdated and (asked.request.updates or asked.request.packs):
         batch.rejected.append((pending, Reason.GC_BEGAN.sentence()))
         return None
     fitting, refused = _sift(draft, asked.request, asked.judged_head)

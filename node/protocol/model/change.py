@@ -45,7 +45,7 @@ class ChangeKind(Enum):
     PACK = "pack"
     """Replaces packs with new ones, without moving a ref (K1)."""
     MARK = "mark"
-    """Begins a sweep, which will remove the unreachable objects from the packs that are currently listed (K3)."""
+    """Begins a garbage collection, which will remove the unreachable objects from the packs that are currently listed (K3)."""
     SWEEP = "sweep"
     """Replaces all marked packs with a single pack that contains the objects to keep (K3)."""
     UPLOAD = "upload"
@@ -154,11 +154,12 @@ class Request:
     key: str | None = None
     """The client's ``Idempotency-Key``. It is part of history, so every node can recognise a repeated request."""
     replaces: tuple[str, ...] = ()
-    """The names of the packs that a repack or a sweep replaces."""
+    """The names of the packs that a repack or a garbage collection replaces."""
     marked: int = 0
     """The value of ``Register.marked`` when the request's objects were checked (K3)."""
     keeps_from: int = 0
-    """For a ``MARK`` change, the oldest version to preserve. The sweep keeps all objects reachable from this version on."""
+    """For a ``MARK`` change, the oldest version to preserve. The garbage collection keeps all objects reachable from this
+    version on."""
     dropped: int = 0
     """The value of ``Register.dropped`` when the request's LFS pointers were checked (L5)."""
     lfs: LfsUpdate | None = None

@@ -1,7 +1,7 @@
 """Finds the large file that a blob points to. Reference: https://github.com/git-lfs/git-lfs/blob/main/docs/spec.md
 
 Like git-lfs, the parser accepts the format's older names, extensions, and any white space. If it missed a pointer, the next
-sweep would drop that pointer's file (L5).
+garbage collection would drop that pointer's file (L5).
 """
 
 import re

@@ -94,7 +94,7 @@ class Register:
 
     @property
     def marked_packs(self) -> tuple[str, ...]:
-        """The sorted names of the packs that are waiting for the sweep (K3)."""
+        """The sorted names of the packs that are waiting for the garbage collection (K3)."""
         return tuple(sorted(name for name, each in self.packs.items() if each.version < self.marked)) if self.marked else ()
 
     def needs(self, since: int) -> Needs:

@@ -39,7 +39,7 @@ class Report:
         self.delegations = 0
         self.votes: Counter[tuple[str, str]] = Counter()
         self.vote_seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
-        self.joins = self.sweeps = self.packs_replaced = self.bytes_saved = self.packs_deleted = 0
+        self.repacks = self.collections = self.packs_replaced = self.bytes_saved = self.packs_deleted = 0
         """Totals since startup. They include changes that other nodes coordinated, except that ``packs_deleted`` is local."""
         self.history_bytes_saved = 0
         self._packing: list[str] = []
@@ -62,15 +62,17 @@ class Report:
     def replaced(self, change: Change, before: Register) -> None:
         (request,) = change.requests
         replaced = [before.packs[name].pack for name in request.replaces if name in before.packs]
-        self.joins += change.kind is ChangeKind.PACK
-        self.sweeps += change.kind is ChangeKind.SWEEP
+        self.repacks += change.kind is ChangeKind.PACK
+        self.collections += change.kind is ChangeKind.SWEEP
         self.packs_replaced += len(replaced)
         self.bytes_saved += max(0, sum(map(size_of, replaced)) - sum(map(size_of, request.packs)))
 
     @contextmanager
-    def packing(self, repository: str, *, sweeps: bool) -> Iterator[None]:
+    def packing(self, repository: str, *, collects: bool) -> Iterator[None]:
         """Record that this node is building or checking a replacement pack, for the duration of the context."""
-        self._packing.append(work := f"{repository} is being swept" if sweeps else f"packs of {repository} are being repacked")
+        self._packing.append(
+            work := f"{repository} is being swept" if collects else f"packs of {repository} are being repacked"
+        )
         try:
             yield
         finally:
@@ -79,7 +81,7 @@ class Report:
     @property
     def maintenance(self) -> str:
         """A one-line summary of maintenance for /health, or "" if there was none."""
-        counts = (self.joins, "repack"), (self.sweeps, "sweep")
+        counts = (self.repacks, "repack"), (self.collections, "sweep")
         done = " and ".join(f"{count:,} {what}{'s' * (count > 1)}" for count, what in counts if count)
         old = f"old packs are deleted after replaced_packs_keep_s (10 minutes): {self.packs_deleted:,} so far"
         saved = f"saved {self.bytes_saved // 1000:,} kB; {old}"

@@ -36,17 +36,17 @@ class Packs:
         self._voters = voters or (lambda: cluster.nodes.others)
         self._config, self._storage, self._cluster, self._transfers = config, storage, cluster, transfers
         self._repository = repository
-        self._swept = 0
-        """The start version of the last sweep whose packs are known to be gone from the folder."""
+        self._collected = 0
+        """The start version of the last garbage collection whose packs are known to be gone from the folder."""
 
-    async def is_swept(self, on_disk: Register, committed: Callable[[], Register]) -> bool:
-        """Whether all swept objects are now invisible to new git processes (K3). Raises ``StorageError``."""
+    async def is_collected(self, on_disk: Register, committed: Callable[[], Register]) -> bool:
+        """Whether all collected objects are now invisible to new git processes (K3). Raises ``StorageError``."""
         marked, obsolete_packs = on_disk.marked, self._storage.store.obsolete_packs
-        if marked not in (0, self._swept) and obsolete_packs is not None and not on_disk.marked_packs:
+        if marked not in (0, self._collected) and obsolete_packs is not None and not on_disk.marked_packs:
             shown = (await obsolete_packs.survey(on_disk.name)).shown
             if committed().marked == marked and all(name in committed().packs for name in shown):
-                self._swept = marked
-        return committed().marked == marked and marked in (0, self._swept)
+                self._collected = marked
+        return committed().marked == marked and marked in (0, self._collected)
 
     async def link(self, packs: tuple[PackRef, ...], parent: RepoId) -> tuple[PackRef, ...]:
         """Stage a fork's packs as links to its parent's files. Return the packs that still need to be staged.

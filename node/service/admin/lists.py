@@ -113,7 +113,8 @@ class ListWriter:
         )
 
     def _is_stored(self, oid: Oid, refs: Mapping[RefName, Ref]) -> bool:
-        """Whether a tag is known to point to the blob. If so, the blob is stored, as ``gitquorum/access`` is never swept."""
+        """Whether a tag is known to point to the blob. If so, the blob is stored, as ``gitquorum/access`` is never garbage
+        collected."""
         known = self._access.shared.get(oid)
         return known is not None and refs.get(known[0]) == Ref(oid)
 

@@ -2,7 +2,8 @@
 
 The result is derived from the repository's packs and its list of files. It is therefore the same on every node and after a
 restart, and a push does no work for it. All packs are searched when a client first asks; later searches cover only new packs.
-Pointers in unreachable commits count until a sweep removes them, because ``repo restore-ref`` can bring those commits back.
+Pointers in unreachable commits count until a garbage collection removes them, because ``repo restore-ref`` can bring those
+commits back.
 """
 
 import asyncio
@@ -56,7 +57,8 @@ class _Search:
     unlisted: frozenset[Digest] = frozenset()
     """The files that pointers in these packs refer to, and that the repository lacked at the time of the search."""
     since: tuple[int, ...] = ()
-    """A deletion or sweep changes this value, and so invalidates the search. No other operation removes pointers or files."""
+    """A deletion or garbage collection changes this value, and so invalidates the search. No other operation removes pointers
+    or files."""
 
     def __len__(self) -> int:
         return len(self.packs) + len(self.unlisted)
@@ -90,7 +92,7 @@ class MissingFiles:
         if (repacker := self._storage.store.repacker) is None:
             return Missing()
         if register.marked_packs and register.dropped > register.marked:
-            return Missing(complete=False)  # a running sweep has removed files, but not yet their pointers
+            return Missing(complete=False)  # a running garbage collection has removed files, but not yet their pointers
         for _ in range(2):  # a search that is already running may be for an earlier version
             if self._is_searched(register) or (task := self._start(register, repacker)) is None:
                 break

@@ -222,7 +222,8 @@ class MetadataStore:
         txn: TxnId,
         built: _Built,
     ) -> Outcome:
-        """Submits the pack. A concurrent sweep is harmless, because the pack depends only on the refs' current commits (K3)."""
+        """Submits the pack. A concurrent garbage collection is harmless, because the pack depends only on the refs' current
+        commits (K3)."""
         updates, pack, content = built.updates, built.pack, built.content
 
         async def part(index: bool, offset: int) -> AsyncIterator[bytes]:

@@ -1,8 +1,8 @@
 """A bundle is a repository's default branch and tags as one file, named by its checksum. The caller checks rights.
 
 Bundles are cached in anonymous files, so a restart drops them and nothing needs cleaning up. A node builds one at a time.
-A bundle is withdrawn when the branch is rewound, one of its tags changes, a sweep begins, or the repository is repaired or
-deleted.
+A bundle is withdrawn when the branch is rewound, one of its tags changes, a garbage collection begins, or the repository is
+repaired or deleted.
 """
 
 import asyncio
@@ -185,7 +185,7 @@ class BundleCache:
             return bundle in self._bundles
 
     def _era(self, register: Register) -> object:
-        """Return a value that changes with every deletion, sweep or repair of the repository."""
+        """Return a value that changes with every deletion, garbage collection or repair of the repository."""
         repairs = self._read_repair.repair_number(register.repository)
         return register.exists, register.deleted_at_version, register.marked, repairs
 

@@ -23,7 +23,7 @@ class Folder:
 
     path: Path
     copy: tuple[int, ...]
-    """A value that changes when the repository is deleted, repaired or swept. Earlier reads may then be invalid."""
+    """A value that changes when the repository is deleted, repaired or garbage collected. Earlier reads may then be invalid."""
 
 
 class RepositoryContents:
@@ -61,7 +61,7 @@ class RepositoryContents:
     async def _copy(self, register: Register) -> tuple[int, ...]:
         replica = await self._replicas.get(register.repository)
         repairs = self._read_repair.repair_number(register.repository)
-        return register.deleted_at_version, repairs, register.marked, int(await replica.is_swept())
+        return register.deleted_at_version, repairs, register.marked, int(await replica.is_collected())
 
     async def check(self, register: Register) -> None:
         """Raises ``RepositoryAbsent`` if the repository was deleted meanwhile, as git may have read its replacement."""

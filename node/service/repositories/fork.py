@@ -161,8 +161,8 @@ class Forks:
         since, head, finished = fork.deleted_at_version, None, False
         while since < fork.position.version and (page := await self._storage.journal.history(name.key, since, 16)):
             for request in (each for entry in page if entry.change.kind not in MAINTENANCE for each in entry.change.requests):
-                is_sweep_piece = request.actor == SYSTEM and request.packs and not request.updates
-                if request.parent != parent.repository and not is_sweep_piece:
+                is_collection_piece = request.actor == SYSTEM and request.packs and not request.updates
+                if request.parent != parent.repository and not is_collection_piece:
                     return None, finished
                 head = head or request.head
                 finished |= any(update.ref == head for update in request.updates)

@@ -5,7 +5,7 @@
     examine    each new value exists, and its ref may point at it           ``storage/git/receive/ref_targets.py``
     protect    the repository's rules and the operator's program allow it   ``protection.py``
     reserve    its pack fits into the quotas                                ``quotas.py``
-    complete   during a sweep, add needed objects that no ref reaches (K3)  ``storage/git/receive/completion.py``
+    complete   during a GC, add needed objects that no ref reaches (K3)     ``storage/git/receive/completion.py``
     point      the repository has the large files that the push needs (L4)  ``lfs_pointers.py``
     submit     copy large packs to a quorum (O3), let the coordinator decide
 
@@ -79,8 +79,8 @@ class _Push:
     """The value of ``Register.dropped`` when the pack was validated (L5)."""
     has_files: bool = False
     """Whether the repository has ever stored a large file. If so, LFS pointers must be checked (L4)."""
-    unswept: bool = False
-    """Whether git may have validated the pack against objects that a sweep will remove."""
+    may_use_garbage: bool = False
+    """Whether git may have validated the pack against objects that a garbage collection will remove."""
     lacking: Set[Digest] = frozenset()
     """The large files that the push points to, and that the repository lacks."""
 
@@ -218,8 +218,8 @@ class Pushes:
         push.deleted_at_version = min(push.deleted_at_version, replica.disk_register.deleted_at_version)
         if replica.disk_register.exists:
             await self._read_repair.ensure_intact(replica.disk_register, lately=True)
-        if not await replica.is_swept():
-            push.unswept = True
+        if not await replica.is_collected():
+            push.may_use_garbage = True
 
     async def _examine(self, push: _Push, quarantine: Quarantine) -> None:
         """Refuses each update whose new value is invalid, or which violates the protection rules."""
@@ -262,8 +262,9 @@ class Pushes:
         return outcome
 
     async def _prepare(self, push: _Push, quarantine: Quarantine) -> WriteRequest | Outcome:
-        """Takes the steps that a sweep makes outdated, and stages the pack. Returns the write to submit, or a refusal."""
-        if push.unswept:
+        """Takes the steps that a garbage collection makes outdated, and stages the pack. Returns the write to submit, or a
+        refusal."""
+        if push.may_use_garbage:
             await self._complete(push, quarantine)
         push.lacking = await self._lacking_files(push, quarantine)
         if push.lacking and push.has_files:
@@ -281,7 +282,7 @@ class Pushes:
         return refused or write
 
     async def _prepare_again(self, push: _Push, quarantine: Quarantine, txn: TxnId) -> WriteRequest | Outcome:
-        push.unswept, push.txn, push.watch = True, txn, Stopwatch("judge", self._env.clock.now())
+        push.may_use_garbage, push.txn, push.watch = True, txn, Stopwatch("judge", self._env.clock.now())
         return await self._prepare(push, quarantine)
 
     async def _lacking_files(self, push: _Push, quarantine: Quarantine) -> set[Digest]:
@@ -300,7 +301,8 @@ class Pushes:
             return set()  # skipping the warning is harmless: ``lfs/missing.py`` still reports the files
 
     async def _complete(self, push: _Push, quarantine: Quarantine) -> None:
-        """Extends the pack with the unreachable objects that the push needs, because a sweep would remove them (K3)."""
+        """Extends the pack with the unreachable objects that the push needs, because a garbage collection would remove them
+        (K3)."""
         replica = await self._replicas.get(push.request.name.key)
         register = replica.register
         await replica.write_out_objects()

@@ -35,7 +35,8 @@ class WriteRequest:
     keeps_txn: bool = False
     """Whether a forwarding node has chosen the transaction ID, and may report it to the client (C6)."""
     revalidate: "Callable[[TxnId], Awaitable[WriteRequest | Outcome]] | None" = None
-    """Checks the objects again after a sweep has begun (K3). Returns the write to submit under the given ID, or a refusal."""
+    """Checks the objects again after a garbage collection has begun (K3). Returns the write to submit under the given ID, or a
+    refusal."""
     watch: Stopwatch | None = None
     """Times a push, and must be in its ``queue`` phase."""
     wait: ClientWait = field(default_factory=ClientWait)

@@ -1,7 +1,7 @@
 """Lists the former values of a repository's refs, and restores a ref to a former value.
 
 The reflog is a view of the repository's history. A restore is a push without objects, so rights, protection, ``pre_receive``
-and webhooks apply as usual, and a concurrent sweep cannot remove the restored objects (K3).
+and webhooks apply as usual, and a concurrent garbage collection cannot remove the restored objects (K3).
 """
 
 import asyncio

@@ -10,7 +10,7 @@ from node.access.rules import Creation, Credential, Right, Who, client_of
 from node.catalog.repositories import folder_of
 from node.common.batcher import Batcher
 from node.common.concurrency_limiter import ConcurrencyLimiter
-from node.maintenance.housekeeping.garbage_collection import obstacle_to_sweep
+from node.maintenance.housekeeping.garbage_collection import obstacle_to_collection
 from node.maintenance.housekeeping.gc_roots import oldest_kept, with_root
 from node.maintenance.repair.read_repair import ReadRepair
 from node.peers.majority import VotersChanged
@@ -51,7 +51,8 @@ from node.service.write.repeats import Repeats
 from node.service.write.request import Admit, WriteRequest, always
 
 SUBMISSIONS_MAX = 3
-"""How often a request is submitted if the repository is renamed or swept each time that the request is queued."""
+"""How often a request is submitted if the repository is renamed, or a garbage collection begins, each time that the request is
+queued."""
 LOAD_S = 0.1
 """How long a request for refs waits for the replica to be loaded, in order to prepare for the push."""
 STALE_POLL_S = 1.0
@@ -136,7 +137,7 @@ class Writes:
         actor = (await admit()).name
         register = await self._reads.read(name, Consistency.LINEARIZABLE)
         txn = self._env.entropy.txn_id()
-        if obstacle := obstacle_to_sweep(self._env.config, self._storage.store, register):
+        if obstacle := obstacle_to_collection(self._env.config, self._storage.store, register):
             return Outcome(OutcomeKind.REJECTED, txn, reason=obstacle, sent=False)
         try:
             keeps_from = (
@@ -285,8 +286,8 @@ class Writes:
         """Submits a write, and returns its outcome. A ``NodeError`` means that nothing was written.
 
         This is the only place that resubmits. It does so if the coordinator has rejected the request because its checks are
-        outdated: by a new name or state of the repository (N5), or by a sweep (K3). It also does so after withdrawing a
-        request whose rights had to be confirmed again. All submissions share one time limit."""
+        outdated: by a new name or state of the repository (N5), or by a garbage collection (K3). It also does so after
+        withdrawing a request whose rights had to be confirmed again. All submissions share one time limit."""
         began_at = self._env.clock.now()
         outcome = await self._submit_once(write, began_at, first=True)
         for _ in range(SUBMISSIONS_MAX - 1):

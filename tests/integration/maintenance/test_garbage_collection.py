@@ -180,7 +180,7 @@ async def test_marked_objects_are_kept_if_a_push_depends_on_them(tmp_path: Path,
         main, gone = await with_garbage(cluster)
         store = cluster[A].store
         reached, go_on = (
-            held_up(store.repacker, "sweep") if held == "before the sweep" else held_up(store.obsolete_packs, "leave_out")
+            held_up(store.repacker, "collect") if held == "before the sweep" else held_up(store.obsolete_packs, "leave_out")
         )
         await mark(cluster)
         await asyncio.wait_for(reached.wait(), 30)
@@ -206,7 +206,7 @@ async def test_a_push_is_checked_again_if_a_sweep_begins_before_it_commits(tmp_p
         main, gone = await with_garbage(cluster)
         await cluster.read(B)
         submitted, submit = held_up(cluster[B].service.writes, "submit")
-        _, sweep = held_up(cluster[A].store.repacker, "sweep")
+        _, sweep = held_up(cluster[A].store.repacker, "collect")
         new = history(1, random.randbytes(size), gone[2])
         pushing = asyncio.create_task(create(cluster, B, AGAIN, new[-1], *new))
         await asyncio.wait_for(submitted.wait(), 30)
@@ -221,13 +221,13 @@ async def test_a_push_is_checked_again_if_a_sweep_begins_before_it_commits(tmp_p
 async def test_another_node_sweeps_if_the_first_node_has_a_faulty_git(tmp_path: Path, lie: str) -> None:
     async with InProcessCluster(disks=tmp_path, join_quiet_s=4.0, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
-        liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.sweep
-        _, go_on = zip(*(held_up(cluster[node].store.repacker, "sweep") for node in (B, C)), strict=True)
+        liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.collect
+        _, go_on = zip(*(held_up(cluster[node].store.repacker, "collect") for node in (B, C)), strict=True)
 
         async def lying(name: str, packs: Sequence[PackRef], roots: Collection[Oid], without=()) -> PackRef:
             return await honest(name, packs, [main[2].oid] if lie == "loses an object" else [*roots, gone[0].oid])
 
-        liar.sweep, liar.check_swept = lying, lambda *_: asyncio.sleep(0)
+        liar.collect, liar.check_collected = lying, lambda *_: asyncio.sleep(0)
         with capture_logs() as logs:
             await mark(cluster)
             await until(lambda: any(line["event"] in ("packs not swept", "packs swept") for line in logs))
@@ -243,14 +243,14 @@ async def test_a_node_cancels_its_slow_sweep_when_a_peer_finishes_first(tmp_path
     async with InProcessCluster((A, B), disks=tmp_path, join_quiet_s=2.0, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         slow, begun = cluster[A].store.repacker, asyncio.Event()
-        _, go_on = held_up(cluster[B].store.repacker, "sweep")
+        _, go_on = held_up(cluster[B].store.repacker, "collect")
 
         async def for_ever(*_: object) -> None:
             async with slow._turn:
                 begun.set()
                 await asyncio.Event().wait()
 
-        slow.sweep = for_ever
+        slow.collect = for_ever
         await mark(cluster)
         await asyncio.wait_for(begun.wait(), 30)
         assert cluster[A].service.status.state().maintenance == f"{NAME.key} is being swept"
@@ -264,18 +264,18 @@ async def test_a_node_cancels_its_slow_sweep_when_a_peer_finishes_first(tmp_path
 async def test_a_node_whose_sweep_is_rejected_backs_off_longer_than_its_peer(tmp_path: Path) -> None:
     async with InProcessCluster((A, B), disks=tmp_path, join_quiet_s=0.05, **SOON) as cluster:
         _, gone = await with_garbage(cluster)
-        liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.sweep
-        reached, _ = held_up(cluster[B].store.repacker, "sweep")
+        liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.collect
+        reached, _ = held_up(cluster[B].store.repacker, "collect")
         rounds, pauses_s = asyncio.Queue[None](), []
 
         async def lying(name: str, packs: Sequence[PackRef], roots: Collection[Oid], without=()) -> PackRef:
             await reached.wait()
             reached.clear()
-            pauses_s.append([insides.packing(cluster[node].runtime)._sweeps[NAME.key].pause_s for node in (A, B)])
+            pauses_s.append([insides.packing(cluster[node].runtime)._collections[NAME.key].pause_s for node in (A, B)])
             rounds.put_nowait(None)
             return await honest(name, packs, [*roots, gone[0].oid])
 
-        liar.sweep, liar.check_swept = lying, lambda *_: asyncio.sleep(0)
+        liar.collect, liar.check_collected = lying, lambda *_: asyncio.sleep(0)
         await mark(cluster)
         for _ in range(2):
             await asyncio.wait_for(rounds.get(), 60)
@@ -286,11 +286,11 @@ async def test_a_second_sweep_request_cancels_the_first_sweep(tmp_path: Path) ->
     """The admin forgets --now, then repeats the command with --now. Removing a leaked password must not take two sweeps."""
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
-        repacker, sweep = cluster[A].store.repacker, cluster[A].store.repacker.sweep
-        reached, _ = held_up(repacker, "sweep")
+        repacker, sweep = cluster[A].store.repacker, cluster[A].store.repacker.collect
+        reached, _ = held_up(repacker, "collect")
         await mark(cluster, now=False)
         await asyncio.wait_for(reached.wait(), 30)
-        repacker.sweep = sweep
+        repacker.collect = sweep
         await mark(cluster)
         assert await swept(cluster) == names(*main)
 
@@ -307,7 +307,7 @@ async def test_the_staged_pack_expires_if_a_sweep_is_cancelled_late(tmp_path: Pa
             loop.call_soon_threadsafe(job.cancel)
 
         repacker._stage.adopt = cancelling
-        job = asyncio.create_task(repacker.sweep(str(NAME), replica.register.needs(0).packs, [main[-1].oid]))
+        job = asyncio.create_task(repacker.collect(str(NAME), replica.register.needs(0).packs, [main[-1].oid]))
         await asyncio.wait([job])
         assert job.cancelled()
         assert [left_s < 900 for left_s in staged(cluster, A).values()] == [True]
@@ -316,7 +316,7 @@ async def test_the_staged_pack_expires_if_a_sweep_is_cancelled_late(tmp_path: Pa
 async def test_a_repack_during_a_sweep_combines_only_unmarked_packs(tmp_path: Path) -> None:
     async with InProcessCluster(disks=tmp_path, join_packs=4, join_quiet_s=400.0, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
-        _, go_on = held_up(cluster[A].store.repacker, "sweep")
+        _, go_on = held_up(cluster[A].store.repacker, "collect")
         await mark(cluster)
         for number in range(4):
             await push(cluster, B, MAIN, main[-1], new := history(1, b"%d" % number, main[-1]))
@@ -368,7 +368,7 @@ async def test_the_scrub_starts_a_sweep_if_it_would_free_enough_space(
         main, gone = await with_garbage(cluster, os.urandom(20_000))
         wall_ms = cluster[A].clock.wall_ms
         cluster[A].clock.wall_ms = lambda: wall_ms() + days * DAY_MS  # type: ignore[method-assign]
-        reached, go_on = held_up(insides.sweeping(cluster[A].runtime), "consider")
+        reached, go_on = held_up(insides.garbage_collector(cluster[A].runtime), "consider")
         go_on.set()
         cluster[A].runtime.integrity.begin(None)
         await until(reached.is_set if share else lambda: cluster[A].runtime.integrity.state().ended_at_ms, 30)
@@ -394,7 +394,7 @@ async def test_a_requested_sweep_has_priority_over_automatic_sweeps(tmp_path: Pa
 async def test_access_rights_are_never_swept(tmp_path: Path) -> None:
     async with InProcessCluster((A,), disks=tmp_path, access="tokens") as cluster:
         await cluster[A].service.edits.edit(Credential(operator=A), {"bob": user("bob")})
-        assert garbage_collection.obstacle_to_sweep(
+        assert garbage_collection.obstacle_to_collection(
             cluster.config(A), cluster[A].store, await cluster.read(A, ACCESS_REPOSITORY)
         )
 
@@ -419,7 +419,7 @@ async def test_a_slow_repair_does_not_bring_back_a_pack_that_a_sweep_removed(tmp
         await asyncio.wait_for(downloaded.wait(), 30)
         await mark(cluster)
         await swept(cluster)
-        assert await replica.is_swept()  # every page view and every push calls is_swept
+        assert await replica.is_collected()  # every page view and every push calls is_collected
         go_on.set()
         assert not (await repair).problem
         assert (await create(cluster, B, AGAIN, gone[-1])).kind is OutcomeKind.REJECTED
@@ -569,8 +569,8 @@ async def test_git_fsck_passes_after_random_ref_changes_and_sweeps(tmp_path: Pat
             ref: oid for client in clients for ref, oid in client.refs.items()
         }
         report = cluster[A].runtime.activity.report
-    sys.stdout.write(f"{report.sweeps} sweeps, {report.joins} joins, {dict(sorted(counts.items()))}\n")
-    assert report.sweeps
+    sys.stdout.write(f"{report.collections} sweeps, {report.repacks} joins, {dict(sorted(counts.items()))}\n")
+    assert report.collections
     assert counts["old commit committed"]
     assert counts["old commit rejected"] + counts["new commit rejected"], "no push came after its objects had gone"
 
@@ -579,4 +579,4 @@ async def quiet(cluster: InProcessCluster) -> None:
     """Waits until no node has a repack or a sweep to do."""
     packings = [insides.packing(cluster[node].runtime) for node in cluster.nodes]
     await asyncio.sleep(0.1)
-    await until(lambda: not any(each._working or each._sweeps or each._plans for each in packings), 120, every_s=0.02)
+    await until(lambda: not any(each._working or each._collections or each._plans for each in packings), 120, every_s=0.02)

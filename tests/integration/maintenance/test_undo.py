@@ -14,8 +14,8 @@ from tests.support.values.git import NAME
 
 
 async def test_a_branch_that_is_restored_during_a_sweep_keeps_its_objects(tmp_path, monkeypatch):
-    monkeypatch.setattr(GarbageCollector, "sweep", GarbageCollector.sweep)  # restores the method that held_up replaces
-    reached, resume = held_up(GarbageCollector, "sweep")
+    monkeypatch.setattr(GarbageCollector, "collect", GarbageCollector.collect)  # restores the method that held_up replaces
+    reached, resume = held_up(GarbageCollector, "collect")
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         await mark(cluster)

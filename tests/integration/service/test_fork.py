@@ -41,7 +41,7 @@ async def test_forks_created_during_pushes_and_repacks_are_self_contained(tmp_pa
             assert (await fork(cluster, name=name)).outcome.kind is OutcomeKind.COMMITTED
             await asyncio.sleep(0.3)
         await pushing
-        await until(lambda: cluster[A].runtime.activity.report.joins, 60, 0.02)
+        await until(lambda: cluster[A].runtime.activity.report.repacks, 60, 0.02)
         await cluster.delete()
         copies = []
         for box in cluster.boxes.values():

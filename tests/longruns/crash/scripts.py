@@ -24,7 +24,7 @@ from node.protocol.model.register import Register
 from node.service.write.command import Command
 from tests.longruns.crash.subject import Subject
 from tests.longruns.crash.values import NAME, A, B, C, Chain, Packed, packed
-from tests.support.in_process.insides import packing_parts, sweeping
+from tests.support.in_process.insides import garbage_collector, packing_parts
 from tests.support.in_process.repacked import files_of, pack_files
 from tests.support.in_process.runtime import push_to
 from tests.support.values.git import LARGE_BYTES, MEDIUM_BYTES, git
@@ -210,7 +210,7 @@ async def _sweep(script: Script, node: Subject) -> bool:
             await node.runtime.service.writes.mark(NAME, by=Credential(), now=True)
         if replica.register.marked_packs:
             with suppress(NotReplaced):
-                await sweeping(node.runtime).sweep(replica.register)
+                await garbage_collector(node.runtime).collect(replica.register)
         await _remove_obsolete(node)
         erased = await node.runtime.storage.journal.integrity.erase_deleted()
     except NodeError as error:

@@ -48,7 +48,7 @@ def packing_parts(runtime: Runtime) -> tuple[RepackJob, ObsoletePackRemoval]:
     return runtime.housekeeping.packing._repack_job, runtime.housekeeping.packing._removal
 
 
-def sweeping(runtime: Runtime) -> GarbageCollector:
+def garbage_collector(runtime: Runtime) -> GarbageCollector:
     return runtime.housekeeping.packing._collector
 
 

@@ -1,4 +1,4 @@
-"""Blocking git queries that are used to split a sweep (K3), or a transfer between two repositories, into pieces.
+"""Blocking git queries that are used to split a garbage collection (K3), or a transfer between two repositories, into pieces.
 
 Object names are streamed to and from git, so a node's memory does not grow with the number of objects.
 """

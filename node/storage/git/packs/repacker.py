@@ -1,4 +1,5 @@
-"""Repacks or sweeps packs with git in a scratch repository (``scratch_repository.py``), and verifies the result (K2, K3).
+"""Repacks packs or collects their garbage with git in a scratch repository (``scratch_repository.py``), and verifies the result
+(K2, K3).
 
 The scratch repository links only the chosen packs, so git cannot add other objects. Verification depends only on checksums, so
 its result is the same on every node and at any time.
@@ -54,7 +55,7 @@ class DiskRepacker:
     async def join(self, name: str, packs: Sequence[PackRef]) -> PackRef:
         return await self._make(name, packs, "--stdin-packs", [f"{pack.name}.pack" for pack in packs])
 
-    async def sweep(
+    async def collect(
         self, name: str, packs: Sequence[PackRef], roots: Collection[Oid], without: Collection[PackRef] = ()
     ) -> PackRef:
         return await self._make(name, packs, "--revs", roots, without)
@@ -64,8 +65,8 @@ class DiskRepacker:
             joined, lambda scratch, base: _difference(scratch, base, _bases(self._repositories.locations.need(name), replaced))
         )
 
-    async def check_swept(self, swept: PackRef, roots: Collection[Oid]) -> None:
-        await self._check(swept, lambda scratch, base: _surplus(scratch, base, roots))
+    async def check_collected(self, retained: PackRef, roots: Collection[Oid]) -> None:
+        await self._check(retained, lambda scratch, base: _surplus(scratch, base, roots))
 
     async def check_piece(self, name: str, piece: PackRef, beside: Sequence[PackRef], roots: Collection[Oid]) -> None:
         def flaw(scratch: ScratchRepository, base: str) -> str:
@@ -225,10 +226,10 @@ def _bases(repository: Path, packs: Sequence[PackRef]) -> list[str]:
     return bases
 
 
-def _surplus(scratch: ScratchRepository, swept: str, roots: Collection[Oid]) -> str:
+def _surplus(scratch: ScratchRepository, retained: str, roots: Collection[Oid]) -> str:
     """Reports unreachable objects, which may have dangling links. git sees only this pack, so a missing object is an error."""
     reached = int(scratch.git(["rev-list", "--objects", "--count", "--stdin"], roots)) if roots else 0
-    with Pack(swept, scratch.object_format) as pack:
+    with Pack(retained, scratch.object_format) as pack:
         return "" if len(pack) == reached else f"has {len(pack)} objects, but refs reach {reached}"
 
 

@@ -56,7 +56,8 @@ UNCLAIMED_S = 2 * 3600.0
 """How long a pack that no change holds is kept after it was last requested. A peer may take half this time to download a pack
 (see ``node.replica.transfer.distribute``)."""
 UNPROPOSED_S = 600.0
-"""How long to keep partial downloads, and packs that no client awaits. They must expire soon after a sweep (K3)."""
+"""How long to keep partial downloads, and packs that no client awaits. They must expire soon after a garbage collection
+(K3)."""
 WRITE_BYTES = 1024**2
 """Downloads are written in pieces of this size, each with one call to a thread."""
 

@@ -1,7 +1,8 @@
-"""Ensures that a push does not depend on objects that a sweep will remove (K3).
+"""Ensures that a push does not depend on objects that a garbage collection will remove (K3).
 
-``index-pack`` only checks that the objects referenced by a pack exist in the repository. That is not enough during a sweep,
-which may remove any unreachable object. So git repacks the push, and adds the unreachable objects that the push needs.
+``index-pack`` only checks that the objects referenced by a pack exist in the repository. That is not enough during a garbage
+collection, which may remove any unreachable object. So git repacks the push, and adds the unreachable objects that the push
+needs.
 """
 
 import os

@@ -273,7 +273,7 @@ async def test_unreferenced_objects_survive_sweeps_until_they_expire(tmp_path, m
 
         async def swept():
             async with asyncio.timeout(60):
-                while not await (await here.cluster[A].replica(NAME)).is_swept():  # noqa: ASYNC110
+                while not await (await here.cluster[A].replica(NAME)).is_collected():  # noqa: ASYNC110
                     await asyncio.sleep(0.02)
 
         used, unused = [await api.create("blobs", content=content) for content in ("used", "unused")]

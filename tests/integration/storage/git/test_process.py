@@ -252,7 +252,7 @@ async def test_a_sweep_of_a_larger_repository_gets_more_cpu_time(objects: DiskOb
     monkeypatch.setattr("node.storage.git.packs.repacker.NICE", 1)
     monkeypatch.setattr(resource, "prlimit", noting)
     packs, roots = value.needs(0).packs, {value.refs[MAIN].oid}
-    swept = await objects.repacker.sweep(value.name, packs, roots)
-    await objects.repacker.check_swept(swept, roots)
+    swept = await objects.repacker.collect(value.name, packs, roots)
+    await objects.repacker.check_collected(swept, roots)
     extra_s = [each - objects._git.limits.cpu_s_max for each in given]
     assert extra_s == [sum(pack.size_bytes for pack in packs), swept.size_bytes, swept.size_bytes]

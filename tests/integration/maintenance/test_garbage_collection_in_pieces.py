@@ -47,7 +47,7 @@ async def test_a_sweep_keeps_its_finished_pieces_after_a_restart(tmp_path: Path)
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         main = await filled(cluster)
         clean = (await cluster.read(A)).needs(0).packs[0]
-        collector: Any = insides.sweeping(cluster[A].runtime)
+        collector: Any = insides.garbage_collector(cluster[A].runtime)
         rewrite, rewritten = collector._rewrite, asyncio.Event()
 
         async def only_once(*arguments: Any) -> None:
@@ -78,15 +78,15 @@ async def test_a_second_node_can_finish_a_sweep_after_a_concurrent_push_and_repa
         main = await filled(cluster)
         await push(cluster, A, TOPIC, None, revived := history(1, b"deleted, and pushed again\n", main[-1]))
         await push(cluster, A, TOPIC, revived[-1], [])
-        reached, go_on = held_up(insides.sweeping(cluster[A].runtime), "_rewrite")
+        reached, go_on = held_up(insides.garbage_collector(cluster[A].runtime), "_rewrite")
         await mark(cluster)
         await asyncio.wait_for(reached.wait(), 60)
         assert (await create(cluster, B, TOPIC, revived[-1])).kind is OutcomeKind.COMMITTED
-        second: Any = insides.sweeping(cluster[B].runtime)
+        second: Any = insides.garbage_collector(cluster[B].runtime)
         halfway = await cluster.read(B)
         reused, pushed = halfway.needs(halfway.marked).packs
         await RepackJob(second._env.clock, second._replacing).join(halfway, (reused, pushed))
-        await second.sweep(await cluster.read(B))
+        await second.collect(await cluster.read(B))
         assert await swept(cluster) == names(*main, *revived)
 
         with capture_logs() as logs:
