@@ -4,16 +4,13 @@ The notice reveals the current name, which may be private, so callers send it on
 HTTP redirect is not used: git drops a URL's credentials when it follows a redirect, and some clients do not follow redirects.
 """
 
-import re
-
-from api.git.pkt import pkt
+from api.git.pkt import BadPktLine, packet_size, pkt
 from node.catalog.repositories import Resolved
 from node.protocol.model.names import RepositoryName
 
 LINE_BYTES_MAX = 900
 """The original side-band (without 64k) limits a packet to 1,000 bytes."""
 
-_LENGTH = re.compile(rb"[0-9a-f]{4}")
 _PACK_BEGINS = (b"\x01PACK", b"\x02")
 
 
@@ -45,10 +42,11 @@ class NoticeInserter:
         """Returns the output to send for this piece of the answer."""
         data, at = self.held + piece, 0
         while len(data) >= at + 4:
-            if not _LENGTH.match(data, at):  # the client asked for a pack without side-bands
+            try:
+                end = at + max(packet_size(data[at : at + 4]), 4)
+            except BadPktLine:  # the client asked for a pack without side-bands
                 self._packets = self.held = b""
                 return data
-            end = at + max(int(data[at : at + 4], 16), 4)
             if data.startswith(_PACK_BEGINS, at + 4, end):
                 packets, self._packets, self.held = self._packets, b"", b""
                 return data[:at] + packets + data[at:]

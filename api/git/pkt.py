@@ -74,7 +74,7 @@ class PktParser:
         buffer = self._buffer
         if len(buffer) < 4:
             return None
-        size = _size(bytes(buffer[:4]))
+        size = packet_size(bytes(buffer[:4]))
         if self._consumed + size > self._bytes_max:
             raise TooManyBytes(f"more than {self._bytes_max} bytes of pkt-lines")
         if size < 4:
@@ -101,7 +101,7 @@ def packets(body: bytes) -> Iterator[bytes | Special]:
     """
     at, end = 0, len(body)
     while at < end:
-        size = _size(body[at : at + 4])
+        size = packet_size(body[at : at + 4])
         if size < 4:
             yield Special(size)
             at += 4
@@ -113,7 +113,8 @@ def packets(body: bytes) -> Iterator[bytes | Special]:
         at += size
 
 
-def _size(digits: bytes) -> int:
+def packet_size(digits: bytes) -> int:
+    """Parses the four digits that begin a packet. Sizes below 4 are those of ``Special``. Raises ``BadPktLine``."""
     try:
         high, low = unhexlify(digits)
     except (NotHex, ValueError):

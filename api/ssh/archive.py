@@ -9,7 +9,7 @@ from typing import NamedTuple
 from api.git.budget import SMALL_BYTES, Share
 from api.git.exchange import GitExchange
 from api.git.fetch_request import BadFetchRequest
-from api.git.pkt import FLUSH_PKT, PACKET_BYTES_MAX, packets, pkt
+from api.git.pkt import FLUSH_PKT, PACKET_BYTES_MAX, packet_size, packets, pkt
 from api.ssh.call import Call
 from node.ports.errors import FetchFailed
 from node.ports.object_reader import RemoteArchive
@@ -111,7 +111,7 @@ async def _send_filled(call: Call, exchange: GitExchange, register: Register, an
 
 async def _packet(answer: Reader) -> bytes:
     """Returns the payload of the next packet, which is empty for a flush packet."""
-    return await answer.exactly(max(0, int(await answer.exactly(4), 16) - 4))
+    return await answer.exactly(max(0, packet_size(await answer.exactly(4)) - 4))
 
 
 async def _write(exchange: GitExchange, piece: bytes | Stored) -> None:

@@ -103,7 +103,11 @@ def _of_peer(peer: PeerState, heard: bool) -> Line:
     words = "no heartbeat yet" if peer.last_seen_s is None else f"unreachable for {_duration(peer.last_seen_s)}"
     installation = installation_of(peer.node, peer.url)
     return Line(
-        peer.node, "bad", words, peer.reason, installation.start[0] + f"  # {installation.place}" * bool(installation.place)
+        peer.node,
+        "bad",
+        words,
+        peer.reason,
+        installation.start[0] + (f"  # {installation.place}" if installation.place else ""),
     )
 
 

@@ -8,11 +8,11 @@ No secret is passed on a command line, where ``ps`` would show it.
 """
 
 import os
-import subprocess
 import threading
 import time
 from urllib.parse import urlsplit
 
+from node.command import git
 from node.command.local import git_credentials, processes, regions
 from node.command.local.home import Cluster, ClusterNode, Home
 from node.command.local.link_files import LinkFiles
@@ -125,16 +125,14 @@ class CredentialStore:
         protocol, host = _address(url)
         path = urlsplit(url).path.strip("/")
         try:
-            done = subprocess.run(
-                ["git", "credential", "fill"],
-                input=f"protocol={protocol}\nhost={host}\n" + (f"path={path}\n" if path else "") + "\n",
-                env={**os.environ, **git_credentials.environment(settings, os.environ), **quiet},
-                capture_output=True,
-                text=True,
-                timeout=GIT_TIMEOUT_S,
-                check=False,
+            done = git.run(
+                "credential",
+                "fill",
+                given=f"protocol={protocol}\nhost={host}\n" + (f"path={path}\n" if path else "") + "\n",
+                environment={**os.environ, **git_credentials.environment(settings, os.environ), **quiet},
+                timeout_s=GIT_TIMEOUT_S,
             )
-        except (OSError, subprocess.TimeoutExpired):
+        except CommandError:
             return ""
         found = dict(line.partition("=")[::2] for line in done.stdout.splitlines())
         return found.get("password", "") if done.returncode == 0 else ""

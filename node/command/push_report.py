@@ -6,8 +6,10 @@ anchored, so that a user's text that a sentence quotes cannot match.
 
 import re
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from io import BytesIO
 
+from api.git.pkt import BadPktLine, packet_size
 from node.command.output import CommandError, Exit
 from node.protocol.model.reasons import Reason, received
 
@@ -62,6 +64,7 @@ def transaction_in(said: str) -> str:
 
 def _packets(read: Callable[[int], bytes]) -> Iterator[bytes]:
     """Yields the payloads of pkt-lines, up to a flush packet or the first incomplete line."""
-    while re.fullmatch(b"[0-9a-f]{4}", size := read(4)) and (length := int(size, 16) - 4) > 0:
-        if len(payload := read(length)) == length:
-            yield payload
+    with suppress(BadPktLine):
+        while (length := packet_size(read(4)) - 4) > 0:
+            if len(payload := read(length)) == length:
+                yield payload

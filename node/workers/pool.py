@@ -9,7 +9,6 @@ import os
 import signal
 import sys
 from asyncio.subprocess import PIPE, Process
-from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -19,6 +18,7 @@ from typing import Any, cast
 import msgspec
 from msgspec.structs import astuple
 
+from node.common.bounded_dict import LruCache
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.tasks import Tasks
 from node.ports.errors import Busy
@@ -57,9 +57,8 @@ class Workers:
         self._environment = environment
         self._idle: dict[Process, asyncio.TimerHandle] = {}
         self._ending = Tasks()
-        self._cache: OrderedDict[Job[Any], tuple[Result, float]] = OrderedDict()
-        """The cached results and their expiry times, ordered from least to most recently used."""
-        self._cache_bytes = 0
+        self._cache = LruCache[Job[Any], tuple[Result, float]](CACHE_BYTES_MAX)
+        """The cached results and their expiry times."""
 
     async def run(
         self, job: Job[R], client: str | None, begins: Callable[[], object] = lambda: None, spent: Spent | None = None
@@ -85,8 +84,8 @@ class Workers:
                 return result
         if result.fault:
             raise RuntimeError(f"a worker failed:\n{result.fault}")
-        if result.cache_s and not result.unreadable and job not in self._cache:
-            self._store(job, result)
+        if result.cache_s and not result.unreadable and self._cache.get(job) is None:
+            self._cache.put(job, (result, now() + result.cache_s), _weight(job, result))
         return result
 
     async def close(self) -> None:
@@ -151,25 +150,12 @@ class Workers:
                 os.killpg(process.pid, signal.SIGKILL)
         self._ending.spawn(process.communicate(b""))
 
-    # ------------------------------------------------------------ the cache
-
     def _cached(self, job: Job[R]) -> R | None:
-        result, until = self._cache.get(job, (None, inf))
+        result, until = self._cache.get(job) or (None, inf)
         if until < asyncio.get_running_loop().time():
-            self._forget(job)
+            self._cache.discard(job)
             return None
-        if result is not None:
-            self._cache.move_to_end(job)
         return cast("R | None", result)
-
-    def _store(self, job: Job[R], result: R) -> None:
-        self._cache[job] = result, asyncio.get_running_loop().time() + result.cache_s
-        self._cache_bytes += _weight(job, result)
-        while self._cache_bytes > CACHE_BYTES_MAX:
-            self._forget(next(iter(self._cache)))
-
-    def _forget(self, job: Job[Any]) -> None:
-        self._cache_bytes -= _weight(job, self._cache.pop(job)[0])
 
 
 def _weight(job: Job[Any], result: Result) -> int:

@@ -164,7 +164,7 @@ def _rule(req: ApiRequest) -> Protection:
 
 
 def _named(rule: Rule) -> str:
-    return f"the rule{f' of {rule.owner}' * bool(rule.owner)} for {rule.pattern}"
+    return f"the rule of {rule.owner} for {rule.pattern}" if rule.owner else f"the rule for {rule.pattern}"
 
 
 def _forbids_force(req: ApiRequest) -> str:

@@ -80,5 +80,5 @@ async def _settle(req: PageRequest, departure: Departure) -> None:
 
 def _command(req: PageRequest, departure: Departure) -> str:
     kind = "user" if req.parts["kind"] == "account" else "group"
-    options = " --revoke" * departure.revoke + f" --hand-over {departure.successor}" * bool(departure.successor)
+    options = (" --revoke" if departure.revoke else "") + (f" --hand-over {departure.successor}" if departure.successor else "")
     return f"gitquorum {kind} {'remove' if departure.removing else 'disable'} {departure.name}{options}"

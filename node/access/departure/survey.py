@@ -181,7 +181,9 @@ class Survey:
             handover = {
                 name: {"by": self._successor} | ({"owned": True} if Feature.OWNED_HOOKS.allowed_at(self._level) else {})
             }
-        return Effect(fate, "hook", name, "", text, f"gitquorum hook remove {short}" * bool(revocation), revocation, handover)
+        return Effect(
+            fate, "hook", name, "", text, f"gitquorum hook remove {short}" if revocation else "", revocation, handover
+        )
 
     def _has_lapsed(self, hook: Hook) -> bool:
         """Whether the hook reads as an account that has no role left on one of its patterns. A handover would resume its

@@ -164,12 +164,12 @@ class _Departure:
         lines = []
         for fate, heading in HEADINGS.items():
             listed = [effect for effect in effects if effect["fate"] == fate]
-            lines += [f"{heading}:"] * bool(listed)
+            if listed:
+                lines.append(f"{heading}:")
             for effect in listed:
-                lines += [
-                    f"  {printable(effect['text'])}",
-                    *([f"      {printable(effect['command'])}"] * bool(effect["command"])),
-                ]
+                lines.append(f"  {printable(effect['text'])}")
+                if effect["command"]:
+                    lines.append(f"      {printable(effect['command'])}")
         if pages and not effects:
             lines.append(f"nothing depends on {self.name}")
         planned = _by_text(each for page in pages for each in page.get("changes", ()))

@@ -29,7 +29,7 @@ def show(
     rows = [
         (each["at"][:19].replace("T", " "), each["actor"], each["record"], what)
         for each in found
-        for what in [each["problem"]] * bool(each["problem"]) or words(each["before"], each["after"])
+        for what in ([each["problem"]] if each["problem"] else words(each["before"], each["after"]))
     ]
     output.result(found, table(("time (UTC)", "who", "record", "change"), rows) if found else "no change that you may see")
     return found

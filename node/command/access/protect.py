@@ -146,7 +146,9 @@ def _show(url: str, name: str, key: str, output: Output) -> None:
 
 
 def _required(rule: ShownRule | ProtectionRule) -> str:
-    notes = ["strict"] * rule.get("strict", False) + [f"bypass: {', '.join(rule.get('bypass', ()))}"] * bool(rule.get("bypass"))
+    notes = ["strict"] if rule.get("strict") else []
+    if bypass := rule.get("bypass"):
+        notes.append(f"bypass: {', '.join(bypass)}")
     if rule.get("statuses") and (reporters := tuple(rule.get("reporters", EVERY_WRITER))) != EVERY_WRITER:
         notes.append(f"reported by: {', '.join(reporters) or 'nobody'}")
     return "; ".join(filter(None, (", ".join(map(quote, rule.get("statuses", ()))), *notes)))

@@ -110,13 +110,16 @@ def backup(url: str, path: Path, keep: int | None, output: Output, keys: Welcome
             for sha256, at in sorted(files.items())
         ],
     }
-    told = f"backup {number} in {path}: {made.contents}; {run.packs} new packs" + f", {run.files} new large files" * bool(
-        run.files
-    )
-    told += f", {megabytes(run.size_bytes)}" + f"; {len(pruned.removed)} old backups removed" * bool(pruned.removed)
-    lacking = sum(map(len, (*run.incomplete.values(), *run.never_uploaded.values())))
+    told = f"backup {number} in {path}: {made.contents}; {run.packs} new packs"
+    if run.files:
+        told += f", {run.files} new large files"
+    told += f", {megabytes(run.size_bytes)}"
+    if pruned.removed:
+        told += f"; {len(pruned.removed)} old backups removed"
+    if lacking := sum(map(len, (*run.incomplete.values(), *run.never_uploaded.values()))):
+        told += f"; large files that it lacks: {lacking}"
     protected = dict.fromkeys((*map(Protected.of, only_copies), *pruned.protected))
-    lines = [told + f"; large files that it lacks: {lacking}" * bool(lacking), *notices(folder, protected, pruned.last_copies)]
+    lines = [told, *notices(folder, protected, pruned.last_copies)]
     output.result(result, "\n".join(lines))
     if lost := [each for each in only_copies if each.reason in LOST]:
         raise CommandError(

@@ -230,7 +230,7 @@ class Rebuild:
         command = replace(order, trust_names=order.trust_names or bool(stranger)).command(self._folder)
         self._report.commands.append(command)
         self._report.reserved.add(order.new_name)
-        return f"{verb}{f' if the existing {stranger} may have access' * bool(stranger)}: {command}"
+        return f"{verb} if the existing {stranger} may have access: {command}" if stranger else f"{verb}: {command}"
 
     # ------------------------------------------------------------ repositories that are missing or half restored
 

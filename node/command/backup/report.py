@@ -31,8 +31,10 @@ class Order:
 
     def command(self, folder: Folder) -> str:
         words = ["--number", str(self.number), *(word for name in self.only for word in ("--only", name))]
-        words += ["--as", self.new_name] * bool(self.new_name) + ["--trust-names"] * self.trust_names
-        return f"gitquorum restore {folder.quoted} {shlex.join(words + ['--accounts'] * self.accounts)}"
+        if self.new_name:
+            words += ["--as", self.new_name]
+        words += [flag for flag, is_set in (("--trust-names", self.trust_names), ("--accounts", self.accounts)) if is_set]
+        return f"gitquorum restore {folder.quoted} {shlex.join(words)}"
 
 
 @dataclass(slots=True)
@@ -75,7 +77,9 @@ class Report:
         relations = [self.compared.get(name) for name in (*self._existing, *self.failed)]
         counts = [f"{count} {each}" for each in ("same", "ahead", "behind", "diverged") if (count := relations.count(each))]
         compared = [f"compared with the backup: {', '.join(counts)}"] if counts else []
-        commands = ["to restore the rest, run:", *(f"  {each}" for each in dict.fromkeys(self.commands))] * bool(self.commands)
+        commands = (
+            ["to restore the rest, run:", *(f"  {each}" for each in dict.fromkeys(self.commands))] if self.commands else []
+        )
         return "\n".join([summary, *compared, self.rights, *listed(list(dict.fromkeys(self.left_out))), *commands])
 
     def check(self) -> None:

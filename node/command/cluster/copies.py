@@ -66,7 +66,8 @@ def copies_of(listed: ListedNodes, *, local: bool = False) -> Copies | None:
     detail = _detail(count, complete)
     if len(regions) > 1:
         detail = f"in the region {region}, {detail}"
-        detail += "; read replicas get a push later, and do not vote" * bool(listed["read_replicas"])
+        if listed["read_replicas"]:
+            detail += "; read replicas get a push later, and do not vote"
     return Copies(count, complete, detail, _fix(listed, members, region if len(regions) > 1 else "", local))
 
 

@@ -300,7 +300,7 @@ def _stored(node: ListedNode) -> object:
         return node["repositories"]
     behind = f"{node['behind_s']:,.0f} s behind" if node["behind_s"] else ""
     return _joined(
-        f"{node['repositories']:,}" * bool(node["repositories"]), counted(node["read_replicas"], "read replica"), behind
+        f"{node['repositories']:,}" if node["repositories"] else "", counted(node["read_replicas"], "read replica"), behind
     )
 
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from node.answers.access import WhoAmI
+from node.command import git
 from node.command.client import NodeSilent, authorization, get, refuse, request
 from node.command.cluster.waiting import why_not_ready
 from node.command.local.git_credentials import environment
@@ -107,21 +108,13 @@ def run_git(
     Set ``bare`` if the folder is a bare repository: with ``safe.bareRepository=explicit``, git does not discover those."""
     sent = {**authorization(node), **(headers or {})} if node else {}
     given = [("http.extraHeader", f"{name}: {value}") for name, value in sent.items()] + trust.git_settings(node)
-    try:
-        done = subprocess.run(
-            ["git", "-c", "init.defaultBranch=main", "-c", "gc.auto=0", *arguments],
-            cwd=folder,
-            env={**git_environment(folder), **environment(given, {}), **({"GIT_DIR": "."} if bare else {})},
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            timeout=GIT_TIMEOUT_S,
-            check=False,
-        )
-    except FileNotFoundError as error:
-        raise CommandError("git is not installed; run: apt-get install git") from error
-    except subprocess.TimeoutExpired as error:
-        raise CommandError(f"git {arguments[0]} did not finish within {GIT_TIMEOUT_S:.0f} s") from error
+    done = git.run(
+        *arguments,
+        options=("-c", "init.defaultBranch=main", "-c", "gc.auto=0"),
+        folder=folder,
+        environment={**git_environment(folder), **environment(given, {}), **({"GIT_DIR": "."} if bare else {})},
+        timeout_s=GIT_TIMEOUT_S,
+    )
     if done.returncode != 0:
         lines = [line for line in (done.stderr or done.stdout).strip().splitlines() if line.strip()]
         raise CommandError(f"git {arguments[0]} failed: {' | '.join(lines[-3:]) or 'no reason given'}")

@@ -57,12 +57,14 @@ def _why_undecided(undecided: Mapping[str, Health]) -> Check:
     offsets_s = health["clock_offsets_s"]
     unknown = ", ".join(peer for peer, offset_s in offsets_s.items() if offset_s is None)
     off = [f"{peer} is {_offset(each)} {node}" for peer, each in offsets_s.items() if each and abs(each) > SKEW_S_MAX]
-    causes = [*off, *[f"{node} does not hear {unknown}"] * bool(unknown)]
+    causes = [*off, f"{node} does not hear {unknown}"] if unknown else off
     detail = (
         f"{', '.join(undecided)} cannot tell the time, because no majority of the clocks agrees: {'; '.join(causes)}. "
         "The trash and garbage collection wait, and credentials that may have expired are refused with 503"
     )
-    fixes = [*[f"start {unknown}, or restore the connection"] * bool(unknown), *[_SYNCHRONIZE] * bool(off)]
+    fixes = [f"start {unknown}, or restore the connection"] if unknown else []
+    if off:
+        fixes.append(_SYNCHRONIZE)
     return Check("clock", "problem", detail, "; ".join(fixes))
 
 

@@ -115,4 +115,6 @@ def broker_connections(statuses: Statuses) -> list[Check]:
             effect = "; pushes continue over HTTP" if state["ready"] else ""
             said = f"{node.id} cannot use RabbitMQ: {broker['detail']}{effect}"
             found.append(Check("broker connection", "problem", said, "docs/run/troubleshooting.md, The broker is down"))
-    return found or [Check("broker connection", "ok", f"RabbitMQ is used by {', '.join(connected)}")] * bool(connected)
+    if found or not connected:
+        return found
+    return [Check("broker connection", "ok", f"RabbitMQ is used by {', '.join(connected)}")]

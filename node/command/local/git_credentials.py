@@ -7,16 +7,13 @@ no configuration file changes. The environment holds no secret. There are two se
 - ``store`` with this file. It applies only to that URL, so passwords for other sites never end up in the file.
 """
 
-import os
 import shlex
-import subprocess
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
+from node.command import git
 from node.command.local.home import Cluster, Home
 from node.command.output import CommandError
-
-TIMEOUT_S = 10.0
 
 
 def settings(home: Home) -> list[tuple[str, str]]:
@@ -68,16 +65,8 @@ def _address(url: str) -> dict[str, str]:
 
 def _git(home: Home, what: str, fields: Mapping[str, str]) -> str:
     """Runs ``git credential-store``, which creates the file with mode 0600. The secret is piped, never on a command line."""
-    command = ["git", "credential-store", f"--file={home.credentials}", what]
     asked = "".join(f"{name}={value}\n" for name, value in fields.items()) + "\n"
-    try:
-        done = subprocess.run(
-            command, input=asked, capture_output=True, text=True, timeout=TIMEOUT_S, check=False, env=dict(os.environ)
-        )
-    except FileNotFoundError as error:
-        raise CommandError("git is not installed; run: apt-get install git") from error
-    except subprocess.TimeoutExpired as error:
-        raise CommandError(f"git credential-store did not finish within {TIMEOUT_S:.0f} s") from error
+    done = git.run("credential-store", f"--file={home.credentials}", what, given=asked)
     if done.returncode != 0:
         raise CommandError(f"git cannot use {home.credentials}: {done.stderr.strip() or 'no reason given'}")
     return done.stdout

@@ -67,7 +67,8 @@ def rescue(
         lines.append(
             f"{folder}: " + (f"{some(lacking)} {'are in' if yes else 'go to'} {name}" if name else "nothing is missing")
         )
-    lines += ["nothing was changed; to do it, add --yes"] * bool(folders and not yes)
+    if folders and not yes:
+        lines.append("nothing was changed; to do it, add --yes")
     output.result({"done": yes, "rescued": found}, "\n".join(lines) or "no rescued repository on this machine is unsaved")
 
 

@@ -9,17 +9,15 @@ NAME.pem           the private CA, if any
 import json
 import os
 import shlex
-import subprocess
 from collections.abc import Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
 
+from node.command import git
 from node.command.local.home import write_private_text
 from node.command.output import CommandError
 from node.common.text.files import read_json, read_text
-
-GIT_TIMEOUT_S = 10.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,10 +78,9 @@ def configure_git() -> str:
     """Makes the global git configuration include ``gitconfig`` only while a login exists. Returns any error message."""
     path = str(folder() / "gitconfig")
     action = ["--replace-all", "include.path", path] if logins() else ["--unset-all", "include.path"]
-    command = ["git", "config", "--global", "--fixed-value", *action, path]
     try:
-        done = subprocess.run(command, capture_output=True, text=True, timeout=GIT_TIMEOUT_S, check=False)
-    except (OSError, subprocess.TimeoutExpired) as error:
+        done = git.run("config", "--global", "--fixed-value", *action, path)
+    except CommandError as error:
         return str(error)
     return done.stderr.strip() if done.returncode else ""
 

@@ -27,7 +27,7 @@ def _where_by_id(url: str, repository: str, output: Output) -> None:
     found = stored(url, repository)
     voters = (node if node in found.answering else f"{node} (unreachable)" for node in found.voters)
     lines = [f"{found.reference}: {', '.join(voters)}"]
-    lines += (f"{each.node} has version {each.version}" + ", set aside" * bool(each.set_aside) for each in found.copies)
+    lines += (f"{each.node} has version {each.version}" + (", set aside" if each.set_aside else "") for each in found.copies)
     if found.commands:
         lines += ("it has no majority; if those voters are lost for good, run:", *(f"  {each}" for each in found.commands))
     output.result(msgspec.to_builtins(found), "\n".join(lines))

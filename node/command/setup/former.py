@@ -24,8 +24,8 @@ def repositories_in(folder: Path) -> str:
     """Describes the repositories in a node's folder."""
     names = sorted(f"{each.parent.name}/{each.stem}" for each in folder.glob("data/[!.]*/*.git") if each.parent.name != SYSTEM)
     aside = [name for name in (FORMER, RESCUED) if any(folder.glob(f"data/{name}/*"))]
-    described = counted(len(names), "repository", "repositories") + f" ({some(names)})" * bool(names)
-    return described + f" and those in {' and '.join(aside)}" * bool(aside)
+    described = counted(len(names), "repository", "repositories") + (f" ({some(names)})" if names else "")
+    return described + (f" and those in {' and '.join(aside)}" if aside else "")
 
 
 def standings(home: Home, *, trust_list: bool = False) -> tuple[str, list[str]]:

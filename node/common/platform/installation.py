@@ -41,7 +41,7 @@ class Installation:
 
     def advice(self, *commands: str) -> str:
         """Formats commands for a sentence."""
-        return " && ".join(commands) + f" ({self.place})" * bool(self.place)
+        return " && ".join(commands) + (f" ({self.place})" if self.place else "")
 
 
 def installation_of(node: str, url: str) -> Installation:

@@ -7,7 +7,6 @@ commits back.
 """
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import Collection
 from dataclasses import dataclass
 from hashlib import sha256
@@ -15,6 +14,7 @@ from hashlib import sha256
 import structlog
 
 from node.access.records import LOST_FILES_MAX
+from node.common.bounded_dict import LruCache
 from node.common.tasks import Tasks
 from node.ports.errors import NodeError
 from node.ports.packing import Repacker
@@ -71,8 +71,7 @@ class MissingFiles:
         self._storage = storage
         self._contents = contents
         self._access = access
-        self._results = OrderedDict[RepoId, _Search]()
-        self._names = 0
+        self._results = LruCache[RepoId, _Search](NAMES_MAX)
         self._running: dict[RepoId, asyncio.Task[bool]] = {}
         self._turns = asyncio.Semaphore(SEARCHES_MAX)
         self._tasks = Tasks()
@@ -135,14 +134,9 @@ class MissingFiles:
             return False
         finally:
             del self._running[register.repository]
-        self._remember(register.repository, _Search(_packs(register), unlisted, known.since))
+        search = _Search(_packs(register), unlisted, known.since)
+        self._results.put(register.repository, search, max(len(search), NAMES_MAX // REPOSITORIES_MAX))
         return True
-
-    def _remember(self, repository: RepoId, search: _Search) -> None:
-        self._names += len(search) - len(self._results.pop(repository, ()))
-        self._results[repository] = search
-        while len(self._results) > REPOSITORIES_MAX or (self._names > NAMES_MAX and len(self._results) > 1):
-            self._names -= len(self._results.popitem(last=False)[1])
 
 
 def _packs(register: Register) -> frozenset[Digest]:

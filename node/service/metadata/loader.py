@@ -1,10 +1,10 @@
 """Reads the commits of metadata refs, and caches the most recently used refs. Most reads and writes thus start no process."""
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from contextlib import aclosing, suppress
 
+from node.common.bounded_dict import LruCache
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.ports.errors import FetchFailed
 from node.ports.object_reader import Log
@@ -26,8 +26,7 @@ class Loader:
     def __init__(self, storage: Storage, contents: RepositoryContents) -> None:
         self._storage, self._contents = storage, contents
         self._limiter = ConcurrencyLimiter("reads of statuses and releases", at_once=4, at_once_each=2, waiting=512, wait_s=10)
-        self._cache = OrderedDict[tuple[RepoId, RefName], MetadataCommit]()
-        self._cache_bytes = 0
+        self._cache = LruCache[tuple[RepoId, RefName], MetadataCommit](CACHE_BYTES_MAX)
 
     async def tips(self, register: Register, refs: Collection[RefName]) -> Mapping[RefName, MetadataCommit | None]:
         """Returns the tip of each ref, or ``None`` if the ref does not exist."""
@@ -52,10 +51,7 @@ class Loader:
         return False
 
     def remember(self, repository: RepoId, ref: RefName, tip: MetadataCommit) -> None:
-        self._cache_bytes += _weight(tip) - _weight(self._cache.pop((repository, ref), None))
-        self._cache[repository, ref] = tip
-        while self._cache_bytes > CACHE_BYTES_MAX and len(self._cache) > 1:
-            self._cache_bytes -= _weight(self._cache.popitem(last=False)[1])
+        self._cache.put((repository, ref), tip, tip.size_bytes + COMMIT_BYTES * tip.count)
 
     async def _load(
         self, register: Register, tips: Sequence[Oid], known: MetadataCommit | None
@@ -81,7 +77,3 @@ class Loader:
     def _log(self, register: Register, tips: Sequence[Oid], known: Oid, form: str) -> AsyncGenerator[bytes, None]:
         wanted = Log(tips[0], known, COMMITS_MAX, form, more_tips=tuple(tips[1:]))
         return self._storage.store.reader.export(register.name, wanted)
-
-
-def _weight(tip: MetadataCommit | None) -> int:
-    return tip.size_bytes + COMMIT_BYTES * tip.count if tip else 0

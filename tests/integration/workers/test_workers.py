@@ -11,6 +11,7 @@ import psutil
 import pytest
 from msgspec.structs import replace
 
+from node.common.bounded_dict import LruCache
 from node.ports.errors import Busy
 from node.workers import pool as module
 from node.workers.html.job import PageJob
@@ -58,7 +59,7 @@ async def test_a_process_starts_when_needed_and_ends_when_idle(
 async def test_the_page_cache_is_bounded(
     workers: Workers, job: PageJob, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(module, "CACHE_BYTES_MAX", 3 * module.ENTRY_BYTES)
+    monkeypatch.setattr(workers, "_cache", LruCache(3 * module.ENTRY_BYTES))
     await asyncio.gather(*(workers.run(job, None) for _ in range(5)))
     assert len(calls(tmp_path)) == 2
     for version in (1, 0, 2, 0, 1):

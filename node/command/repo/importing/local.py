@@ -8,10 +8,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import IO
 
+from node.command.git import NO_GIT
 from node.command.output import CommandError
 from node.protocol.model.object_format import ObjectFormat
 
-NO_GIT = "git is not installed; run: apt-get install git"
 ERROR_BYTES_MAX = 2000
 
 

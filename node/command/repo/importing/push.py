@@ -101,7 +101,7 @@ def _commands(refs: Mapping[str, str], old: Mapping[str, str], object_format: Ob
     zero = object_format.zero
     lines = [f"{old.get(ref, zero)} {oid} {ref}".encode() for ref, oid in refs.items()]
     options = pkt(b"missing-files") * missing_files + pkt(RESTORE_OPTION) * all(map(is_metadata, refs))
-    lines[0] += f"\0{CAPABILITIES} object-format={object_format.value}{' push-options' * bool(options)}".encode()
+    lines[0] += f"\0{CAPABILITIES} object-format={object_format.value}{' push-options' if options else ''}".encode()
     return b"".join(map(pkt, lines)) + FLUSH_PKT + (options and options + FLUSH_PKT)
 
 

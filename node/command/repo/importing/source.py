@@ -8,9 +8,10 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from node.command.git import NO_GIT
 from node.command.local.git_credentials import environment
 from node.command.output import CommandError
-from node.command.repo.importing.local import ERROR_BYTES_MAX, NO_GIT, LocalRepository
+from node.command.repo.importing.local import ERROR_BYTES_MAX, LocalRepository
 from node.command.repo.importing.selection import Selection
 
 Settings = Sequence[tuple[str, str]]

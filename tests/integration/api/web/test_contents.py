@@ -235,7 +235,7 @@ async def test_a_file_is_shown_as_plain_text_if_pygments_hangs(here: WebSite, yo
         longest_s = max(longest_s, time.process_time() - began)
     assert "!--" * 2 in page.result().replace("&lt;", "").replace("<", "")
     assert longest_s < 0.5, "the node's own process was busy"
-    (kept,) = here.workers[A]._cache.values()
+    ((kept, _),) = here.workers[A]._cache._entries.values()
     assert kept[0].hurried, "the alarm has rung"
 
 
