@@ -31,7 +31,6 @@ from api.replicate import Replicate, require_mutual_tls
 from api.request_log import RequestLog
 from api.rest import openapi
 from api.rest.access import AccessRoutes
-from api.rest.authority import AuthorityRoutes
 from api.rest.departures import DepartureRoutes
 from api.rest.hooks import HookRoutes
 from api.rest.last_use import LastUseRoutes
@@ -50,9 +49,9 @@ from api.rest.operations.upgrade import UpgradeRoutes
 from api.rest.outposts import OutpostRoutes
 from api.rest.owners import OwnerRoutes
 from api.rest.protection import ProtectionRoutes
+from api.rest.public_keys import AuthorityRoutes, SshRoutes
 from api.rest.quotas import QuotaRoutes
 from api.rest.repositories import RepositoryRoutes
-from api.rest.ssh import SshRoutes
 from api.rest.transactions import TransactionRoutes
 from api.rest.undo import UndoRoutes
 from api.rest.voters import VoterRoutes

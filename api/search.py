@@ -9,11 +9,10 @@ from api.authorization import client_of
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER
 from api.incomplete import require_complete
 from api.problems import problem
-from api.rest.answers import answer, read_headers
+from api.rest.answers import TaggedRoute, answer, read_headers
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
 from api.rest.parameters import Fresh, Limit, Name
 from api.rest.router import RestRouter
-from api.rest.tagged import TaggedRoute
 from api.web.contents import QUERY_LENGTH_MAX
 from api.web.revisions import rev_of
 from node.answers.repositories import SearchResult

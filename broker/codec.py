@@ -34,7 +34,7 @@ import structlog
 from broker.kinds import BY_MESSAGE, BY_NAME, DECODED_BYTES_MAX, TRANSPORT_REPLIES, TRANSPORT_REQUESTS, Kind
 from node.ports.epochs import Origin, Origins
 from node.ports.errors import NodeError
-from node.ports.levels import LevelState
+from node.ports.journal import LevelState
 from node.ports.system import Signer
 from node.ports.transport import TaggedMessage
 from node.protocol.levels import HIGHEST, LOWEST

@@ -8,9 +8,7 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from node.protocol import messages as m
-from node.protocol.location_queries import Latest, LatestPage, Locate, Locations
-from node.protocol.lock_queries import LockPage, LockQuery
-from node.protocol.use_queries import UseQuery, UseReport
+from node.protocol.queries import Latest, LatestPage, Locate, Locations, LockPage, LockQuery, UseQuery, UseReport
 
 _KIB, _MIB = 1024, 1024 * 1024
 

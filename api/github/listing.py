@@ -14,7 +14,6 @@ from typing import NamedTuple
 from api.github.request import ApiRequest
 from api.problems import problem
 from api.rest.parameters import PAGE_MAX
-from node.access.numbers import number_of
 from node.access.reach import Reach
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import CLUSTER, Right, right_to_record
@@ -22,7 +21,7 @@ from node.access.terms import Term
 from node.access.visibility import VISIBILITIES
 from node.ports.errors import HistorySkipped
 from node.protocol.model.change import Request
-from node.protocol.model.ids import RepoId
+from node.protocol.model.ids import RepoId, number_of
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 

@@ -16,7 +16,7 @@ from api.rest.ref_pages import REFS_INLINE_MAX
 from api.web.revisions import Rev
 from node.access.protect import Rule
 from node.access.ref_patterns import lookup
-from node.common.offload import offloaded
+from node.common.tasks import offloaded
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import HIDDEN_PREFIX, check_deletable_ref, check_writable_ref
 from node.protocol.model.outpost_refs import visible

@@ -15,7 +15,6 @@ from api.github.pushes import require_committed
 from api.github.request import PREFIX, ApiRequest, from_terraform
 from api.github.settings import fixed
 from api.problems import Problem, problem
-from node.access.numbers import number_of
 from node.access.records import Group, RecordRefused
 from node.access.rules import CLUSTER, Right
 from node.access.terms import Term
@@ -25,7 +24,7 @@ from node.hooks import github
 from node.ports.errors import AccessRefused, QuotaExceeded
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.features import Feature
-from node.protocol.model.ids import OwnerId
+from node.protocol.model.ids import OwnerId, number_of
 from node.protocol.model.names import RepositoryName, check_owner
 from node.protocol.model.register import Register
 from node.workers.objects.shapes import Json, timestamp

@@ -32,7 +32,7 @@ from node.access.rules import ANONYMOUS, Right
 from node.access.state import AccessState
 from node.common.bounded_dict import BoundedDict
 from node.common.concurrency_limiter import ConcurrencyLimiter
-from node.common.offload import offloaded
+from node.common.tasks import offloaded
 from node.config import Config
 from node.facade import Service
 from node.protocol.model.ids import RepoId

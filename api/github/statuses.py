@@ -11,7 +11,7 @@ from api.github.pushes import require_committed
 from api.github.request import ApiRequest
 from api.problems import problem
 from api.web.contents import run_page
-from node.common.offload import INLINE_MAX
+from node.common.tasks import INLINE_MAX
 from node.hooks import github
 from node.service.metadata import statuses
 from node.service.metadata.statuses import State, Status

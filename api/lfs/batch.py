@@ -9,17 +9,21 @@ import msgspec
 
 from api.incomplete import require_complete
 from api.lfs.call import Call, shown
-from api.lfs.links import RIGHTS, action
 from api.lfs.problems import problem_of
 from api.problems import problem
 from api.site import base_url
-from node.access.rules import Right
+from node.access.rules import Credential, Right
+from node.access.tickets import LIFETIME_S
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
+from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.service.access.authorizer import Access
 
 FILES_MAX = 1000
 """The maximum number of files in one batch. git-lfs sends 100 at a time."""
+RIGHTS = {"download": Right.FETCH, "upload": Right.WRITE}
+"""The permission that a download or an upload requires."""
 
 
 class _Named(msgspec.Struct, frozen=True):
@@ -70,3 +74,11 @@ async def _downloads(call: Call, register: Register, files: list[LargeFile]) -> 
     name = call.service.access.state.lists.shown(register)
     absent = 404, f"{name} does not have this large file: in a clone that has it, run git lfs push --all origin"
     return {file: None if file.sha256 in found else absent for file in files}
+
+
+def action(access: Access, by: Credential, name: RepositoryName, direction: str, url: str, shown: str = "") -> dict[str, Any]:
+    """Returns the LFS action (a URL and headers). If no ticket is issued, the action repeats the client's header ``shown``."""
+    ticket = access.ticket(by, name.key, max(RIGHTS[direction], Right.READ))
+    secret = f"Bearer {ticket}" if ticket else shown
+    header = {"header": {"Authorization": secret}} if secret else {}
+    return {"href": f"{url}/{name}.git/info/lfs", **header, "expires_in": LIFETIME_S}

@@ -13,16 +13,15 @@ from api.access_log import visible_changes
 from api.authorization import by, is_admin, visitor
 from api.problems import problem
 from api.rest.access_pages import ENTRIES_MAX, records_page
-from api.rest.answers import answer, at, link_next, time_text
+from api.rest.answers import TaggedRoute, answer, at, link_next, time_text
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.outcomes import committed_on, note, noted, unconfirmed
 from api.rest.parameters import PAGE_MAX, Cursor, Fresh, HistoryLimit, Limit, Name, Since, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from api.rest.tagged import TaggedRoute
 from node.access import changes
-from node.access.editable import editable
 from node.access.log import RecordChange, concerns
+from node.access.reach import editable
 from node.access.records import ACCESS_REPOSITORY, check_name, for_logs
 from node.access.ref_patterns import LIMIT_PATTERNS_MAX
 from node.access.roles import role_of_account, roles_of, visible_to

@@ -1,15 +1,19 @@
-"""Builds REST responses: the JSON body, the headers for a read's version and consistency, and links to the next page."""
+"""Builds REST responses: the JSON body, the ``ETag``, the headers for a read's version and consistency, and links to the next
+page."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from datetime import UTC, date, datetime
-from typing import overload
+from typing import Any, overload
 from urllib.parse import urlencode
 
 from fastapi import Request, Response
+from fastapi.routing import APIRoute
 from pydantic_core import to_json
 
+from api.etags import REVALIDATE, etag_of, is_cached
 from api.freshness import consistency_headers, position_headers
+from api.rest.openapi import IF_NONE_MATCH, with_etag
 from node.answers.common import Time
 from node.protocol.model.register import Register
 from node.service.read.reads import ReadConsistency
@@ -56,3 +60,30 @@ def link_next(request: Request, **query: str | int | None) -> dict[str, str]:
     """Builds a relative Link header (RFC 8288), which is valid behind any proxy. Parameters set to ``None`` are omitted."""
     given = {name: value for name, value in query.items() if value is not None}
     return {"Link": f'<{request.url.path}?{urlencode(given)}>; rel="next"'}
+
+
+class TaggedRoute(APIRoute):
+    """A ``route_class`` that adds ETags to GET routes, and leaves other methods unchanged."""
+
+    def __init__(self, path: str, endpoint: Callable[..., Any], **options: Any) -> None:
+        if "GET" in options["methods"]:
+            options["responses"] = with_etag(options["responses"])
+            options["openapi_extra"] = {**(options.get("openapi_extra") or {}), "parameters": [IF_NONE_MATCH]}
+        super().__init__(path, endpoint, **options)
+
+    def get_route_handler(self) -> Callable[[Request], Coroutine[Any, Any, Response]]:
+        handler = super().get_route_handler()
+
+        async def tagged(request: Request) -> Response:
+            answer = await handler(request)
+            return _tagged(request, answer) if request.method == "GET" and answer.status_code == 200 else answer
+
+        return tagged
+
+
+def _tagged(request: Request, answer: Response) -> Response:
+    etag = etag_of(answer.body)
+    answer.headers.update({"etag": etag, "cache-control": REVALIDATE})
+    if not is_cached(request, etag):
+        return answer
+    return Response(None, 304, {name: value for name, value in answer.headers.items() if not name.startswith("content-")})

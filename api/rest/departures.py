@@ -8,12 +8,11 @@ from fastapi import Path, Query, Request, Response
 
 from api.authorization import by
 from api.rest.access import shown_changes
-from api.rest.answers import answer, link_next
+from api.rest.answers import TaggedRoute, answer, link_next
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.parameters import CURSOR_LENGTH_MAX, Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from api.rest.tagged import TaggedRoute
 from node.access.departure import effects
 from node.answers.departures import LEFTOVERS_SHOWN, DeparturePage, Effect, Leftover, LeftoverPage
 from node.config import Config

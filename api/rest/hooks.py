@@ -7,12 +7,11 @@ from fastapi import Path, Query, Request, Response
 
 from api.authorization import by
 from api.rest.access import changed_answer, not_committed
-from api.rest.answers import answer, at, link_next
+from api.rest.answers import TaggedRoute, answer, at, link_next
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from api.rest.tagged import TaggedRoute
 from node.access.hooks import PATTERNS_MAX, URL_LENGTH_MAX
 from node.access.ref_patterns import LIMIT_PATTERNS_MAX
 from node.answers.access import AccessChanged

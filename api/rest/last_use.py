@@ -6,11 +6,10 @@ from fastapi import Query, Request, Response
 
 from api.authorization import by
 from api.problems import problem
-from api.rest.answers import answer, link_next, time_text
+from api.rest.answers import TaggedRoute, answer, link_next, time_text
 from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from api.rest.tagged import TaggedRoute
 from node.access import parts
 from node.access.records import keys_of, tokens_of
 from node.access.rules import Credential, Right

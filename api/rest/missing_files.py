@@ -5,11 +5,10 @@ from bisect import bisect_right
 from fastapi import Request, Response
 
 from api.authorization import client_of
-from api.rest.answers import answer, link_next
+from api.rest.answers import TaggedRoute, answer, link_next
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
 from api.rest.parameters import Cursor, Fresh, Limit, Name, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from api.rest.tagged import TaggedRoute
 from node.answers.repositories import MissingFilePage
 from node.facade import Service
 from node.service.read.reads import Consistency

@@ -7,13 +7,12 @@ from fastapi import Request, Response
 
 from api.authorization import by
 from api.rest.access import shown_changes
-from api.rest.answers import answer, at, link_next
+from api.rest.answers import TaggedRoute, answer, at, link_next
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.outcomes import note, noted, unconfirmed
 from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, Cursor, Limit, Name, Owner, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from api.rest.tagged import TaggedRoute
 from node.answers.names import Named, Trashed, TrashPage, TrashSettings
 from node.answers.outcomes import Unsettled
 from node.config import Config

@@ -11,12 +11,11 @@ from fastapi import Path, Query, Request, Response
 from api.authorization import by, client_of
 from api.freshness import position_headers
 from api.problems import shown_code
-from api.rest.answers import answer, link_next
+from api.rest.answers import TaggedRoute, answer, link_next
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.parameters import Cursor, Fresh, Limit, Name, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from api.rest.tagged import TaggedRoute
 from node.answers.outposts import Conflict, ConflictPage, OutpostInfo, OutpostPage
 from node.catalog.node_edits import REGION_PATTERN
 from node.catalog.repositories import Writes, requested_name
@@ -26,7 +25,7 @@ from node.outposts.service import OutpostState
 from node.ports.errors import RepositoryAbsent
 from node.protocol.model.names import CONFLICTS_PREFIX, RepositoryName
 from node.protocol.model.outpost_refs import Policy, conflict_of
-from node.protocol.outpost_reports import OutpostReport
+from node.protocol.reports import OutpostReport
 
 _ONE = "/repos/{owner}/{repo}"
 

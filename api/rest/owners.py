@@ -6,12 +6,11 @@ import msgspec
 from fastapi import Path, Request, Response
 
 from api.authorization import by
-from api.rest.answers import answer, link_next
+from api.rest.answers import TaggedRoute, answer, link_next
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from api.rest.tagged import TaggedRoute
 from node.answers.names import OwnerRenamed, RenamePage, UnfinishedRename
 from node.config import Config
 from node.facade import Service

@@ -2,11 +2,10 @@
 
 from fastapi import Response
 
-from api.rest.answers import answer
+from api.rest.answers import TaggedRoute, answer
 from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Name
 from api.rest.router import RestRouter
-from api.rest.tagged import TaggedRoute
 from node.access.protect import Rule, rules_of
 from node.answers.access import ProtectionRule, ProtectionRules
 from node.facade import Service

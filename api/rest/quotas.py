@@ -5,11 +5,10 @@ from typing import Annotated
 from fastapi import Path, Request, Response
 
 from api.authorization import by
-from api.rest.answers import answer
+from api.rest.answers import TaggedRoute, answer
 from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Name
 from api.rest.router import RestRouter
-from api.rest.tagged import TaggedRoute
 from node.access.rules import Right
 from node.answers.access import Quota
 from node.facade import Service

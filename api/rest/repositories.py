@@ -16,7 +16,7 @@ from api.authorization import by, client_of, is_admin, visitor
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, Freshness, position_headers
 from api.incomplete import Incomplete, require_complete
 from api.problems import problem
-from api.rest.answers import answer, at, link_next, read_headers
+from api.rest.answers import TaggedRoute, answer, at, link_next, read_headers
 from api.rest.bodies import read_json
 from api.rest.histories import history_page
 from api.rest.idempotency import Content, KeyMemory, check_outcome
@@ -46,7 +46,6 @@ from api.rest.parameters import (
 )
 from api.rest.ref_pages import RefPages
 from api.rest.router import RestRouter
-from api.rest.tagged import TaggedRoute
 from node.access.records import ACCESS_REPOSITORY, RecordRefused
 from node.access.rules import Right, Who, right_of
 from node.answers.history import HistoryAnswer

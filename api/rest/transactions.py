@@ -8,11 +8,10 @@ from fastapi import Path, Query, Request, Response
 from api.authorization import by, is_admin
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, VERSION_MAX, position_headers
 from api.problems import problem, shown_code
-from api.rest.answers import answer, at
+from api.rest.answers import TaggedRoute, answer, at
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
 from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, TXN_PATTERN
 from api.rest.router import RestRouter
-from api.rest.tagged import TaggedRoute
 from node.access.rules import Credential, Right, Ruling, right_of
 from node.answers.history import Rejection, TransactionState
 from node.answers.outcomes import TimedVote

@@ -10,13 +10,12 @@ from api.authorization import by, client_of
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, VERSION_MAX, position_headers
 from api.git.exchange import take_txn
 from api.problems import problem
-from api.rest.answers import answer, link_next, read_headers
+from api.rest.answers import TaggedRoute, answer, link_next, read_headers
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.outcomes import committed, note, unconfirmed
 from api.rest.parameters import Fresh, Limit, Name
 from api.rest.router import RestRouter
-from api.rest.tagged import TaggedRoute
 from node.answers.common import SHA1
 from node.answers.outcomes import Unsettled
 from node.answers.undo import RefChange, Reflog, RefRestored

@@ -2,11 +2,10 @@
 
 from fastapi import Response
 
-from api.rest.answers import answer
+from api.rest.answers import TaggedRoute, answer
 from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Name
 from api.rest.router import RestRouter
-from api.rest.tagged import TaggedRoute
 from node.answers.repositories import Voters
 from node.facade import Service
 

@@ -6,7 +6,7 @@ from contextlib import nullcontext
 import msgspec
 
 from api.git import moved, reads
-from api.lfs.links import RIGHTS, action
+from api.lfs.batch import RIGHTS, action
 from api.outpost_routing import nearest
 from api.ssh.archive import archive
 from api.ssh.call import Call, Failed, SshContext, not_found

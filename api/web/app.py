@@ -15,7 +15,7 @@ from api.addresses import REST_ROOTS
 from api.hosts import check_host
 from api.problems import problem
 from api.rate_limiter import RateLimiter
-from api.rest import ssh
+from api.rest import public_keys
 from api.web import addresses, authorization, error_pages, go_import, sign_in, static
 from api.web.frame import framed
 from api.web.page_request import NotFound, Page, PageRequest, templates
@@ -43,7 +43,7 @@ class Web:
         path: str = scope["path"]
         if static.has(path):
             return True
-        if not path.startswith("/") or path.split("/", 2)[1] in REST_ROOTS or path == ssh.PATH:
+        if not path.startswith("/") or path.split("/", 2)[1] in REST_ROOTS or path == public_keys.SSH_PATH:
             return False
         if path.endswith("/info/refs") and _WITHOUT_DOT_GIT.fullmatch(path):
             return True

@@ -12,7 +12,7 @@ from dataclasses import replace
 from starlette.responses import RedirectResponse, Response
 
 from api.problems import problem
-from api.web.labels import labels_of
+from api.web.frame import labels_of
 from api.web.new import may_create
 from api.web.page_request import NotFound, Page, PageRequest
 from node.access.reach import Reach

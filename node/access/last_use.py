@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from node.access.ssh_keys import Key
 from node.access.tokens import Token
-from node.protocol.use_queries import UseReport
+from node.protocol.queries import UseReport
 
 KEPT_DAYS = 90
 """A node forgets a revoked credential this long after its last use. An import may bring such a credential back, so the absence

@@ -12,15 +12,14 @@ from functools import partial
 from types import MappingProxyType
 from typing import NamedTuple
 
-from node.access.records import Protection, protect_of, tag_of
+from node.access.records import CREDENTIAL_PREFIX, Protection, protect_of, tag_of
 from node.access.ref_patterns import lookup
 from node.access.rules import CLUSTER, RIGHTS, Right, Who, right_of
 from node.access.state import AccessState
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, OwnerId, RefName, RepoId
-from node.protocol.model.incomplete import INCOMPLETE_PREFIXES, TEMPORARY_PREFIXES
 from node.protocol.model.metadata_refs import is_metadata
-from node.protocol.model.names import STANDARD_NAMESPACES
+from node.protocol.model.names import INCOMPLETE_PREFIXES, STANDARD_NAMESPACES, TEMPORARY_PREFIXES
 from node.protocol.model.refs import Ref, RefTable
 
 ALWAYS = {"HEAD": Protection(), "refs/tags/*": Protection()}
@@ -275,3 +274,17 @@ def lists_client(access: AccessState, who: Who, has: Right, names: Iterable[str]
 
 def _is(access: AccessState, who: Who, owner: str) -> bool:
     return who.holder == owner or access.role_among(access.members(owner), who.holder) is not None
+
+
+def counts(access: AccessState, repository: RepoId, reporters: Sequence[str], creator: str) -> bool:
+    """Whether a rule lists the creator of a status, which any writer may report. The creator is named as at the time of the
+    report. Groups and the role ``admin`` are judged as they are now.
+
+    Only a repository's own credentials can report in it, so their labels tell them apart under any name of the repository. A
+    rotated token is the same reporter as its successor."""
+    if not {"read", "write"}.isdisjoint(reporters):
+        return True
+    if creator.count("/") == 2:
+        return CREDENTIAL_PREFIX + creator.rpartition("/")[2].removesuffix("~") in reporters
+    who = Who(creator, Right.ADMIN, CLUSTER if creator.startswith("operator/") else access.present_owner(creator))
+    return lists_client(access, who, right_of(access, who, repository), reporters)

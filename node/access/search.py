@@ -1,7 +1,7 @@
 """Finds repositories by name, description and topic.
 
 ``Search.matches`` decides, from the name and the record. ``Search.narrowed`` only saves work: it uses the index of words
-(``words.py``) to reduce the names that a client might read to those that might match. It reads no term of a repository outside
+(``terms.py``) to reduce the names that a client might read to those that might match. It reads no term of a repository outside
 the client's reach, so neither the results, nor the place where a page ends, nor the work depends on a hidden repository.
 """
 
@@ -13,9 +13,8 @@ from typing import Self
 from node.access.reach import Names, Reach
 from node.access.records import RepositoryRecord
 from node.access.state import AccessState
-from node.access.terms import Term
+from node.access.terms import Term, key_of, term_text, words_of
 from node.access.visibility import VISIBILITIES
-from node.access.words import key_of, term_text, words_of
 
 LENGTH_MAX = 256
 """The maximum length of a query, as on GitHub."""

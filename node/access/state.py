@@ -25,8 +25,9 @@ from node.access.records import KEYS_TAG, ROLES, Group, Record, Removed, Reposit
 from node.access.terms import IN_PARTS, Stored, Term, in_part_text, prefix_of, subject_text, target_of
 from node.access.tokens import Token
 from node.catalog.index import Changes, FrozenIndex
-from node.catalog.repositories import LIST_PREFIXES, Lists
-from node.protocol.model.ids import RefName
+from node.catalog.repositories import LIST_PREFIXES, Lists, is_access_tag, stays_on_disk
+from node.protocol.model.ids import Oid, RefName
+from node.protocol.model.refs import RefTable
 from node.protocol.model.table import Table
 
 Key = TypeVar("Key")
@@ -404,3 +405,21 @@ def term_changes(before: Mapping[RefName, bytes | None], after: Mapping[RefName,
         for blobs in (before, after)
     )
     return dict.fromkeys(old - new, False) | dict.fromkeys(new - old, True)
+
+
+class StoredBlobs:
+    """Implements ``Blobs`` for one version of the records on disk. Any thread may read it. A lookup may raise
+    ``ListUnreadable``."""
+
+    def __init__(self, refs: RefTable, blob_of: Callable[[Oid], bytes], edits: Mapping[RefName, bytes | None]) -> None:
+        self._refs, self._blob_of, self._edits = refs, blob_of, edits
+
+    def changed(self, changes: Mapping[RefName, bytes | None]) -> Self:
+        """Returns a copy with these edits, which stay in memory. ``None`` deletes a tag."""
+        return type(self)(self._refs, self._blob_of, {**self._edits, **changes})
+
+    def get(self, key: RefName, default: Any = None) -> Any:
+        if key in self._edits:
+            return default if (blob := self._edits[key]) is None else blob
+        ref = self._refs.get(key) if stays_on_disk(key) and is_access_tag(key) else None
+        return default if ref is None else self._blob_of(ref.oid)

@@ -4,6 +4,9 @@ A tag's terms depend on that tag and its blob alone. They share one sorted index
 (``catalog/index.py``), whose kinds are lower-case letters. A term reads ``KIND:text name``, followed by the tag if that is not
 the record ``name`` itself. ``AccessState.find`` searches by kind and text, and returns the matches in the order of their names.
 
+The words of a description and of topics are indexed by their first letters, so that a search for "deploy" also finds
+"deployment". Such a term includes the visibility, so a search for public repositories reads no term of a private one.
+
 Any change to the terms of a released version needs a new ``FORMAT`` in ``storage/list_index.py``.
 """
 
@@ -11,10 +14,10 @@ import re
 from collections.abc import Iterator
 from enum import StrEnum, unique
 from hashlib import sha256
+from unicodedata import normalize
 
 from node.access.entries import PART_PREFIX, Dropped, PartEntry, decode_part_tag
 from node.access.hooks import OPERATOR, Hook
-from node.access.numbers import number_of
 from node.access.records import (
     ROLES,
     Group,
@@ -38,8 +41,7 @@ from node.access.records import (
 )
 from node.access.ssh_keys import Key
 from node.access.tokens import Token
-from node.access.words import term_texts
-from node.protocol.model.ids import RefName
+from node.protocol.model.ids import RefName, number_of
 from node.protocol.model.names import NameRefused
 
 Value = Record | PartEntry | Dropped
@@ -47,6 +49,12 @@ Value = Record | PartEntry | Dropped
 
 _TAGS = "refs/tags/"
 _PLAIN = re.compile(r"[$-~]{0,200}")
+KEY_LETTERS = 5
+"""The number of letters in a key. A shorter word, or one with a digit, is found only by the whole word."""
+
+_UNSPACED = "\u3040-\u30ff\u3400-\u9fff"
+"""Chinese and Japanese put no spaces between words, so each of their characters counts as a word."""
+_WORD = re.compile(rf"[{_UNSPACED}]|[^\W_{_UNSPACED}]+")
 
 
 @unique
@@ -257,3 +265,20 @@ def target_of(term: str) -> tuple[str, RefName]:
     if not short:
         return name, tag_of(name)
     return name, RefName(short[1:] if short.startswith("/") else _TAGS + short)
+
+
+def words_of(text: str) -> list[str]:
+    return _WORD.findall(normalize("NFKC", text).casefold())
+
+
+def key_of(word: str) -> str:
+    return word[:KEY_LETTERS] if word.isalpha() else word
+
+
+def term_text(visibility: str, key: str) -> str:
+    return f"{visibility[:2]}:{key}"
+
+
+def term_texts(record: RepositoryRecord) -> set[str]:
+    """Returns the texts of a repository's ``Term.WORD`` terms."""
+    return {term_text(record.visibility, key_of(word)) for word in words_of(" ".join((record.about, *record.topics)))}

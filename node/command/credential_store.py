@@ -23,7 +23,6 @@ from node.common.text.files import read_toml
 TOKEN_VARIABLE = "GITQUORUM_TOKEN"
 RENEWED_AFTER_S = 240.0
 """An operator's secret is valid for ten minutes. Renewing it earlier leaves a margin for clock skew."""
-GIT_TIMEOUT_S = 10.0
 
 Address = tuple[str, str]
 """A pair of (scheme, host:port)."""
@@ -130,7 +129,6 @@ class CredentialStore:
                 "fill",
                 given=f"protocol={protocol}\nhost={host}\n" + (f"path={path}\n" if path else "") + "\n",
                 environment={**os.environ, **git_credentials.environment(settings, os.environ), **quiet},
-                timeout_s=GIT_TIMEOUT_S,
             )
         except CommandError:
             return ""

@@ -6,9 +6,9 @@ the task in /health for as long as it fails.
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Coroutine
+from collections.abc import Callable, Collection, Coroutine, Sized
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
 
 import structlog
 
@@ -22,6 +22,9 @@ SHOWN_S = 60.0
 """/health shows a failure for this long, so a recurring failure stays visible."""
 
 log = structlog.get_logger()
+INLINE_MAX = 1000
+
+T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -105,3 +108,8 @@ async def cancel_all(tasks: Collection[asyncio.Task[Any]]) -> None:
     for task in tasks:
         task.cancel()
     await asyncio.gather(*tasks, return_exceptions=True)
+
+
+async def offloaded(items: Sized, work: Callable[[], T]) -> T:
+    """Runs ``work`` in a thread, or inline if ``items`` is so short that the thread would cost more than the work."""
+    return work() if len(items) <= INLINE_MAX else await asyncio.to_thread(work)

@@ -14,8 +14,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from nacl.bindings import crypto_sign_BYTES
 from nacl.signing import SigningKey
 
-from node.crypto.keys import KeyRefused, read_public, verify_by
-from node.crypto.sealed import decrypt, encrypt
+from node.crypto.keys import KeyRefused, decrypt, encrypt, read_public, verify_by
 
 PREFIX = "gqi_"
 SKEW_S_MAX = 60

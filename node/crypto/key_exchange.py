@@ -13,8 +13,7 @@ import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from nacl.bindings import crypto_sign_BYTES
 
-from node.crypto.keys import KeyRefused, read_public, verify_by
-from node.crypto.sealed import decrypt, encrypt
+from node.crypto.keys import KeyRefused, decrypt, encrypt, read_public, verify_by
 from node.crypto.shared_keys import Holding, Kind
 
 PATH = "/-/keys"

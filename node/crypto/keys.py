@@ -21,7 +21,8 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from nacl.bindings import crypto_sign, crypto_sign_BYTES, crypto_sign_seed_keypair
 from nacl.exceptions import CryptoError
-from nacl.signing import VerifyKey
+from nacl.public import SealedBox
+from nacl.signing import SigningKey, VerifyKey
 
 from node.common.text.files import InvalidFile, decode, read_limited
 from node.protocol.model.ids import NodeId
@@ -156,3 +157,19 @@ def read_public(text: str) -> VerifyKey:
         return VerifyKey(b64decode(text, validate=True))
     except (CryptoError, ValueError) as error:
         raise KeyRefused(f"{text!r} is not an Ed25519 public key in base64") from error
+
+
+def encrypt(content: bytes, public_key: str) -> bytes:
+    """Makes a libsodium sealed box, which does not identify its sender, so callers also sign it. Raises ``KeyRefused``."""
+    try:
+        return SealedBox(read_public(public_key).to_curve25519_public_key()).encrypt(content)
+    except CryptoError as error:
+        raise KeyRefused("invalid Ed25519 public key") from error
+
+
+def decrypt(box: bytes, private: Ed25519PrivateKey) -> bytes:
+    """Raises ``KeyRefused``."""
+    try:
+        return SealedBox(SigningKey(private.private_bytes_raw()).to_curve25519_private_key()).decrypt(box)
+    except CryptoError as error:
+        raise KeyRefused("the message was encrypted for another key") from error

@@ -19,7 +19,7 @@ from node.access.hooks import PREFIX, Hook, patterns_of, split_url
 from node.access.rules import Credential, Right, Ruling
 from node.access.state import AccessState
 from node.common.bounded_dict import BoundedDict
-from node.common.offload import offloaded
+from node.common.tasks import offloaded
 from node.crypto.hook_keys import decrypt_secret, encrypt_secret, fingerprint
 from node.hooks import commits, github, signatures, slack
 from node.hooks.backlog import id_of

@@ -18,7 +18,7 @@ from node.hooks.cursors import Cursors
 from node.hooks.pauses import Pauses
 from node.peers.peers import Peers
 from node.ports.errors import TransportError
-from node.ports.levels import LevelStore
+from node.ports.journal import LevelStore
 from node.protocol.features import Feature
 from node.protocol.messages import HookCursor, HookCursorPage, HookCursors
 from node.protocol.model.ids import NodeId

@@ -8,12 +8,11 @@ from typing import Any
 from uuid import UUID
 
 from node.access.hooks import Hook
-from node.access.numbers import number_of
 from node.access.state import AccessState
 from node.config import Config
 from node.hooks.commits import Added, PushedCommit
 from node.protocol.model.change import RefUpdate
-from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.ids import ZERO_OID, Oid, RefName, number_of
 from node.protocol.model.register import Register
 
 Json = dict[str, Any]

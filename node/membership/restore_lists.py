@@ -10,7 +10,7 @@ from itertools import chain, islice
 from node.access.records import ACCESS_REPOSITORY
 from node.catalog.nodes import decode_nodes
 from node.catalog.repositories import COMPLETE_TAG, cluster_tag, key_of
-from node.common.offload import offloaded
+from node.common.tasks import offloaded
 from node.config import Config
 from node.membership.record_survey import survey
 from node.membership.restore import Restoring

@@ -29,13 +29,12 @@ from node.ports.errors import NodeError, PackRefused, ReadUnavailable, Repositor
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Label, RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
-from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
-from node.protocol.model.names import CONFLICTS_PREFIX, RepositoryName
+from node.protocol.model.names import CONFLICTS_PREFIX, INCOMPLETE_PREFIXES, RepositoryName
 from node.protocol.model.outpost_refs import conflict_of, is_receipt, is_unsent, receipt_ref, subject_of
 from node.protocol.model.reasons import Reason
 from node.protocol.model.refs import EMPTY, RefTable
 from node.protocol.model.register import Register
-from node.protocol.outpost_reports import OutpostReport
+from node.protocol.reports import OutpostReport
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.replicas import Replicas
 from node.service.access.authorizer import Access

@@ -6,7 +6,7 @@ older copy, the outpost would revert to that copy too (H4). Only conflict refs a
 
 from collections.abc import Iterable, Sequence
 
-from node.common.offload import offloaded
+from node.common.tasks import offloaded
 from node.outposts.carrier import Carrier
 from node.outposts.decisions import Push
 from node.ports.errors import PackRefused, ReadUnavailable

@@ -21,7 +21,7 @@ from node.ports.errors import NodeError, ReadUnavailable
 from node.protocol.messages import SUMMARY_PAGE
 from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.reasons import Reason, code_of, reason_of
-from node.protocol.outpost_reports import PROBLEM_LENGTH_MAX, OutpostReport
+from node.protocol.reports import PROBLEM_LENGTH_MAX, OutpostReport
 from node.protocol.unset import UNSET
 from node.replica.parts import ClusterView, Environment, Storage
 

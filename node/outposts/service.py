@@ -19,7 +19,7 @@ from node.ports.system import Entropy
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import Policy
-from node.protocol.outpost_reports import OutpostReport
+from node.protocol.reports import OutpostReport
 from node.replica.parts import ClusterView
 from node.service.access.authorizer import Access
 from node.service.admin.lists import ListWriter

@@ -15,9 +15,9 @@ from node.peers.catalog import Catalog
 from node.peers.nodes import Nodes
 from node.peers.peers import Peers
 from node.ports.errors import NodeError, ReadUnavailable
-from node.protocol.location_queries import LOCATIONS_MAX, Locate, Location, Locations
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
+from node.protocol.queries import LOCATIONS_MAX, Locate, Location, Locations
 
 QUERY_TIMEOUT_S = 2.0
 KNOWN_MAX = 16_384

@@ -11,7 +11,7 @@ from node.peers.catalog import Catalog
 from node.peers.peers import Peers
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.reasons import Reason
-from node.protocol.outpost_reports import REPORTS_MAX, OutpostReport
+from node.protocol.reports import REPORTS_MAX, OutpostReport
 
 SLACK_MS = 1000
 """A margin, because the nodes of a region notice at slightly different times that the home region is reachable again."""

@@ -36,7 +36,6 @@ from node.ports.journal import Journal
 from node.ports.system import Clock
 from node.ports.transport import Answers, Direct
 from node.protocol.features import Feature
-from node.protocol.lock_queries import LockPage, LockQuery
 from node.protocol.messages import (
     AcceptorPage,
     AcceptorRecords,
@@ -78,10 +77,10 @@ from node.protocol.messages import (
 )
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import quorum
+from node.protocol.queries import LockPage, LockQuery, UseQuery, UseReport
 from node.protocol.recovery.epochs import JournalEpoch
 from node.protocol.recovery.founding import cluster_id, foreign
 from node.protocol.recovery.incarnations import newest
-from node.protocol.use_queries import UseQuery, UseReport
 
 GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, StageFile, Transaction, PushQuery, Download)
 QUICK = (Ping, Query, Transaction)

@@ -9,12 +9,11 @@ from node.ports.anti_entropy import Followed, Tree
 from node.ports.epochs import Epochs
 from node.ports.errors import JournalDamaged
 from node.ports.integrity import JournalIntegrity
-from node.ports.levels import LevelStore
 from node.ports.list_index import IncomingList
 from node.protocol.consensus.acceptor import AcceptorRecord, Op, WriteVerdict
 from node.protocol.consensus.outcome import OutcomeKind, VoterReport
 from node.protocol.consensus.set_aside import SetAside
-from node.protocol.lock_queries import LockQuery
+from node.protocol.levels import FINAL, Levels
 from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import PackRef
@@ -22,7 +21,26 @@ from node.protocol.model.ids import NodeId, Position, RefName, RepoId, TxnId
 from node.protocol.model.lfs import Lock
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
+from node.protocol.queries import LockQuery
 from node.protocol.unset import UNSET, Unset
+
+
+@dataclass
+class LevelState:
+    """This node's levels, shared by its journal and its codec. ``prepared`` and ``active`` show durable values only."""
+
+    current: Levels = FINAL
+
+
+class LevelStore(Protocol):
+    """The part of a journal that records the level."""
+
+    @property
+    def current(self) -> Levels: ...
+
+    async def raise_to(self, levels: Levels) -> None:
+        """Merge ``levels`` into ``current``, durably and atomically. Raises ``StorageError``."""
+        ...
 
 
 class Changed(NamedTuple):

@@ -16,8 +16,6 @@ from node.protocol.consensus.acceptor import Accepted
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.features import Feature
 from node.protocol.levels import UNAWARE, Levels
-from node.protocol.location_queries import Latest, LatestPage, Locate, Locations
-from node.protocol.lock_queries import LockPage, LockQuery
 from node.protocol.model.certificate import Certificate, Statement, StatementKind
 from node.protocol.model.change import Change, ChangeKind, PackRef, Request
 from node.protocol.model.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
@@ -26,13 +24,12 @@ from node.protocol.model.names import check_repo_id, check_txn_id
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import ListedPack
-from node.protocol.move_reports import Progress
-from node.protocol.outpost_reports import OutpostReport
+from node.protocol.queries import Latest, LatestPage, Locate, Locations, LockPage, LockQuery, UseQuery, UseReport
 from node.protocol.recovery.epochs import JournalEpoch, MemberRecord
 from node.protocol.recovery.hash_tree import PREFIXES_MAX, Subtree, check_prefix
 from node.protocol.recovery.incarnations import Incarnations
+from node.protocol.reports import OutpostReport, Progress
 from node.protocol.unset import UNSET, Struct, Unset, field
-from node.protocol.use_queries import UseQuery, UseReport
 
 INLINE_PACK_BYTES_MAX = 512 * 1024
 """The size limit for a small pack with its index. A small pack is sent in the prepare and stored in the journal (O1).

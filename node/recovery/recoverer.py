@@ -27,7 +27,7 @@ from node.catalog.index import Kind
 from node.catalog.references import reference_in
 from node.catalog.repositories import Event, Listing, Lists
 from node.catalog.repository_edits import Tags
-from node.common.offload import offloaded
+from node.common.tasks import offloaded
 from node.outposts.carrier import Carrier
 from node.outposts.salvage import Salvage, unsent_refs
 from node.ports.errors import PackRefused, ReadUnavailable, RepositoryAbsent

@@ -16,11 +16,11 @@ from node.catalog.references import reference_in
 from node.config import Config
 from node.membership.rejoin_source import RejoinSource
 from node.ports.errors import NodeError, RepositoryAbsent
-from node.protocol.location_queries import Locate, Locations
 from node.protocol.messages import Query, Status
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.reasons import Reason, received
+from node.protocol.queries import Locate, Locations
 from node.recovery.reports import Stored, StoredCopy, StoredPage
 from node.replica.parts import ClusterView, Storage
 from node.replica.replicas import Replicas

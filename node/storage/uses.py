@@ -1,13 +1,14 @@
 """Stores the day on which this node last accepted each token and key, in ``data_dir/.last-use.sqlite``."""
 
+import asyncio
 import sqlite3
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import TypeVar
 
 from node.ports.errors import StorageError
 from node.ports.uses import Coverage
-from node.storage.side_database import SideDatabase
 
 FILE = ".last-use.sqlite"
 
@@ -15,6 +16,8 @@ _TABLES = (
     "CREATE TABLE IF NOT EXISTS uses (credential TEXT PRIMARY KEY, day INTEGER NOT NULL) WITHOUT ROWID",
     "CREATE TABLE IF NOT EXISTS coverage (one INTEGER PRIMARY KEY, complete_after INTEGER, boot INTEGER, cluster_state TEXT)",
 )
+
+_NO_DAMAGE = ("SQLITE_FULL", "SQLITE_BUSY", "SQLITE_CANTOPEN", "SQLITE_READONLY", "SQLITE_IOERR")
 
 _T = TypeVar("_T")
 
@@ -64,3 +67,29 @@ class SqliteUses:
         if existed and not self._existed:
             raise StorageError(f"{self._database.path} has vanished")
         return self._existed
+
+
+class SideDatabase:
+    """A small SQLite file whose loss is harmless. A damaged file is removed, and the next call starts anew.
+
+    The file is open only during a call, and is created by the first call. Every call first executes ``setup``.
+    """
+
+    def __init__(self, path: Path, *setup: str) -> None:
+        self.path, self._setup = path, setup
+
+    async def run(self, work: Callable[[sqlite3.Connection], _T]) -> _T:
+        """Runs ``work`` in a thread, as one transaction. Raises ``StorageError``."""
+        return await asyncio.to_thread(self._run, work)
+
+    def _run(self, work: Callable[[sqlite3.Connection], _T]) -> _T:
+        try:
+            with closing(sqlite3.connect(self.path)) as db, db:
+                for statement in self._setup:
+                    db.execute(statement)
+                return work(db)
+        except (sqlite3.Error, UnicodeError) as error:
+            if not getattr(error, "sqlite_errorname", "").startswith(_NO_DAMAGE):
+                with suppress(OSError):  # if this fails, the next call reports the error
+                    self.path.unlink()
+            raise StorageError(f"{self.path}: {error}") from error

@@ -9,8 +9,8 @@ import msgspec
 
 from node.workers.git import Git, TooMuch, Unreadable
 from node.workers.html import pages
+from node.workers.html.formatting import templates
 from node.workers.html.job import PageJob
-from node.workers.html.rendering import templates
 from node.workers.jobs import HEAD_BYTES, Result, framed
 from node.workers.objects import operations, search
 from node.workers.objects.calls import Call, Search

@@ -18,10 +18,9 @@ from api.github.internal import call
 from api.github.repositories import owner_of, summary
 from api.github.request import ApiRequest
 from api.problems import KINDS, problem
-from node.access.numbers import number_of
 from node.access.search import FIELDS, LENGTH_MAX, Search
 from node.access.terms import Term
-from node.protocol.model.ids import RepoId
+from node.protocol.model.ids import RepoId, number_of
 from node.protocol.model.names import RepositoryName, check_owner
 from node.workers.objects.shapes import Json
 

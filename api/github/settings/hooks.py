@@ -11,10 +11,10 @@ from api.github.request import ApiRequest
 from api.github.settings import fixed, records
 from node.access.hook_rights import of_pattern
 from node.access.hooks import PREFIX, Hook, HookName
-from node.access.numbers import number_of
 from node.access.rules import Right
 from node.hooks.backlog import id_of
 from node.hooks.github import described
+from node.protocol.model.ids import number_of
 from node.workers.objects.shapes import Json
 
 MASK = "********"

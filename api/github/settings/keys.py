@@ -11,10 +11,10 @@ from msgspec import Meta, Struct
 from api.github.request import ApiRequest
 from api.github.settings import fixed, records
 from api.problems import problem
-from node.access.numbers import number_of
 from node.access.records import RepositoryRecord
 from node.access.ssh_keys import Key, public_key
 from node.access.state import AccessState
+from node.protocol.model.ids import number_of
 from node.workers.objects.shapes import Json, timestamp
 
 

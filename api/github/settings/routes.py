@@ -8,7 +8,7 @@ from starlette.responses import Response
 from api.authorization import ADMIN as CLUSTER_ADMIN
 from api.authorization import ANYBODY, Needs
 from api.github.request import ApiRequest
-from api.github.settings import collaborators, fixed, hooks, keys, organization, protection, renames, repository, teams
+from api.github.settings import collaborators, fixed, hooks, keys, owners, protection, repository, teams
 from api.web.addresses import ADMIN, FETCH
 from node.access.records import Group, User
 
@@ -92,9 +92,9 @@ ROUTES: tuple[tuple[str, str, Needs, Handler], ...] = (
     ("POST", _RULE + "/required_signatures", ADMIN, partial(_unsupported, "required signatures")),
     ("DELETE", _RULE + "/required_signatures", ADMIN, partial(_constant, None)),
     ("DELETE", _RULE + "/required_pull_request_reviews", ADMIN, partial(_constant, None)),
-    ("PATCH", "/admin/users/{owner}", CLUSTER_ADMIN, partial(renames.rename, User)),
-    ("PATCH", "/admin/organizations/{owner}", CLUSTER_ADMIN, partial(renames.rename, Group)),
-    ("PATCH", "/orgs/{owner}", ANYBODY, organization.update),
+    ("PATCH", "/admin/users/{owner}", CLUSTER_ADMIN, partial(owners.rename, User)),
+    ("PATCH", "/admin/organizations/{owner}", CLUSTER_ADMIN, partial(owners.rename, Group)),
+    ("PATCH", "/orgs/{owner}", ANYBODY, owners.update),
     ("GET", "/orgs/{org}/teams", ANYBODY, teams.index),
     ("POST", "/orgs/{org}/teams", ANYBODY, teams.create),
     *(

@@ -18,14 +18,13 @@ from api.github.settings import by_name, fixed, records
 from api.problems import problem
 from node.access import parts
 from node.access.entries import Entries
-from node.access.numbers import number_of
 from node.access.records import Group, Record, Role
 from node.access.records import Team as StoredTeam
 from node.access.roles import granted_groups
 from node.access.rules import CLUSTER, RIGHTS, SELF, Right, right_to_record
 from node.access.state import AccessState
 from node.access.terms import Term
-from node.protocol.model.ids import OwnerId, RepoId
+from node.protocol.model.ids import OwnerId, RepoId, number_of
 from node.workers.objects.shapes import Json, timestamp
 
 NUMBER_MAX = 1000

@@ -9,7 +9,7 @@ from node.answers.access import LastUsePage
 from node.answers.common import Day
 from node.command.client import NodeSilent, get_pages
 from node.command.output import CommandError, Exit, Output
-from node.protocol.use_queries import CREDENTIALS_MAX
+from node.protocol.queries import CREDENTIALS_MAX
 
 
 class Use(TypedDict):

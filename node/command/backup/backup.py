@@ -33,8 +33,7 @@ from node.command.backup.folder import Backup, Creation, Damaged, Folder, Saved,
 from node.command.backup.identity import is_from
 from node.command.backup.keys import as_backup_owner, keys_at, record_good_backup, save_keys
 from node.command.backup.losses import LOST, Losses
-from node.command.backup.names import lists_in
-from node.command.backup.pointers import reached_files, unlisted_pointers
+from node.command.backup.objects import lists_in, reached_files, unlisted_pointers
 from node.command.backup.proof import saved_value
 from node.command.backup.prune import Pruned, notices, remove_old
 from node.command.backup.retention import Protected

@@ -26,9 +26,8 @@ from node.command.disk_map import DiskMap
 from node.command.output import CommandError
 from node.command.recovery.copies import all_copies
 from node.protocol.model.ids import RepoId
-from node.protocol.model.incomplete import TEMPORARY_PREFIXES
 from node.protocol.model.metadata_refs import is_metadata
-from node.protocol.model.names import HIDDEN_PREFIX
+from node.protocol.model.names import HIDDEN_PREFIX, TEMPORARY_PREFIXES
 from node.protocol.model.register import Register
 
 Relation = Literal["same", "ahead", "behind", "diverged", "other"]

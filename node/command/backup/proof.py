@@ -1,7 +1,7 @@
 """Verifies snapshots before they are used. A snapshot has one page per line, both in transit and in the folder.
 
 The list of repositories may not fit into memory. The tags that store this list are therefore omitted from the returned
-register, although they are included when the digest of ``gitquorum/access`` is verified. ``names.py`` reads these tags.
+register, although they are included when the digest of ``gitquorum/access`` is verified. ``objects.py`` reads these tags.
 """
 
 from collections.abc import Iterable, Iterator

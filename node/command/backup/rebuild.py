@@ -23,8 +23,7 @@ from node.catalog.repositories import Lists
 from node.catalog.repository_edits import SEGMENT_MAX
 from node.command.backup.folder import Backup, Damaged, Folder, file_of
 from node.command.backup.identity import CONTINUING, Identity, Origin, Relation
-from node.command.backup.names import lists_in
-from node.command.backup.objects import objects_of
+from node.command.backup.objects import lists_in, objects_of
 from node.command.backup.omissions import relations
 from node.command.backup.proof import value_of
 from node.command.backup.remainder import Remainder, remainder, temporary, wanted_of

@@ -8,8 +8,8 @@ from node.command.backup.outposts import merged
 from node.command.backup.proof import value_of
 from node.command.backup.source import Source
 from node.protocol.model.ids import RepoId
-from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
 from node.protocol.model.lfs import LargeFile
+from node.protocol.model.names import INCOMPLETE_PREFIXES
 from node.protocol.model.register import Register
 
 

@@ -1,9 +1,11 @@
-"""Reports what removed accounts and groups have left behind: credentials, webhooks, locks, and whatever has no admin."""
+"""Reports unfinished renames of accounts and groups, and what removed ones have left behind: credentials, webhooks, locks, and
+whatever has no admin."""
 
 from contextlib import suppress
 from itertools import islice
 
 from node.answers.departures import Leftover, LeftoverPage
+from node.answers.names import RenamePage
 from node.command.client import NodeSilent, get_pages
 from node.command.doctor.check import Check, Statuses
 from node.command.output import CommandError
@@ -40,3 +42,14 @@ def _check(left: Leftover) -> Check:
     revoked = "credentials, locks and the webhooks that cannot be handed over"
     fix = f"{review}; the next command revokes {revoked}, and hands the rest to {successor}"
     return Check("removed names", "note", detail, fix, (f"{command} --yes --revoke --hand-over {successor}",))
+
+
+def unfinished_renames(statuses: Statuses) -> list[Check]:
+    url, found = next((node.url for node, state in statuses.items() if state["ready"]), ""), list[Check]()
+    with suppress(NodeSilent, CommandError):  # other checks report a silent node, and older releases lack this route
+        for page in get_pages(url, "/-/renames?limit=1000", "renames cannot be listed", RenamePage) if url else ():
+            for each in page["renames"]:
+                detail = f"{each['former']} is now {each['name']}, but repositories or records still use the former name"
+                command = f"gitquorum {each['kind']} rename {each['former']} {each['name']}"
+                found.append(Check("rename", "problem", detail, command, (command,)))
+    return found

@@ -17,7 +17,6 @@ from node.command.cluster.status import node_statuses
 from node.command.deploy import compose
 from node.command.doctor import (
     alerts,
-    backups,
     clocks,
     disks,
     founding,
@@ -30,7 +29,6 @@ from node.command.doctor import (
     nodes,
     outposts,
     recovery,
-    renames,
     rotation,
     running,
     settings,
@@ -171,8 +169,8 @@ def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check], *, every: 
         detail = "all nodes work, so only the first repositories were checked for a majority"
         found.append(Check("repositories", "note", detail, "gitquorum doctor --all"))
     found += lfs.never_uploaded(statuses) + webhooks.hooks_run(statuses)  # these must not block recovery advice
-    found += backups.nightly(statuses) + founding.rescued(statuses)
-    return found + renames.finished(statuses) + leftovers.left_behind(statuses, every=every)
+    found += machine.nightly_backups(statuses) + founding.rescued(statuses)
+    return found + leftovers.unfinished_renames(statuses) + leftovers.left_behind(statuses, every=every)
 
 
 def _statuses(home: Home, cluster: Cluster, *, link_down: bool) -> Statuses:

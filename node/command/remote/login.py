@@ -6,22 +6,25 @@ may have no other token.
 
 import getpass
 import os
+import re
+import ssl
 import sys
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Annotated
 
 import typer
 
 from node.answers.access import WhoAmI
-from node.answers.nodes import Alive
+from node.answers.nodes import Alive, Authorities
 from node.command.client import authorization, not_a_node, request
 from node.command.credential_store import TOKEN_VARIABLE, clean_token
 from node.command.machine_node import MachineNode
 from node.command.options import From, NodeUrl, home_of
 from node.command.output import CommandError, Exit, Output
 from node.command.remote import store, trust
-from node.command.remote.pinning import fetched_ca
 from node.command.remote.urls import is_loopback, node_url
 from node.common.text.files import decode, read_limited
 
@@ -140,3 +143,32 @@ def _describe(who: WhoAmI) -> str:
     if who.get("refs"):
         details.append(f"writes only {' '.join(who['refs'])}")
     return f"{who['name']} ({', '.join(details)})"
+
+
+@contextmanager
+def fetched_ca(url: str, given: str) -> Iterator[Path]:
+    """Yields a temporary file with the CA's certificates. No credential is sent. Raises ``CommandError`` and ``NodeSilent``."""
+    digits = given.lower().removeprefix("sha256:").replace(":", "")
+    if not re.fullmatch("[0-9a-f]{64}", digits) or not url.startswith("https:"):
+        raise CommandError("--ca-fingerprint needs an https:// URL, and sha256: with all 64 digits after it", Exit.USAGE)
+    if (pinned := _authorities(url, verify=False).get(f"sha256:{digits}")) is None:
+        raise CommandError(
+            f"the CA of {url} has another fingerprint, so no token was sent; gitquorum setup on a node prints the right one"
+        )
+    with TemporaryDirectory() as folder:
+        (file := Path(folder, "ca.pem")).write_text(pinned)
+        with trust.trusting(file):  # during a rotation, the verified node also vouches for the second CA
+            file.write_text("".join(_authorities(url, verify=True).values()) or pinned)
+        yield file
+
+
+def _authorities(url: str, *, verify: bool) -> dict[str, str]:
+    """Returns the certificates by fingerprint. Each is encoded again, so that it holds nothing but what was hashed."""
+    answer = request(url, "GET", "/-/ca", unknown=True, verify=verify)
+    with suppress(KeyError, TypeError, ValueError, AttributeError):
+        certificates = [
+            ssl.DER_cert_to_PEM_cert(ssl.PEM_cert_to_DER_cert(each)) for each in answer.body_as(Authorities)["certificates"]
+        ]
+        if certificates:
+            return {trust.fingerprint_of(each): each for each in certificates}
+    raise CommandError(f"{url} publishes no CA of its own; omit --ca-fingerprint, or use --ca-file")

@@ -22,8 +22,7 @@ from node.command.output import CommandError
 from node.config import Config
 from node.crypto.key_exchange import PATH, Address, KeyAnswer, KeyRequest
 from node.crypto.key_files import state_of
-from node.crypto.keys import KeyRefused, public_text, read_private
-from node.crypto.sealed import encrypt
+from node.crypto.keys import KeyRefused, encrypt, public_text, read_private
 from node.crypto.shared_keys import Holding, KeyChange, KeyFiles, Kind
 from node.storage.node_list import load_nodes
 

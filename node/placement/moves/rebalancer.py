@@ -29,7 +29,7 @@ from node.ports.errors import NodeError
 from node.ports.journal import Held
 from node.protocol.model.ids import ORIGIN, NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
-from node.protocol.move_reports import Progress
+from node.protocol.reports import Progress
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.replicas import Replicas
 

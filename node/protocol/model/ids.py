@@ -109,3 +109,8 @@ def as_forwarded(txn: TxnId) -> TxnId:
 def is_forwarded(txn: TxnId) -> bool:
     """Whether this is the first attempt of a forwarded request. It is also true, harmlessly, of one in 65,536 other IDs."""
     return txn.partition("-")[2].startswith(_FORWARDED) and "." not in txn
+
+
+def number_of(name: str) -> int:
+    """Derives a GitHub-style numeric ID that is small enough for JavaScript to represent exactly."""
+    return int.from_bytes(sha256(name.lower().encode()).digest()[:6])

@@ -5,6 +5,7 @@ file in git. Like packs, files are transferred separately from the vote.
 """
 
 import json
+import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Self
@@ -16,6 +17,13 @@ from node.protocol.model.table import Table
 FILES_PER_REQUEST_MAX = 2000
 LOCKS_MAX = 10_000
 PATH_BYTES_MAX = 1024
+SIZES = range(100, 1025)
+"""The possible sizes of a pointer, in bytes."""
+
+_VERSION = re.compile(rb"(?:\A\s*|\Aext-[^\0]*\n)version \S*(?:git-lfs|hawser|git-media)")
+_FILE = re.compile(rb"\soid sha256:([0-9a-f]{64})\s")
+_EMPTY = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
+"""git-lfs never uploads the empty file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,3 +129,13 @@ class LfsUpdate:
         """Yield the lines that this update contributes to the digest of its change."""
         yield from (f"file {file}" for file in self.adds)
         yield f"lfs {json.dumps(self.drops)} {self.searched} {self.locks} {self.unlocks}"
+
+
+def file_named_by(blob: bytes) -> Digest | None:
+    """Returns the file that a blob points to. Reference: https://github.com/git-lfs/git-lfs/blob/main/docs/spec.md
+
+    Like git-lfs, this accepts the format's older names, extensions, and any white space. If it missed a pointer, the next
+    garbage collection would drop that pointer's file (L5).
+    """
+    found = _FILE.search(blob) if len(blob) in SIZES and _VERSION.match(blob) else None
+    return Digest(name) if found and (name := found[1].decode()) != _EMPTY else None

@@ -10,7 +10,7 @@ from node.ports.system import Clock
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
-from node.protocol.move_reports import Progress
+from node.protocol.reports import Progress
 from node.replica.transactions.recorder import Transactions
 
 REMEMBERED_MAX = 16_384

@@ -23,7 +23,7 @@ from node.ports.journal import Journal
 from node.ports.uses import Coverage, UseFile
 from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId
-from node.protocol.use_queries import UseQuery, UseReport
+from node.protocol.queries import UseQuery, UseReport
 from node.service.access.authorizer import Access
 
 SAVE_AFTER_S = 30.0

@@ -24,8 +24,7 @@ import msgspec
 import structlog
 
 from node.access.records import ACCESS_REPOSITORY
-from node.access.state import AccessState, term_changes
-from node.access.stored_blobs import StoredBlobs
+from node.access.state import AccessState, StoredBlobs, term_changes
 from node.access.terms import Term, unreadable_term
 from node.catalog.index import Changes, FrozenIndex, Index, IndexVersion, changes_between
 from node.catalog.repositories import Entry, belongs_on_disk, decode_entry, is_access_tag, key_of, stays_on_disk

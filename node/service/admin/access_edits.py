@@ -44,7 +44,7 @@ from node.common.combiner import Combiner
 from node.common.tasks import Tasks
 from node.hooks.exchange import Exchange
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadUnavailable, RepositoryAbsent
-from node.ports.levels import LevelStore
+from node.ports.journal import LevelStore
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import RepositoryName

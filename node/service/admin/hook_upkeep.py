@@ -19,7 +19,7 @@ from node.catalog.repository_edits import DAY_MS, Tags
 from node.peers.clocks import ClusterClock
 from node.peers.peers import Peers
 from node.ports.errors import NodeError
-from node.ports.levels import LevelStore
+from node.ports.journal import LevelStore
 from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import VoterSet

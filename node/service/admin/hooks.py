@@ -32,7 +32,7 @@ from node.hooks.sender import Sender
 from node.peers.clocks import ClusterClock
 from node.ports.errors import Busy, ReadUnavailable, RepositoryAbsent
 from node.ports.hooks import Reception
-from node.ports.levels import LevelStore
+from node.ports.journal import LevelStore
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.features import Feature
 from node.protocol.model.ids import OwnerId, RepoId

@@ -20,7 +20,7 @@ from node.access.rules import CLUSTER, RIGHTS, SELF, Credential, Login, Right, R
 from node.access.state import AccessState
 from node.config import Config, Issuer
 from node.ports.errors import AccessRefused
-from node.ports.levels import LevelStore
+from node.ports.journal import LevelStore
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.features import Feature
 from node.protocol.model.names import NameRefused, check_owner

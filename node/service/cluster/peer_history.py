@@ -14,7 +14,6 @@ from node.config import Config
 from node.maintenance.repair.anti_entropy import AntiEntropy
 from node.ports.errors import HistorySkipped, NodeError
 from node.ports.journal import Held
-from node.protocol.lock_queries import LockPage, LockQuery
 from node.protocol.messages import (
     INLINE_TOTAL_BYTES_MAX,
     TINY_PACK_BYTES_MAX,
@@ -40,10 +39,10 @@ from node.protocol.messages import (
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import ORIGIN, NodeId, RepoId, TxnId
 from node.protocol.model.register import Register
+from node.protocol.queries import LockPage, LockQuery, UseQuery, UseReport
 from node.protocol.recovery.snapshot import PACKS_MAX, Snapshot, is_shorter
 from node.protocol.repack import size_of
 from node.protocol.unset import UNSET, Unset
-from node.protocol.use_queries import UseQuery, UseReport
 from node.replica.parts import ClusterView, Storage
 from node.replica.replicas import Replicas
 from node.replica.transactions.lookup import Records

@@ -9,8 +9,6 @@ from node.membership.rejoin_source import RejoinSource
 from node.membership.vouchers import Vouchers
 from node.peers.fencing import Fence
 from node.placement.moves.incoming_copies import IncomingCopies
-from node.protocol.location_queries import Latest, Locate
-from node.protocol.lock_queries import LockQuery
 from node.protocol.messages import (
     SUMMARY_PAGE,
     AcceptorRecords,
@@ -38,7 +36,7 @@ from node.protocol.messages import (
     Uploads,
 )
 from node.protocol.model.ids import NodeId
-from node.protocol.use_queries import UseQuery
+from node.protocol.queries import Latest, Locate, LockQuery, UseQuery
 from node.service.cluster.delegated import DelegatedWrites
 from node.service.cluster.peer_heartbeats import PeerHeartbeats
 from node.service.cluster.peer_history import PeerHistory

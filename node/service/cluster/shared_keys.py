@@ -8,8 +8,7 @@ import structlog
 from node.config import Config
 from node.crypto.key_exchange import Address, KeyAnswer, KeyRequest
 from node.crypto.key_files import state_of
-from node.crypto.keys import KeyRefused, public_text, read_private
-from node.crypto.sealed import decrypt
+from node.crypto.keys import KeyRefused, decrypt, public_text, read_private
 from node.crypto.shared_keys import KeyChange, KeyFiles
 from node.membership.node_list import NodeListKeeper
 from node.peers.nodes import Nodes

@@ -24,9 +24,9 @@ from node.catalog.index import Kind
 from node.config import Config
 from node.ports.journal import Journal
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.lock_queries import HOLDERS_MAX, LockQuery
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
+from node.protocol.queries import HOLDERS_MAX, LockQuery
 from node.replica.parts import ClusterView
 from node.service.access.authorizer import Access
 from node.service.admin.access_edits import AccessEdits

@@ -7,9 +7,9 @@ from typing import NamedTuple
 from node.ports.errors import TransportError
 from node.ports.journal import Journal
 from node.protocol.features import Feature
-from node.protocol.lock_queries import LOCKS_PAGE_MAX, LockPage, LockQuery
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.lfs import Lock
+from node.protocol.queries import LOCKS_PAGE_MAX, LockPage, LockQuery
 from node.replica.parts import ClusterView
 
 QUERY_TIMEOUT_S = 3.0

@@ -15,8 +15,7 @@ from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.ports.errors import ArchiveRefused, FetchFailed, TooSlow
 from node.ports.stored import Stored, as_bytes
 from node.protocol.model.ids import Digest, RepoId
-from node.protocol.model.lfs import LargeFile
-from node.protocol.model.lfs_pointers import SIZES, file_named_by
+from node.protocol.model.lfs import SIZES, LargeFile, file_named_by
 from node.protocol.model.register import Register
 from node.service.access.authorizer import Access
 from node.service.lfs.archive_formats import Form, Member, TarWriter, ZipWriter

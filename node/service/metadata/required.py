@@ -7,8 +7,8 @@ that is reported while the write is under way may not. Statuses are stored only 
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
 
+from node.access.protect import counts
 from node.access.records import EVERY_WRITER
-from node.access.reporters import counts
 from node.ports.errors import NodeError, ReadUnavailable, RepositoryAbsent
 from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.names import RepositoryName

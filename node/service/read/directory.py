@@ -16,10 +16,10 @@ from node.access.state import AccessState
 from node.catalog.index import Kind
 from node.ports.errors import NodeError, ReadUnavailable, RepositoryAbsent, TransportError
 from node.ports.journal import Changed
-from node.protocol.location_queries import LOCATIONS_MAX, Latest, LatestPage, Locate, Location, Locations
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.protocol.queries import LOCATIONS_MAX, Latest, LatestPage, Locate, Location, Locations
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.reads import Reader
 from node.replica.replicas import Replicas

@@ -1,7 +1,7 @@
 """Recognizes a repository that is half restored or half imported. No client may clone, fetch or fork such a repository."""
 
 from node.protocol.model.ids import RefName
-from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
+from node.protocol.model.names import INCOMPLETE_PREFIXES
 from node.protocol.model.register import Register
 
 _COMMANDS = {"restore": "gitquorum restore", "import": "gitquorum repo import"}

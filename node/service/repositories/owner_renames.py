@@ -18,7 +18,7 @@ from node.catalog.index import Kind
 from node.catalog.repository_edits import Tags
 from node.peers.catalog import Catalog
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadUnavailable
-from node.ports.levels import LevelStore
+from node.ports.journal import LevelStore
 from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.replica.parts import Environment

@@ -1,10 +1,20 @@
-"""A push as its sender asked for it, before any check."""
+"""A push as its sender asked for it, and the first check of its refs."""
 
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, field
 
+from node.protocol.model.change import UPDATES_PER_REQUEST_MAX, RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, TxnId
-from node.protocol.model.names import RepositoryName
+from node.protocol.model.names import (
+    NODE_PREFIXES,
+    NameRefused,
+    RepositoryName,
+    check_deletable_ref,
+    check_ref_level,
+    check_writable_ref,
+)
+from node.protocol.model.reasons import Reason
 from node.service.write.client_wait import ClientWait
 
 Refusals = dict[RefName, str]
@@ -66,3 +76,28 @@ class PushRequest:
     """An ID chosen by a forwarding node, which reports it to the client if this node stops answering."""
     source_bytes: int = 0
     """See ``ObjectStore.receive``."""
+
+
+def select(commands: Sequence[Command], level: int, *, client: bool = True) -> tuple[Sequence[RefUpdate], Refusals]:
+    """Returns the commands that are valid at this cluster level, and the reason for each refused command."""
+    times = Counter(command.ref for command in commands)
+    updates: list[RefUpdate] = []
+    refusals: Refusals = {}
+    for command in commands:
+        ref = RefName(command.ref)
+        if times[ref] > 1:
+            refusals[ref] = "multiple updates for one ref are not allowed"
+        elif command.old == command.new and command.deletes:
+            refusals[ref] = Reason.REF_ABSENT.sentence()
+        elif len(updates) >= UPDATES_PER_REQUEST_MAX:
+            refusals[ref] = f"more than {UPDATES_PER_REQUEST_MAX} refs in one push, push it again"
+        else:
+            try:
+                if client and ref.startswith(NODE_PREFIXES):
+                    (check_deletable_ref if command.deletes else check_writable_ref)(ref)
+                update = RefUpdate(ref, command.old, command.new)
+                check_ref_level(ref, level)
+                updates.append(update)
+            except NameRefused as error:
+                refusals[ref] = str(error)
+    return updates, refusals

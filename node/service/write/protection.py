@@ -21,15 +21,14 @@ from node.access.protect import (
 from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Who, client_of, right_of
 from node.catalog.repositories import Outpost, Resolved
 from node.common.concurrency_limiter import ConcurrencyLimiter
-from node.common.offload import offloaded
+from node.common.tasks import offloaded
 from node.config import Config
 from node.ports.errors import AccessRefused
 from node.ports.journal import Journal
 from node.ports.objects import Quarantine
 from node.protocol.model.change import ChangeKind, RefUpdate
 from node.protocol.model.ids import Oid, RefName, RepoId
-from node.protocol.model.incomplete import TEMPORARY_PREFIXES
-from node.protocol.model.names import RESTORE_KEY_PREFIX, RepositoryName
+from node.protocol.model.names import RESTORE_KEY_PREFIX, TEMPORARY_PREFIXES, RepositoryName
 from node.protocol.model.outpost_refs import conflict_ref, is_kept
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register

@@ -1,6 +1,6 @@
 """Runs a push from its first byte to its outcome. All git transports use this module, which is independent of HTTP.
 
-    select     remove bad names and duplicates                              ``bad_refs.py``
+    select     remove bad names and duplicates                              ``command.py``
     receive    git checks the pack in a quarantine                          ``storage/git/receive/quarantine.py``
     examine    each new value exists, and its ref may point at it           ``storage/git/receive/ref_targets.py``
     protect    the repository's rules and the operator's program allow it   ``protection.py``

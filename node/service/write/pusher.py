@@ -7,11 +7,10 @@ from node.catalog.repositories import has_other_end
 from node.ports.errors import AccessRefused
 from node.ports.objects import Quarantine
 from node.protocol.model.change import RefUpdate
-from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
+from node.protocol.model.names import INCOMPLETE_PREFIXES
 from node.protocol.unset import UNSET, Unset
 from node.service.access.authorizer import Access
-from node.service.write.bad_refs import select
-from node.service.write.command import Command, PushRequest, Refusals
+from node.service.write.command import Command, PushRequest, Refusals, select
 from node.service.write.lfs_pointers import OPTION
 from node.service.write.protection import ProtectionVerdict, Protector
 from node.service.write.request import Admit

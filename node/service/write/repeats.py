@@ -35,8 +35,7 @@ from node.replica.host import ReplicaHost
 from node.replica.parts import ClusterView, Environment
 from node.replica.replicas import Replicas
 from node.service.read.reads import Consistency, Reads
-from node.service.write.bad_refs import select
-from node.service.write.command import Arrival, Command
+from node.service.write.command import Arrival, Command, select
 
 KEY_PREFIX = "push "
 """The prefix of a push's idempotency key. Clients' keys never contain a space."""

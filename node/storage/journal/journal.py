@@ -30,7 +30,6 @@ from node.ports.errors import DamagedPart, JournalDamaged, MembersChanged, OutOf
 from node.ports.journal import Changed, Committed, Held, Identity, Loaded, TransactionRecord
 from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp, Op, SnapshotOp, WriteVerdict
 from node.protocol.consensus.set_aside import SetAside
-from node.protocol.lock_queries import LockQuery
 from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import PackRef
@@ -39,6 +38,7 @@ from node.protocol.model.lfs import Lock
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import RefTable
 from node.protocol.model.register import Register
+from node.protocol.queries import LockQuery
 from node.protocol.recovery.epochs import MemberState
 from node.storage.journal import reads
 from node.storage.journal.codec import to_text

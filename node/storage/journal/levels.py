@@ -11,7 +11,7 @@ import sqlite3
 from typing import NamedTuple
 
 from node.ports.errors import DamagedPart, JournalDamaged
-from node.ports.levels import LevelState
+from node.ports.journal import LevelState
 from node.protocol.levels import HIGHEST, LOWEST, Levels
 from node.storage.journal.tables.epochs import Submit
 from node.storage.journal.tables.rows import row_sum

@@ -14,7 +14,6 @@ from typing import TypeVar
 
 from node.ports.errors import DamagedPart, DiskRefused, HistorySkipped, JournalDamaged, JournalRefused, StorageError
 from node.ports.journal import Changed, Committed, Held, Loaded, TransactionRecord
-from node.protocol.lock_queries import LOCKS_PAGE_MAX, LockQuery
 from node.protocol.messages import HistoryEntry, InlinePack, Summary
 from node.protocol.model.ids import ORIGIN, Digest, Position, RefName, RepoId, TxnId
 from node.protocol.model.lfs import NO_FILES, NO_LOCKS, FileTable, Lock
@@ -22,6 +21,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import EMPTY, RefTable
 from node.protocol.model.register import NO_PACKS, ListedPack, Register
 from node.protocol.model.table import Table
+from node.protocol.queries import LOCKS_PAGE_MAX, LockQuery
 from node.storage.journal.codec import read_certificate, read_change, read_extras, read_transaction, read_voters
 from node.storage.journal.errors import storage_error
 from node.storage.journal.schema import connect_reader

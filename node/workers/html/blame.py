@@ -10,9 +10,9 @@ from node.protocol.model.object_format import OID_PATTERN
 from node.workers.charsets import decode, is_binary, visible, wide_charset
 from node.workers.git import Absent, Commit, Git, TooMuch, seconds
 from node.workers.html.files import TEXT_BYTES_MAX, facts_of, is_too_long
+from node.workers.html.formatting import render
 from node.workers.html.highlighting import file_lines
 from node.workers.html.job import PageJob, PageResult
-from node.workers.html.rendering import render
 
 RESERVE_S = 0.7
 """Git is stopped this long before the deadline, to leave time for rendering. Lines not yet blamed then show no commit."""

@@ -7,9 +7,9 @@ from node.workers.charsets import decode, text_of, visible
 from node.workers.git import SUBMODULE, Absent, Git, TooMuch, is_plain
 from node.workers.html import diffs, files
 from node.workers.html.file_history import History, history_of
+from node.workers.html.formatting import render
 from node.workers.html.job import PageJob, PageResult
 from node.workers.html.refs import link_names
-from node.workers.html.rendering import render
 from node.workers.identities import identity_in
 
 SHOWN = 50

@@ -9,12 +9,11 @@ from markupsafe import Markup
 from node.workers.charsets import SNIFF_BYTES, UTF_8, charset_of, decode, is_binary, text_of, visible
 from node.workers.git import LINK, Entry, Git
 from node.workers.html import submodules
-from node.workers.html.formatting import counted, size
+from node.workers.html.formatting import counted, render, size
 from node.workers.html.highlighting import file_lines
 from node.workers.html.job import PageJob, PageResult
 from node.workers.html.last_commits import last_commits
 from node.workers.html.markup import formats
-from node.workers.html.rendering import render
 from node.workers.jobs import IMAGES, RESULT_BYTES_MAX
 from node.workers.readme import find_readme
 

@@ -7,13 +7,16 @@ import re
 import shlex
 from collections.abc import Iterable
 from datetime import UTC, datetime
+from functools import cache
 from pathlib import Path
+from typing import Any
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup, escape
 
 from node.workers.charsets import INVISIBLE, visible
-from node.workers.links import fits
+from node.workers.html.job import PageJob
+from node.workers.links import Links, fits
 from node.workers.revisions import short_name
 
 DAY_S = 86_400
@@ -118,3 +121,14 @@ def number(count: float) -> str:
 
 def counted(count: int, one: str, many: str = "") -> str:
     return f"1 {one}" if count == 1 else f"{count:,} {many or one + 's'}"
+
+
+templates = cache(environment)
+
+
+def links_of(job: PageJob) -> Links:
+    return Links(job.repository, job.rev, job.root)
+
+
+def render(template: str, job: PageJob, **values: Any) -> bytes:
+    return templates().get_template(template).render(job=job, links=links_of(job), **values).encode("utf-8", "replace")

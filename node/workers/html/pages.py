@@ -1,26 +1,14 @@
-"""Runs one ``PageJob`` in a worker."""
+"""Runs one ``PageJob`` in a worker. For a download, it only finds the object's ID, and the node then streams the object."""
 
 from collections.abc import Callable, Mapping
 
+from node.protocol.model.lfs import file_named_by
+from node.workers.charsets import SAMPLE_BYTES, charset_of, is_binary, sample
 from node.workers.git import Absent, Git, TooMuch
-from node.workers.html import blame, commits, downloads, files, notes, refs, search
+from node.workers.html import blame, commits, files, notes, refs, search
+from node.workers.html.formatting import render
 from node.workers.html.job import PageJob, PageResult
-from node.workers.html.rendering import render
 from node.workers.jobs import LIMITS, PARTIAL_CACHE_S, RESULT_BYTES_MAX
-
-PAGES: Mapping[str, Callable[[Git, PageJob], PageResult]] = {
-    "files": files.show,
-    "log": commits.log,
-    "commit": commits.one,
-    "compare": commits.compare,
-    "refs": refs.show,
-    "find": search.show,
-    "blame": blame.show,
-    "notes": notes.show,
-    "blob": downloads.blob,
-    "patch": downloads.patch,
-    "archive": downloads.archive,
-}
 
 
 def run(git: Git, job: PageJob) -> PageResult:
@@ -38,3 +26,40 @@ def run(git: Git, job: PageJob) -> PageResult:
     if result.unfinished or result.hurried:
         result.cache_s = 0 if result.unfinished else PARTIAL_CACHE_S
     return result
+
+
+def blob(git: Git, job: PageJob) -> PageResult:
+    _, entry = git.locate(job)
+    if not entry.is_file:
+        raise Absent("The requested path is not a file.")
+    head = git.blob(entry.oid, SAMPLE_BYTES)
+    charset = "" if is_binary(head) else charset_of(sample(head))
+    return PageResult(oid=entry.oid, size_bytes=entry.size, charset=charset, large_file=file_named_by(head) or "")
+
+
+def patch(git: Git, job: PageJob) -> PageResult:
+    (commit,) = git.commits("-n1", git.commit_id(job.oid, job.rev))
+    if len(commit.parents) > 1:
+        raise Absent("A merge commit cannot be downloaded as a patch.")
+    git.advise("format-patch", "-1", job.rev)
+    git.output("diff-tree", "-r", "--root", "--name-only", commit.oid)  # fails if nested trees expand to too many paths
+    return PageResult(oid=commit.oid)
+
+
+def archive(git: Git, job: PageJob) -> PageResult:
+    return PageResult(oid=git.commit_id(job.oid, job.rev))
+
+
+PAGES: Mapping[str, Callable[[Git, PageJob], PageResult]] = {
+    "files": files.show,
+    "log": commits.log,
+    "commit": commits.one,
+    "compare": commits.compare,
+    "refs": refs.show,
+    "find": search.show,
+    "blame": blame.show,
+    "notes": notes.show,
+    "blob": blob,
+    "patch": patch,
+    "archive": archive,
+}

@@ -6,8 +6,8 @@ from typing import NamedTuple
 
 from node.workers.charsets import decode, text_of
 from node.workers.git import Git, TooMuch, seconds
+from node.workers.html.formatting import render
 from node.workers.html.job import PageJob, PageResult
-from node.workers.html.rendering import render
 from node.workers.identities import identity_in
 from node.workers.revisions import candidates, link_name, short_name
 

@@ -8,9 +8,9 @@ from markupsafe import Markup
 
 from node.workers.charsets import charset_of, decode, text_of, visible
 from node.workers.git import WORD_LENGTH_MAX, Git, Match
+from node.workers.html.formatting import render
 from node.workers.html.job import PageJob, PageResult
 from node.workers.html.markup.formats import is_rendered
-from node.workers.html.rendering import render
 from node.workers.links import fits
 
 NAMES_MAX, LINES_MAX, FILE_LINES_MAX = 50, 200, 10

@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from node.workers.git import SUBMODULE, Entry, Git
+from node.workers.html.formatting import render
 from node.workers.html.job import PageJob
-from node.workers.html.rendering import render
 from node.workers.links import Links
 from node.workers.submodules import Submodule, page_elsewhere, repository_here, submodules_of
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import pytest
 
 from node.command.client import acting_with
-from node.command.doctor import renames
+from node.command.doctor import leftovers
 from node.service.repositories import owner_renames
 from tests.support.github import Api
 from tests.support.in_process.runtime import OPERATOR
@@ -29,7 +29,7 @@ class Node:
 
 def diagnose(shell):
     with acting_with(node := Node(shell.url, shell.token)):
-        return renames.finished({node: {"ready": True}})
+        return leftovers.unfinished_renames({node: {"ready": True}})
 
 
 async def test_an_interrupted_rename_shows_in_doctor_and_keeps_everything_working(tmp_path, capsys, monkeypatch):

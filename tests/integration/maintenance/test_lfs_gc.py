@@ -13,7 +13,7 @@ from node.access.rules import Credential
 from node.maintenance.housekeeping import pack_scheduler
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, NodeId
-from node.protocol.model.lfs_pointers import file_named_by
+from node.protocol.model.lfs import file_named_by
 from node.service.write.command import Command
 from node.storage.git.read import lfs_pointers
 from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, one_repository, push_to

@@ -16,8 +16,8 @@ from pathlib import Path
 from node.workers.charsets import text_of, visible
 from node.workers.git import Git, TooMuch
 from node.workers.html import diffs
+from node.workers.html.formatting import render
 from node.workers.html.job import PageJob
-from node.workers.html.rendering import render
 from tests.support.in_process.git_node import git
 
 Line = tuple[str, int, int, str]

@@ -51,7 +51,7 @@ from node.protocol.messages import (
 )
 from node.protocol.model.change import Change, ChangeKind, Needs, PackRef, RefUpdate
 from node.protocol.model.ids import Digest, NodeId, Oid, RefName, RepoId, TxnId
-from node.protocol.model.lfs_pointers import file_named_by
+from node.protocol.model.lfs import file_named_by
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import RefTable

@@ -17,7 +17,6 @@ from node.ports.journal import Changed, Committed, Held, Identity, Loaded, Trans
 from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp, Op, PromiseOp, SnapshotOp, WriteVerdict
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.consensus.set_aside import SetAside, harder
-from node.protocol.lock_queries import LOCKS_PAGE_MAX, LockQuery
 from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import PackRef
@@ -26,6 +25,7 @@ from node.protocol.model.lfs import NO_FILES, NO_LOCKS, Lock
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import EMPTY
 from node.protocol.model.register import NO_PACKS, Register
+from node.protocol.queries import LOCKS_PAGE_MAX, LockQuery
 from node.service.write.quotas import stored_bytes
 from node.storage.journal.deferred import Deferred, Notes
 from node.storage.journal.group_commit import LINGER_S, RETRY_S

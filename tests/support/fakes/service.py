@@ -28,7 +28,6 @@ from node.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReach
 from node.ports.journal import TransactionRecord
 from node.protocol.consensus.outcome import Base, Outcome, OutcomeKind, VoterReport
 from node.protocol.levels import FINAL
-from node.protocol.location_queries import Location
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.certificate import Certificate, SignedVote
 from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
@@ -37,6 +36,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
+from node.protocol.queries import Location
 from node.recovery.reports import RecoveryRefused, Stored, StoredPage
 from node.service.admin.access_edits import Edited, NewToken, TokenRequest
 from node.service.admin.access_log import AccessLogPage

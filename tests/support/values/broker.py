@@ -12,8 +12,6 @@ from node.peers.epochs import SeenEpochs
 from node.ports.transport import TaggedMessage
 from node.protocol.consensus.acceptor import Accepted
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.location_queries import Latest, LatestPage, Locate, Location, Locations
-from node.protocol.lock_queries import LockPage, LockQuery
 from node.protocol.messages import (
     Abort,
     AcceptorPage,
@@ -71,10 +69,10 @@ from node.protocol.model.change import Change, ChangeKind, PackRef, RefUpdate, R
 from node.protocol.model.ids import ORIGIN, ZERO_OID, Ballot, Digest, NodeId, Oid, RefName, RepoId, TxnId
 from node.protocol.model.lfs import LargeFile, Lock
 from node.protocol.model.quorum import VoterSet
-from node.protocol.outpost_reports import OutpostReport
+from node.protocol.queries import Latest, LatestPage, Locate, Location, Locations, LockPage, LockQuery, UseQuery, UseReport
 from node.protocol.recovery.epochs import JournalEpoch, MemberRecord, MemberState
 from node.protocol.recovery.hash_tree import Leaf, Subtree
-from node.protocol.use_queries import UseQuery, UseReport
+from node.protocol.reports import OutpostReport
 
 REPO = RepoId("alice/project")
 

@@ -7,7 +7,7 @@ from itertools import product
 import pytest
 from hypothesis import given
 
-from node.access.editable import editable
+from node.access.reach import editable
 from node.access.records import KEYS_TAG, tag_of
 from node.access.rules import CLUSTER, Right, Ruling, Who, decide, right_to_record
 from node.access.state import AccessState

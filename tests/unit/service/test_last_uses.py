@@ -9,7 +9,7 @@ import pytest
 from node.access.last_use import KEPT_DAYS, LastUse, combined
 from node.access.rules import SELF, Credential, Right
 from node.ports.errors import StorageError
-from node.protocol.use_queries import UseReport
+from node.protocol.queries import UseReport
 from node.service.access import recent_uses
 from node.service.access.last_uses import SAVE_AFTER_S
 from tests.support.in_process.levels import at_level_1

@@ -1,6 +1,6 @@
 """Sends refs and their history to a repository during an import or a restore. A large history is sent in several pieces.
 
-Temporary refs point to the pieces already sent (``node/protocol/model/incomplete.py``). These refs protect the pieces from
+Temporary refs point to the pieces already sent (``node/protocol/model/names.py``). These refs protect the pieces from
 garbage collection, and let a rerun resume. They also mark the repository as incomplete until ``Sender.finish`` deletes them.
 """
 
@@ -21,7 +21,7 @@ from node.command.repo.importing.splitter import Splitter
 from node.command.repo.repositories import counted, path_of, repository_name
 from node.protocol.features import Feature
 from node.protocol.levels import LOWEST
-from node.protocol.model.incomplete import INCOMPLETE_PREFIXES, PIECES_PREFIXES, TEMPORARY_PREFIXES
+from node.protocol.model.names import INCOMPLETE_PREFIXES, PIECES_PREFIXES, TEMPORARY_PREFIXES
 from node.protocol.model.object_format import ObjectFormat, is_zero
 
 REFS_PAGE = 1000

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.command.repo.importing.local import LocalRepository
-from node.protocol.model.lfs_pointers import SIZES, file_named_by
+from node.protocol.model.lfs import SIZES, file_named_by
 
 SHOWN_MAX = 20
 

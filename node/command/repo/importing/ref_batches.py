@@ -11,7 +11,7 @@ from node.command.repeats import Repeats
 from node.command.repo.importing.push import push
 from node.command.writes import outcome_at
 from node.protocol.model.change import UPDATES_PER_REQUEST_MAX
-from node.protocol.model.incomplete import TEMPORARY_PREFIXES
+from node.protocol.model.names import TEMPORARY_PREFIXES
 
 COMMANDS_BYTES_MAX = 3 * 1024**2
 """Must be less than ``Config.push_commands_bytes_max``."""

@@ -44,8 +44,7 @@ from node.command.writes import settled, write
 from node.common.text.import_source import creation_key
 from node.protocol.features import Feature
 from node.protocol.levels import LOWEST
-from node.protocol.model.incomplete import TEMPORARY_PREFIXES
-from node.protocol.model.names import CONFLICTS_PREFIX
+from node.protocol.model.names import CONFLICTS_PREFIX, TEMPORARY_PREFIXES
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX, recovered_ref
 

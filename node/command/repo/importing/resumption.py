@@ -17,8 +17,7 @@ from node.command.repo.importing.local import LocalRepository
 from node.command.repo.importing.pieces import all_pages
 from node.command.repo.repositories import path_of
 from node.common.text.import_source import source_digest
-from node.protocol.model.incomplete import INCOMPLETE_PREFIXES, TEMPORARY_PREFIXES
-from node.protocol.model.names import RepositoryName
+from node.protocol.model.names import INCOMPLETE_PREFIXES, TEMPORARY_PREFIXES, RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 
 HISTORY_PAGE = 256

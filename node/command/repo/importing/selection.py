@@ -5,8 +5,14 @@ from dataclasses import dataclass, field
 
 from node.command.output import CommandError
 from node.command.repo.repositories import counted
-from node.protocol.model.incomplete import INCOMPLETE_PREFIXES, TEMPORARY_PREFIXES
-from node.protocol.model.names import STANDARD_NAMESPACES, NameRefused, check_ref_level, check_writable_ref
+from node.protocol.model.names import (
+    INCOMPLETE_PREFIXES,
+    STANDARD_NAMESPACES,
+    TEMPORARY_PREFIXES,
+    NameRefused,
+    check_ref_level,
+    check_writable_ref,
+)
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.outpost_refs import recovered_ref
 from node.storage.git.refs import COMPONENT_BYTES_MAX, storable

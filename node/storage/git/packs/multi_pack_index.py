@@ -4,7 +4,7 @@ Every push leaves a pack, and git opens the index of every pack when it looks fo
 three times slower. ``git multi-pack-index write`` puts all object names into one file beside the packs. This file helps until
 the packs are repacked (K1), and does not modify them. For a pack that is newer than the file, git uses the pack's own index.
 The file may list a pack that is not synced yet. After a power cut, replay restores that pack or removes the file (F4).
-In a large repository the file has a bitmap (``bitmap.py``), and the two are always written together.
+In a large repository the file has a bitmap (``repacker.make_bitmap``), and the two are always written together.
 """
 
 import os

@@ -10,20 +10,22 @@ import os
 import struct
 from collections.abc import Callable, Collection, Iterable, Sequence
 from collections.abc import Set as AbstractSet
+from contextlib import suppress
 from hashlib import file_digest
 from itertools import product
 from pathlib import Path
 from typing import TypeVar
 
 from node.ports.errors import PackRefused
+from node.ports.object_checker import INDEX_OVER_PACKS, PART_INDEX
 from node.ports.packing import NextPiece
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, Oid
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
+from node.storage.files import fsync
 from node.storage.git.packs import pieces
-from node.storage.git.packs.bitmap import make_bitmap
-from node.storage.git.packs.multi_pack_index import bitmap_of, named_in_index
+from node.storage.git.packs.multi_pack_index import beside_index, bitmap_of, has_valid_trailer, named_in_index
 from node.storage.git.packs.pack_files import pack_base
 from node.storage.git.packs.packfile import MalformedPack, Pack, describe, verify_files
 from node.storage.git.packs.scratch_repository import ScratchRepository, in_scratch
@@ -249,3 +251,34 @@ def _difference(scratch: ScratchRepository, joined: str, replaced: Sequence[str]
             if surplus := after - before:
                 return f"has object {min(surplus)[0].hex()}, which no replaced pack has"
     return ""
+
+
+def make_bitmap(scratch: ScratchRepository, repository: Path, packs: Sequence[PackRef], tips: Collection[Oid]) -> list[Path]:
+    """Writes, syncs and returns the multi-pack index and its reachability bitmap (K5), index last. Blocking.
+
+    The packs must contain every object reachable from ``tips``. The bitmap is named after the index's checksum, so git never
+    pairs it with another index. Only ``upload-pack`` reads it, and the client verifies the objects that it receives.
+    """
+    source, linked = repository / "objects" / "pack", scratch.folder / "pack"
+    names = {pack.name for pack in packs}
+    _link(source, linked, names)
+    with suppress(FileNotFoundError):  # git reuses the previous bitmap, and need not walk that history again
+        if (old := bitmap_of(repository)) and has_valid_trailer(old) and has_valid_trailer(repository / INDEX_OVER_PACKS):
+            _link(source, linked, named_in_index(repository) - names)
+            for file in (*beside_index(source), source / PART_INDEX):
+                os.link(file, linked / file.name)
+    (scratch.folder / "tips").write_text("".join(f"{oid}\n" for oid in tips))
+    largest = max(packs, key=lambda pack: pack.index_size_bytes)
+    options = ["--bitmap", "--stdin-packs", "--refs-snapshot=tips", f"--preferred-pack={largest.name}.pack", "--no-progress"]
+    scratch.git(["multi-pack-index", "write", *options], (f"{name}.idx" for name in names))
+    made = [*beside_index(linked), linked / PART_INDEX]
+    if not any(file.suffix == ".bitmap" for file in made):
+        raise PackRefused("git multi-pack-index wrote no bitmap")
+    for file in made:
+        fsync(file)
+    return made
+
+
+def _link(source: Path, linked: Path, packs: Collection[str]) -> None:
+    for name, suffix in product(packs, (".pack", ".idx")):
+        os.link(source / f"{name}{suffix}", linked / f"{name}{suffix}")

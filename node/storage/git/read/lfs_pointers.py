@@ -5,7 +5,7 @@ from typing import IO
 
 from node.ports.errors import PackRefused
 from node.protocol.model.ids import Digest, Oid
-from node.protocol.model.lfs_pointers import SIZES, file_named_by
+from node.protocol.model.lfs import SIZES, file_named_by
 from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.packs.packfile import EntryKind, MalformedPack
 from node.storage.git.packs.scratch_repository import ScratchRepository

@@ -7,12 +7,12 @@ from pathlib import PurePosixPath
 from markupsafe import Markup
 
 from node.workers.git import Git, Unreadable
+from node.workers.html.formatting import links_of
 from node.workers.html.highlighting import OutOfTime, in_time
 from node.workers.html.job import PageJob
 from node.workers.html.markup import external
 from node.workers.html.markup.sanitize import linkified, sanitized
 from node.workers.html.markup.targets import Targets
-from node.workers.html.rendering import links_of
 from node.workers.readme import MARKDOWN, RST
 
 

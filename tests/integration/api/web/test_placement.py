@@ -1,6 +1,6 @@
 """The cluster page lists the nodes, and the repositories that are moving between nodes."""
 
-from node.protocol.move_reports import Progress
+from node.protocol.reports import Progress
 from node.service.cluster.nodes import NodeUpdate
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site

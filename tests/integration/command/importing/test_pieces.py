@@ -9,7 +9,7 @@ from node.command.repo.importing import ref_batches
 from node.command.repo.importing.pieces import Sender, refs_of
 from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST
-from node.protocol.model.incomplete import INCOMPLETE_PREFIXES
+from node.protocol.model.names import INCOMPLETE_PREFIXES
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.git_server import serve
 

@@ -14,8 +14,7 @@ from api.git.report_status import remark, report
 from node.ports.errors import Busy, NodeError, PackRefused
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, TxnId
-from node.service.write.bad_refs import select
-from node.service.write.command import Command
+from node.service.write.command import Command, select
 from tests.support.fakes.service import committed
 
 A, B = Oid("a" * 40), Oid("b" * 40)
@@ -152,7 +151,7 @@ def test_every_invalid_command_is_refused_with_its_reason() -> None:
 
 
 def test_refs_beyond_the_limit_for_one_push_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.service.write.bad_refs.UPDATES_PER_REQUEST_MAX", 2)
+    monkeypatch.setattr("node.service.write.command.UPDATES_PER_REQUEST_MAX", 2)
     updates, refused = select([Command(f"refs/tags/{n}", ZERO_OID, A) for n in range(3)], 1)
     assert len(updates) == 2
     assert list(refused) == ["refs/tags/2"]

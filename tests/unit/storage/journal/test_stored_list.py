@@ -26,7 +26,7 @@ from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.refs import Draft, Ref
 from node.protocol.model.register import Register
-from node.protocol.recovery.snapshot import AccessState
+from node.protocol.recovery.snapshot import Snapshot
 from node.replica.damage_signs import DamageSigns
 from node.service.access.list_follower import ListFollower
 from node.storage.journal.journal import SqliteJournal
@@ -244,7 +244,7 @@ async def test_a_list_on_disk_behaves_like_a_list_in_memory(tmp_path, seed):
                 for stored, model, index in earlier:
                     if index is node.follower._list:
                         check_rights(stored, model)
-        pages = [AccessState(node.register, None).page(number) for number in (0, *range(10))][1:]
+        pages = [Snapshot(node.register, None).page(number) for number in (0, *range(10))][1:]
         assert {name: Ref(*ids) for page in pages for name, *ids in page.refs} == dict(node.model.refs)
         await node.journal.epochs.forget(KEY)
         check_refs(node.register, node.model)

@@ -9,7 +9,7 @@ continues an interrupted run.
 Below cluster level 4 no origin is recorded. Every release then counts as made here, and has the date and author of its import.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
@@ -22,7 +22,6 @@ from node.command.repo.importing.hosts.plan import Move
 from node.command.repo.importing.hosts.releases.cluster import Asset, ClusterReleases, Stored
 from node.command.repo.importing.hosts.releases.download import Download, FileLost
 from node.command.repo.importing.hosts.releases.model import File, Release, Releases
-from node.command.repo.importing.hosts.releases.pairs import paired
 from node.command.repo.importing.hosts.releases.source import read_releases
 from node.command.repo.importing.pieces import refs_of
 from node.command.repo.importing.pointers import some_of
@@ -34,6 +33,14 @@ from node.protocol.features import Feature
 
 ERRORS_MAX = 10
 """After this many errors, the rest of the repository's releases would probably fail too."""
+_KEYS: Sequence[tuple[Callable[[Release], Hashable], Callable[[Stored], Hashable]]] = (
+    # A tag has only one published release, so this pair comes first. It also covers a release that was deleted and made again.
+    (lambda there: not there.text.draft and there.text.tag_name, lambda here: not here.draft and here.tag_name),
+    (lambda there: there.id, lambda here: here.imported and here.imported.id),
+    (lambda there: there.text, lambda here: here.text),
+    # An imported draft may have been made again or published. A draft that was made here is never paired by its tag alone.
+    (lambda there: there.text.tag_name, lambda here: here.draft and here.imported and here.tag_name),
+)
 
 
 class Copier:
@@ -215,3 +222,16 @@ class Copier:
 
 def _tally(count: int, differing: list[str], only_here: list[str]) -> dict[str, Any]:
     return {"source": count, "equal": count - len(differing), "differing": differing, "only_here": only_here}
+
+
+def paired(there: Sequence[Release], here: Sequence[Stored]) -> tuple[list[tuple[Release, Stored | None]], list[Stored]]:
+    """Returns each of the source's releases with its counterpart, and the releases that exist only here."""
+    found, free = dict[str, Stored](), {each.id: each for each in here}
+    for key_there, key_here in _KEYS:
+        candidates: dict[Hashable, list[Stored]] = {}
+        for stored in sorted(free.values(), key=lambda each: each.id):
+            candidates.setdefault(key_here(stored), []).append(stored)
+        for release in there:
+            if release.id not in found and (key := key_there(release)) and candidates.get(key):
+                found[release.id] = free.pop(candidates[key].pop(0).id)
+    return [(release, found.get(release.id)) for release in there], list(free.values())

@@ -1,19 +1,29 @@
-"""``/-/ssh``: publishes the SSH host keys without authentication. Clients can trust the keys if they fetch them over TLS."""
+"""``/-/ssh`` and ``/-/ca``: publish the SSH host keys and the certificates of the cluster's own CA, without authentication.
 
+A client can trust the keys if it fetches them over TLS, and a certificate if it already knows the fingerprint.
+"""
+
+import asyncio
+from contextlib import suppress
+from pathlib import Path
 from urllib.parse import urlsplit
 
+from cryptography.hazmat.primitives.serialization import Encoding
 from fastapi import Request, Response
 
 from api.rest.answers import answer
 from api.rest.openapi import COMMON_PROBLEMS, documented
 from api.rest.router import RestRouter
 from node.access.ssh_keys import fingerprint_of_line
-from node.answers.nodes import Ssh
+from node.answers.nodes import Authorities, Ssh
 from node.common.text.hosts import canonical_host
 from node.config import Config
+from node.crypto.authority import CA, read_certificates
+from node.crypto.certificates import issued_by_cluster
+from node.crypto.keys import KeyRefused
 from node.facade import Service
 
-PATH = "/-/ssh"
+SSH_PATH = "/-/ssh"
 
 
 class SshRoutes:
@@ -23,7 +33,7 @@ class SshRoutes:
         self.router = RestRouter(tags=["health"])
         responses = documented({200: Ssh}, COMMON_PROBLEMS)
         responses[200]["content"]["text/plain"] = {"schema": {"type": "string"}}
-        self.router.add("GET", PATH, self.host_keys, "hostKeys", responses)
+        self.router.add("GET", SSH_PATH, self.host_keys, "hostKeys", responses)
 
     async def host_keys(self, request: Request) -> Response:
         """List the host keys as `known_hosts` lines. The response is text with fingerprints, unless `Accept` asks for JSON."""
@@ -38,3 +48,22 @@ class SshRoutes:
         return Response(
             "".join(f"{line}\n" for line in (*remarks, *lines)), media_type="text/plain", headers={"Cache-Control": "no-store"}
         )
+
+
+class AuthorityRoutes:
+    def __init__(self, config: Config) -> None:
+        self._config = config
+        self.router = RestRouter(tags=["health"])
+        self.router.add("GET", "/-/ca", self.authorities, "authorities", documented({200: Authorities}, COMMON_PROBLEMS))
+
+    async def authorities(self) -> Response:
+        """List the certificates of the cluster's own CA, as `gitquorum login --ca-fingerprint` does."""
+        certificate = self._config.tls_certificate
+        return answer(Authorities(certificates=await asyncio.to_thread(_own_authorities, certificate) if certificate else []))
+
+
+def _own_authorities(certificate: Path) -> list[str]:
+    with suppress(KeyRefused, OSError):
+        if issued_by_cluster(certificate.read_bytes()):
+            return [each.public_bytes(Encoding.PEM).decode() for each in read_certificates(certificate.with_name(CA))]
+    return []

@@ -1,12 +1,19 @@
-"""Queries about repositories that the sender might not store itself (N3). They require cluster level 2."""
+"""Queries outside consensus, and their replies.
+
+Those about repositories that the sender might not store itself (N3) require cluster level 2. Those for the Git LFS locks of
+accounts, and for the last uses of tokens and keys, require level 4.
+"""
 
 from dataclasses import dataclass
 
 from node.protocol.model.ids import Position, RefName, RepoId
+from node.protocol.model.lfs import Lock
 from node.protocol.model.names import check_repo_id
 from node.protocol.model.quorum import VoterSet
 
 LOCATIONS_MAX = 512
+HOLDERS_MAX = LOCKS_PAGE_MAX = 200
+CREDENTIALS_MAX = 1000
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,3 +72,43 @@ class LatestPage:
 
     rows: tuple[tuple[int, RepoId, str, int], ...]
     """Each row has the sequence number, the ID, the name at creation, and the time of the last change in milliseconds."""
+
+
+@dataclass(frozen=True, slots=True)
+class LockQuery:
+    """Asks for the next ``LOCKS_PAGE_MAX`` locks whose repository ID and path sort after ``after``."""
+
+    holders: tuple[str, ...]
+    after: tuple[str, str] = ("", "")
+
+    def __post_init__(self) -> None:
+        if len(self.holders) > HOLDERS_MAX:
+            raise ValueError(f"a query can name at most {HOLDERS_MAX} holders")
+
+
+@dataclass(frozen=True, slots=True)
+class LockPage:
+    """The reply to ``LockQuery``, in order. It comes from the node's own copies, which may be behind."""
+
+    locks: tuple[tuple[RepoId, Lock], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class UseQuery:
+    """Asks about credentials, each of which is given by a token's hash or a key's fingerprint."""
+
+    credentials: tuple[str, ...]
+
+    def __post_init__(self) -> None:
+        if len(self.credentials) > CREDENTIALS_MAX:
+            raise ValueError(f"a query can name at most {CREDENTIALS_MAX} credentials")
+
+
+@dataclass(frozen=True, slots=True)
+class UseReport:
+    """The reply to ``UseQuery``. Days are counted from 1970, in UTC."""
+
+    days: tuple[tuple[str, int], ...]
+    """The last day on which the node accepted each credential. Credentials without a recorded use are omitted."""
+    complete_after: int | None
+    """The node has recorded every use after this day. If ``None``, it cannot vouch for any period."""
