@@ -9,7 +9,7 @@ UP_OPTIONS = $(if $(NODES),--nodes $(NODES)) $(if $(PORT),--base-port $(PORT)) $
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-nemesis test-crash test-upgrade test-tx-show test-uploads test-seaweedfs test-proxies test-octokit test-chart test-pods lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release clean
+.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-nemesis test-crash test-upgrade test-tx-show test-uploads test-seaweedfs test-proxies test-octokit test-chart test-pods proofs lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -48,6 +48,10 @@ test-long: test-tools ## the slow tests of which CI runs only a share; records h
 
 test-all: test-tools ## install more programs, run every test
 	$(PYTEST) $(TESTS)
+
+# The proofs run side by side, so their programs are installed first.
+proofs: test-tools .venv/kubernetes/chart .venv/proxies/bin/traefik .venv/seaweedfs/bin/weed ## every check of verification.md, in two hours; resumes, and writes the tables (root, Docker); ARGS=--help
+	$(PY) -m tests.proofs $(ARGS)
 
 SCHEDULES = 100000
 FROM = 0
@@ -184,4 +188,4 @@ lock: ## the lock files anew from pyproject.toml (needs uv): all, and of that wh
 	$(LOCK) --group pyproject.toml:build -c requirements.lock -o requirements-build.lock
 
 clean: ## remove .venv and caches; a cluster stays
-	rm -rf .venv .venv.lock .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
+	rm -rf .venv .venv.lock .proofs .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
