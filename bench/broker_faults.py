@@ -47,7 +47,7 @@ def main() -> int:
                 f"{fault} x {options.rounds}: {counts['pushes']} pushes, {counts['refused']} refused, {counts['lost']} lost; "
                 f"longest pause {times['pause_s']['max']} s; in the management UI again within {times['back_s']['max']} s"
             )
-            sys.stderr.write(lines[-1] + "\n")
+            sys.stderr.write(f"{fault}: done\n")
     tell(result | machine(), options.json, "\n".join(lines))
     return int(any(result[fault]["refused"] or result[fault]["lost"] for fault in options.faults))
 

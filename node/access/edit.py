@@ -6,7 +6,8 @@ not overwrite each other's work:
     {"acme/web": {"public": true, "grants": {"dave": null}}, "bob": null}
 
 The caller first checks ``right_for`` on each name with ``rules.decide``, because errors from this module reveal record
-contents. The caller stores the result only if the records still match the state; otherwise it retries with a newer state.
+contents. The caller stores the result only if the records still match the ``AccessState`` that it has read; otherwise it
+retries with a newer one.
 """
 
 from collections import Counter

@@ -421,7 +421,7 @@ def collections_of(record: Record | None) -> dict[Field, Mapping[str, Any]]:
 
 
 def parts_of(record: Record | None) -> dict[Field, Part]:
-    """Returns the parts that a record names, whether the record was just decoded or comes from a snapshot."""
+    """Returns the parts that a record names, whether the record was just decoded or comes from an ``AccessState``."""
     if not isinstance(record, User | Group | RepositoryRecord):
         return {}
     views = {field: each.part for field, each in collections_of(record).items() if isinstance(each, Entries)}

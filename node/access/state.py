@@ -48,7 +48,7 @@ _UNREADABLE = RepositoryRecord(archived=True)
 _CREDENTIALS = (Term.TOKEN, Term.TOKEN_ENTRY, Term.KEY, Term.SUBJECT)
 
 _decoded = Recent[tuple[RefName, bytes], Stored](CACHED_BYTES_MAX)
-"""Shared by all snapshots, so that a new version need not decode the unchanged records again."""
+"""Shared by all states, so that a new version need not decode the unchanged records again."""
 
 
 class HeldToken(NamedTuple):
@@ -80,7 +80,7 @@ class Blobs(Protocol):
 
 class _Parts:
     """The entries of parts in one state. Cached records refer to this, so it must not refer to the state in turn: such a
-    cycle would keep outdated snapshots in memory."""
+    cycle would keep outdated states in memory."""
 
     def __init__(self, blobs: Blobs, index: FrozenIndex) -> None:
         self._blobs, self._index = blobs, index

@@ -162,7 +162,7 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
             status="cluster.upgrade:status",
             finalize="cluster.upgrade:finalize",
         ),
-        "node-key": "deploy.init:node_key",
+        "node-key": "deploy.node_key:node_key",
         "set-public-url": "setup.names:set_public_url",
         "install-certificate": "setup.names:install_certificate",
         "renew-certificate": "local.authority:renew",

@@ -2,7 +2,7 @@
 
 An unsupervised task dies silently at its first unexpected exception, and its work (such as failure detection or the scrub)
 stops until the node restarts. ``Supervisor`` restarts the task after a pause, logs the traceback (rate-limited), and reports
-the task in /health for as long as it fails.
+the task in /health for as long as it fails. ``offloaded`` moves work on large inputs off the event loop.
 """
 
 import asyncio

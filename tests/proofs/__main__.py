@@ -1,4 +1,4 @@
-"""Runs every proof that has not passed yet, and writes the tables of docs/internals/verification.md.
+"""Runs every proof that has not passed yet. Once all have run, writes the tables of docs/internals/verification.md.
 
 The output of each proof is kept in .proofs/VERSION, so a second call resumes an interrupted one, and repeats the failures.
 After a fix, name the proofs that it can affect. Exit code 0: every proof has passed.
@@ -6,6 +6,7 @@ After a fix, name the proofs that it can affect. Exit code 0: every proof has pa
 
 import argparse
 import os
+import shutil
 import signal
 import sys
 import time
@@ -32,14 +33,21 @@ def main():
         results.forget(proof)
     due = [PROOFS[name] for name in options.names] or [each for each in PROOFS.values() if not results.has_passed(each)]
     for folder, commit in OLD_RELEASES.items():
-        if any(folder in proof.command for proof in due) and not (ROOT / folder / ".venv").exists():
+        if any(folder in proof.command for proof in due):
+            shutil.rmtree(ROOT / folder, ignore_errors=True)
             checkout.extract(commit, ROOT / folder)
-    for number in (signal.SIGINT, signal.SIGTERM):
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
     try:
         run_all(due, results, options.cores, _say)
     except KeyboardInterrupt:
         _say("interrupted; to resume, run: make proofs")
+    if absent := [name for name, proof in PROOFS.items() if not results.run_of(proof)]:
+        _say(f"{PAGE.name} is unchanged, because these proofs have not run: {' '.join(absent)}")
+        return 1
+    changed_at = max(path.stat().st_mtime for package in checkout.PACKAGES for path in (ROOT / package).rglob("*.py"))
+    if older := [name for name, proof in PROOFS.items() if results.began_at(proof) < changed_at]:
+        _say(f"the source has changed since these proofs began; repeat those that it can affect: {' '.join(older)}")
     unproven = []
     PAGE.write_text(filled(PAGE, {name: table(proofs, results, unproven) for name, proofs in TABLES.items()}))
     _say("\n".join([f"wrote {PAGE.relative_to(ROOT)}: {len(PROOFS) - len(unproven)} of {len(PROOFS)} proofs pass", *unproven]))

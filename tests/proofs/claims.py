@@ -3,7 +3,7 @@
 from tests.proofs.proof import Proof
 
 OLD_RELEASES = {".proofs/checkout-0.3.0": "0252c061", ".proofs/checkout-0.4.0": "9500abfe"}
-"""The checkouts that a command may name. They are extracted from this repository's history when they are first needed."""
+"""The checkouts that a command may name. They are extracted from this repository's history."""
 
 _SCHEDULES = (r"^(\d+) schedules from seed",)
 _WRITES, _READS = r"^acknowledged +(\d+)", r"^reads +(\d+)"
@@ -55,7 +55,7 @@ PROTOCOL = [
         "Outposts converge, and lose no commit",
         "simulation.outposts",
         1,
-        "No violation under {} policies",
+        "No violation under {} policies, with one outpost and three moves",
         (r": no violation",),
     ),
     Proof(
@@ -91,7 +91,7 @@ FAULTS = [
         "longruns.nemesis --grants --pace 5 --faults kill,pause,isolate,one-way,wipe --minutes 2",
         4,
         "No violation in {} changes of rights",
-        (r"^grants .*'changes': (\d+)",),
+        (r"^grants .*'changes committed': (\d+)",),
     ),
     Proof(
         "second-region",
@@ -115,7 +115,7 @@ FAULTS = [
         'make bench-broker_faults ARGS="--rounds 1"',
         3,
         "None of {} was refused or lost",
-        (r"\A(?s:.*)^total (\d+)",),
+        (r" x \d+: (\d+) pushes",),
         cores=0.5,
     ),
     Proof(
@@ -266,7 +266,7 @@ OPERATIONS = [
         "longruns.rolling_upgrade --pause 3",
         8,
         "From the latest release and back, with kills, all {} acknowledged pushes survived",
-        (r'^\{"stage": "\w+", "acknowledged": (\d+)',),
+        (r'^\{"stage".*?"acknowledged": (\d+)',),
     ),
     Proof(
         "hosts",
@@ -361,7 +361,7 @@ OPERATIONS = [
         "Diffs match git's",
         "integration.workers.pairs .git --count 200",
         1,
-        "All {} were equal, on this project's history",
+        "All {} that fit on a page were equal, on this project's history",
         (r"'equal': (\d+)",),
     ),
     Proof("seaweedfs", "git-lfs works with a real bucket", "make test-seaweedfs", 1.5, "It did with SeaweedFS", cores=0.5),

@@ -27,7 +27,9 @@ class Proof:
         return self.command if self.command.startswith("make ") else PYTHON + self.command
 
     def result_of(self, output):
-        """Raises ``LookupError`` if the output lacks a figure."""
+        """Raises ``LookupError`` if the output lacks a figure, or if the machine could not produce one of the faults."""
+        if skipped := re.search("^not possible here: .*", output, re.MULTILINE):
+            raise LookupError(skipped[0])
         return self.result.format(*(f"{_figure(pattern, output):,}" for pattern in self.figures))
 
 

@@ -13,7 +13,7 @@ from tests import ROOT
 
 STOPPING_S = 120
 """How long a proof may take to stop its nodes and containers."""
-ENVIRONMENT = {"GITQUORUM_TEST_REQUIRE_DOCKER": "1", "MAKEFLAGS": "WORKERS=0", "PYTHONUNBUFFERED": "1"}
+ENVIRONMENT = {"GITQUORUM_TEST_REQUIRE_DOCKER": "1", "MAKEFLAGS": "WORKERS=0", "ARGS": "", "PYTHONUNBUFFERED": "1"}
 """A skipped test proves nothing, so it fails. The ``make`` of a proof inherits no options from the one that started it."""
 
 
@@ -42,6 +42,9 @@ class Results:
 
     def has_passed(self, proof):
         return (run := self.run_of(proof)) is not None and run.code == 0
+
+    def began_at(self, proof):
+        return self._record(proof).stat().st_mtime - self.run_of(proof).seconds
 
     def forget(self, proof):
         self._record(proof).unlink(missing_ok=True)

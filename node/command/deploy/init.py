@@ -18,7 +18,6 @@ from node.command.observability.programs import init_observability
 from node.command.observability.receiver import Receiver, receiver_of
 from node.command.options import Access, Confirm, From
 from node.command.output import CommandError, Exit, Output
-from node.crypto.keys import write_private
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,9 +125,3 @@ def _init_local(home: Home, given: InitOptions, output: Output) -> dict[str, Any
         )
     output.progress(f"made {home.folder}: {given.nodes} nodes; start them with: gitquorum up")
     return {"directory": str(home.folder), "nodes": [{"id": n.id, "url": n.url, "config": str(n.config)} for n in made.nodes]}
-
-
-def node_key(file: Annotated[Path, typer.Argument(help="Where to write it. It must not exist yet.")], output: Output) -> None:
-    """Generate a private key for a node, and print its public key."""
-    public = write_private(file)
-    output.result({"file": str(file), "public_key": public}, public)

@@ -183,7 +183,7 @@ class PackScheduler:
         repository, now = register.repository, self._env.clock.now()
         if move.collected and register.exists:
             self._collected.add(repository)
-            if not register.marked_packs:  # keep the plan until the end, or a restart or snapshot would delay it
+            if not register.marked_packs:  # keep an unfinished one's plan, or a restart or snapshot would delay it
                 self._collections.pop(repository, None)
         if move.marked is None and (repository in self._collections or not (move.replaced or move.checked or move.walked)):
             return

@@ -1,5 +1,5 @@
 """Admits a client's push, and chooses the ``Pusher`` with which ``push.py`` runs it. A new default branch is admitted
-here too, because the same protection rules apply to it."""
+here too, because the same protection rules apply to it. Only releases and restores may push the hidden refs of metadata."""
 
 from collections.abc import Sequence
 from functools import partial
