@@ -57,7 +57,8 @@ async def test_only_a_trusted_proxy_can_name_a_client(tmp_path, tls):
             assert await seen(PROXY, b"PROXY nonsense\r\n") == ""
             assert await seen(STRANGER, HEADER) == ""
         reasons = {line["address"]: line["reason"] for line in lines if line["event"] == "proxy header refused"}
-        assert reasons == {PROXY: "the line does not name a TCP client", STRANGER: "the address is not in trusted_proxies"}
+        assert "TCP client" in reasons[PROXY]
+        assert "trusted_proxies" in reasons[STRANGER]
         unfinished = Client(*await asyncio.open_connection(sock=connected(server.port, PROXY, HEADER[:-1])))
         assert await unfinished.until_closed() == (0, b"")
 

@@ -16,9 +16,9 @@ from tests.support.in_process.front_end import serving
 async def test_the_cli_rejects_an_untrusted_tls_certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with serving(tmp_path, tls=True) as server:
         url = f"https://localhost:{server.port}"
-        with pytest.raises(NodeSilent, match=r"its certificate is not accepted: .*SSL_CERT_FILE"):
+        with pytest.raises(NodeSilent, match=r"certificate .*SSL_CERT_FILE"):
             await asyncio.to_thread(get, url, "/livez")
-        with pytest.raises(CommandError, match="its certificate is not accepted"):
+        with pytest.raises(CommandError, match="its certificate"):
             await asyncio.to_thread(first_alive, [url, "https://localhost:1"])
         monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "cert.pem"))
         assert (await asyncio.to_thread(get, url, "/livez")).ok

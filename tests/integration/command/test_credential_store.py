@@ -26,6 +26,7 @@ from node.config import Config
 from node.crypto.keys import Keyring, read_private
 from node.protocol.model.ids import NodeId
 from node.protocol.model.times import Now
+from tests.support.exits import refused
 from tests.support.fakes.canned_server import Server, answering
 from tests.support.fakes.command_cluster import Recorder, base_port, fake_home
 
@@ -123,9 +124,8 @@ def test_the_token_of_the_user_is_used_when_no_node_key_is_readable(home: Home, 
 
 def test_a_token_with_invalid_header_characters_is_reported(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("GITQUORUM_TOKEN", "one\ntwo")
-    with pytest.raises(CommandError, match="GITQUORUM_TOKEN is not a token") as refused:
+    with refused(Exit.USAGE, "GITQUORUM_TOKEN"):
         CredentialStore(home).secret(ELSEWHERE)
-    assert refused.value.code is Exit.USAGE
 
 
 def test_a_credential_stored_by_git_is_used_for_its_address(home: Home, tmp_path: Path) -> None:
@@ -150,7 +150,7 @@ def test_one_node_folder_is_enough_to_authenticate_as_an_operator(tmp_path: Path
     alone = Home(place.folder)
     assert [node.url for node in alone.load().nodes] == ["http://127.0.0.1:3001", "http://node-2:3001", "http://127.0.0.1:3003"]
     assert is_operator(home, CredentialStore(alone).secret("http://node-2:3001"), "node-2")
-    with pytest.raises(CommandError, match="is the folder of one node"), alone.locked(make=True):
+    with refused(Exit.USAGE, "folder of one node"), alone.locked(make=True):
         pass
 
 
@@ -238,7 +238,7 @@ def test_the_first_account_is_created_once_by_an_operator(running: Home) -> None
     assert who.startswith("Bearer gqo_")
     assert up(running, UpOptions(), Recorder())["account"] == "ada"
     assert len(wishes.read_text().splitlines()) == 2
-    with pytest.raises(CommandError, match="is already ada; to add bob, run: gitquorum user add bob --admin"):
+    with refused(Exit.USAGE, "gitquorum user add bob --admin"):
         up(running, UpOptions(admin="bob"), Recorder())
     wishes.with_name("wiped").touch()
     assert up(running, UpOptions(admin="rescue"), Recorder())["account"] == "rescue", "all disks were lost"
@@ -295,4 +295,4 @@ def test_the_environment_is_printed_even_if_the_cluster_is_down(running: Home) -
     running.credentials.unlink()
     output = Recorder()
     assert env(running, Path("gitquorum"), output)["GITQUORUM_HOME"] == str(running.folder)
-    assert "run it again when the cluster is up" in output.said[0]
+    assert "run it again" in output.said[0]

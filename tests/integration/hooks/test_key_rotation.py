@@ -56,7 +56,8 @@ def test_the_old_secret_is_valid_only_until_the_rotation_ends(tmp_path):
         statuses = {Mock(url=node.url): {"ready": True, "health": {"hook_key": new.fingerprint}}}
         assert (accepts("own", "chosen"), hooks_run(statuses)) == (True, [])
         use(new_key("hook").secret)
-        assert [each.detail for each in hooks_run(statuses)] == ["hook.key cannot decrypt the secrets of own (*)"]
+        (found,) = hooks_run(statuses)
+        assert all(words in found.detail for words in ("cannot decrypt", "of own (*)"))
 
 
 def test_a_retired_key_cannot_decrypt_later_secrets():

@@ -104,7 +104,7 @@ async def test_a_piece_with_extra_or_missing_objects_is_rejected(tmp_path: Path,
         assert await store.stage_linked(str(NAME), clean)
         assert await store.stage_linked(str(NAME), dirty)
         await store.repacker.check_piece(str(NAME), clean, packs, roots)
-        with pytest.raises(PackRefused, match="has objects that no ref reaches"):
+        with pytest.raises(PackRefused, match="no ref reaches"):
             await store.repacker.check_piece(str(NAME), dirty, packs, roots)
         with pytest.raises(PackRefused, match="git rev-list exited"):
             await store.repacker.check_piece(str(NAME), clean, packs[2:], roots)

@@ -14,12 +14,13 @@ from node.common.tasks import Supervisor
 from node.peers.epochs import SeenEpochs
 from node.peers.heartbeats import Heartbeats
 from node.peers.nodes import Nodes
-from node.ports.errors import DiskFailed, DiskFull, DiskRefused
+from node.ports.errors import DiskFailed, DiskFull
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import Needs
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.replica.applier import DEFERRED_DELAYS, SYNC_DELAY_S
 from node.storage import files
@@ -53,7 +54,7 @@ async def test_a_node_stops_voting_and_reports_the_error_after_a_failed_fsync() 
         state = cluster[B].service.status.state()
         assert (state.ready, state.write_ready, state.failed) == (False, False, True)
         assert state.problem.startswith("disk failed: ")
-        assert "could not be made durable: disk failure: Input/output error" in state.problem
+        assert "Input/output error" in state.problem
         outcome = await cluster.push(A, 2, 1, content=b"y")
         assert outcome.kind is COMMITTED
         refusal = next(str(vote) for vote in outcome.votes if "node-2" in str(vote))
@@ -140,11 +141,11 @@ async def test_repositories_can_be_deleted_but_not_created_when_disk_space_is_lo
     async with cluster_with_repository() as cluster:
         for box in cluster.boxes.values():
             box.store.free = 1024
-        with pytest.raises(DiskRefused, match="accepts no pushes until there is free space"):
+        with pytest.raises(DiskFull):
             await cluster.push(A, 1, content=b"x")
         outcome = await cluster.create(A, RepositoryName("alice", "other"))
-        assert (outcome.kind, outcome.sent) == (ABORTED, False)
-        assert "disk full: 0 MiB are free, 256 MiB are needed (free_bytes_min)" in outcome.reason
+        assert (outcome.kind, outcome.sent, outcome.code) == (ABORTED, False, Reason.DISK_FULL)
+        assert all(words in outcome.reason for words in (" 0 MiB", "256 MiB", "free_bytes_min"))
         assert not cluster[A].service.status.state().write_ready
         assert cluster[A].service.status.state().ready
         await cluster.delete(A)

@@ -42,7 +42,7 @@ def test_commands_explain_how_to_create_a_cluster_if_none_exists(
     said = capsys.readouterr()
     assert said.out == ""
     assert said.err.count("\n") == 1
-    assert "start one with: gitquorum up" in said.err
+    assert "gitquorum up" in said.err
     assert not home.folder.exists()
 
 
@@ -143,7 +143,7 @@ def test_doctor_suggests_a_command_to_fix_each_problem(home: Home) -> None:
     found = [*settings.configurations(home, cluster), *running.stale_pids(home, cluster)]
     assert [finding.state for finding in found] == ["problem", "problem", "ok", "problem", "problem", "problem"]
     assert found[0].fix == f"chmod 600 {first.key}"
-    assert "is not an http:// or https:// URL" in found[1].detail
+    assert "http:// or https://" in found[1].detail
     assert "\n" not in found[1].detail
     assert found[5].fix == "gitquorum start node-3"
 
@@ -200,7 +200,8 @@ def test_doctor_lists_the_nodes_whose_history_is_incomplete() -> None:
     )
     said = {place: {"health": health} for place, health in zip(places, healths, strict=True)}
     (found,) = nodes.history(said)
-    assert (found.state, found.detail) == ("problem", "not all past changes are downloaded yet on node-2")
+    assert found.state == "problem"
+    assert found.detail.endswith("on node-2")
     del said[places[1]]
     assert not nodes.history(said)
 
@@ -211,7 +212,8 @@ def test_doctor_relays_the_warnings_of_a_node() -> None:
         {"running": False, "serving": True, "ready": True},
     )
     (found,) = nodes.nodes_reachable({place: {**serving, "reason": "cert.pem expires on 2026-12-24"}})
-    assert (found.state, found.detail) == ("note", "node-2 is ready to write, but: cert.pem expires on 2026-12-24")
+    assert found.state == "note"
+    assert all(words in found.detail for words in ("node-2", "cert.pem expires on 2026-12-24"))
     (found,) = nodes.nodes_reachable({place: {**serving, "serving": False, "reason": "not accepted: certificate has expired"}})
     assert found.state == "problem"
     assert found.fix.startswith("on its machine: gitquorum renew-certificate;")

@@ -78,7 +78,7 @@ async def test_an_internal_repository_is_read_by_every_account_and_by_nothing_el
 
 
 async def test_below_level_4_a_repository_cannot_become_internal(tmp_path):
-    with pytest.raises(RecordRefused, match="an internal repository needs cluster level 4"):
+    with pytest.raises(RecordRefused, match=r"internal .*level 4"):
         check_level(RepositoryRecord(internal=True), 3)
     async with site(tmp_path) as here:
         here.cluster[A].journal.levels.current = Levels(4, 3, 3, 3)

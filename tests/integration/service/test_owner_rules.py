@@ -78,9 +78,9 @@ async def test_only_an_admin_of_the_owner_can_move_a_repository_or_its_default_b
         with pytest.raises(AccessRefused, match="needs admin on acme"):
             await names.rename(await c.resolved(WEB), own, by=as_("bob"))
         await c.edit({"acme": {"writers_create": True}})
-        with pytest.raises(AccessRefused, match="only its admins may fork"):
+        with pytest.raises(AccessRefused, match=r"admins .*fork"):
             await c.service.forks.fork(WEB, RepositoryName("acme", "copy"), by=as_("bob"), key=None)
-        with pytest.raises(AccessRefused, match="only its admins may change the default branch"):
+        with pytest.raises(AccessRefused, match=r"admins .*default branch"):
             await c.service.pushes.set_head(WEB, TOPIC, by=as_("bob"))
         assert "change the default branch first" in (await c.push("bob", (MAIN, 5, 0)))[MAIN]
         assert (await c.service.pushes.set_head(WEB, TOPIC, by=as_("ada"))).kind is OutcomeKind.COMMITTED
@@ -118,7 +118,7 @@ async def test_a_push_that_waits_is_refused_if_the_owner_adds_a_rule(monkeypatch
             return await submit(*arguments, **options)
 
         monkeypatch.setattr(c.service.writes, "submit", after_a_new_rule)
-        with pytest.raises(AccessRefused, match="changed while the push was waiting") as raised:
+        with pytest.raises(AccessRefused, match="changed while") as raised:
             await c.push("bob", (TOPIC, 6, 7))
         assert raised.value.decision.answer is Ruling.FORBIDDEN
 

@@ -13,6 +13,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import Commit, Message, Pong, Prepare
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.reasons import Reason
 from node.service.access.authorizer import FOLLOW_SHARE
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
@@ -94,7 +95,7 @@ async def test_a_node_catches_up_before_checking_ancestry_if_it_lacks_the_old_co
         assert (await cluster.read(C, consistency=Consistency.LOCAL)).refs[MAIN].oid == oid(5)
         assert (await push(cluster, BOB, (MAIN, 7, 6), node=C)).rejections == ((MAIN, FORCE),)
         assert (await push(cluster, BOB, (MAIN, 7, 8), node=C)).kind is COMMITTED
-        assert (await push(cluster, BOB, (MAIN, 3, 9), node=C)).rejections == ((MAIN, "fetch first"),)
+        assert (await push(cluster, BOB, (MAIN, 3, 9), node=C)).code_of(MAIN) is Reason.REF_MOVED
 
 
 @simulated
@@ -106,10 +107,8 @@ async def test_a_new_default_branch_is_protected_even_on_a_lagging_node() -> Non
         assert (await cluster[A].service.pushes.set_head(NAME, TOPIC, by=ADA)).kind is COMMITTED
         assert (await cluster.read(C, consistency=Consistency.LOCAL)).head == MAIN
         outcome = await push(cluster, BOB, (TOPIC, 5, 4), (RefName("refs/heads/other"), 0, 4), node=C)
-        assert (outcome.kind, dict(outcome.rejections)) == (
-            COMMITTED,
-            {TOPIC: "it has just become the default branch: push again"},
-        )
+        assert (outcome.kind, list(dict(outcome.rejections))) == (COMMITTED, [TOPIC])
+        assert outcome.code_of(TOPIC) is Reason.HEAD_MOVED
         assert (await push(cluster, BOB, (TOPIC, 5, 4), node=C)).rejections == ((TOPIC, FORCE),)
 
 

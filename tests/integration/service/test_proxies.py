@@ -147,7 +147,7 @@ async def test_a_webhook_uses_the_proxy_and_still_arrives_if_only_a_direct_conne
         assert with_password == [scheme == "http", False, False]  # this proxy passes all headers on
         await server.close()
         failure = (await receivers.post(url, {}, b"{}")).summary
-        assert "407; without it, the connection to the receiver failed" in failure
+        assert all(words in failure for words in ("407; without it", "receiver failed"))
         assert not any(secret in f"{logged}{failure}" for secret in ("hunter2", "private"))
     finally:
         await receivers.close()

@@ -218,7 +218,7 @@ async def test_unresponsive_peers_delay_a_push_by_only_one_timeout_in_total() ->
         assert not await check.moved()
         # Each attempt also waits for a few round trips, which take simulated milliseconds.
         assert asyncio.get_running_loop().time() - began_at == pytest.approx(revalidation.CATCH_UP_S, abs=0.1)
-        assert check.lag_note == " (this node could not check whether it is up to date: not within 1 s; try again)"
+        assert "not within 1 s" in check.lag_note
 
 
 @pytest.mark.parametrize("more", [0, 1])

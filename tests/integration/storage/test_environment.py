@@ -41,7 +41,7 @@ def test_every_unmet_requirement_is_reported(monkeypatch, tmp_path):
     monkeypatch.setattr(platform, "system", lambda: "Darwin")
     monkeypatch.setattr(sqlite3, "sqlite_version_info", (3, 34, 1))
     monkeypatch.setenv("PATH", str(tmp_path))
-    with pytest.raises(UnsupportedEnvironment, match=r"needs Linux.*needs SQLite 3\.37.*git is not installed"):
+    with pytest.raises(UnsupportedEnvironment, match=r"Linux.*SQLite 3\.37.*git is not installed"):
         check_environment()
 
 

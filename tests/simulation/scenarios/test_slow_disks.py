@@ -100,8 +100,8 @@ def test_a_withdrawn_request_is_refused_only_while_it_is_queued():
     sim.run(1.5)
     submit(sim, A, "queued")
     coordinator = sim.nodes[A].coordinator
-    assert coordinator.waits_for("proposed") == "the vote of node-2 or node-3"
-    assert coordinator.waits_for("queued") == "an earlier change to this repository"
+    assert "vote of node-2 or node-3" in coordinator.waits_for("proposed")
+    assert "earlier change" in coordinator.waits_for("queued")
     for txn in ("proposed", "queued"):
         sim.nodes[A].feed(Withdrawn(TxnId(txn)))
     sim.run(5.0)

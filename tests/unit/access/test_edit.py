@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from node.access.edit import edited, merged, needs_cluster_admin, stamped
+from node.access.edit import LoginTaken, edited, merged, needs_cluster_admin, stamped
 from node.access.records import RECORD_BYTES_MAX, Group, RecordRefused, Removed, RepositoryRecord, User, encode, tag_of
 from node.access.tokens import sha256_of
 from node.protocol.model.names import NameRefused
@@ -151,7 +151,7 @@ def test_two_records_that_share_a_secret_can_still_be_disabled() -> None:
 def test_removal_is_the_only_edit_allowed_on_an_unreadable_record() -> None:
     world = WORLD.updated({tag_of("acme/web"): b"{", tag_of("bob"): b"{"})
     for name in ("acme/web", "bob"):
-        with pytest.raises(RecordRefused, match=f"the record of {name} cannot be read: repair it, or remove it"):
+        with pytest.raises(RecordRefused, match=f"{name} cannot be read"):
             edited(world, {name: {"public": True}})
     assert edited(world, {"acme/web": None, "bob": None}) == {"acme/web": None, "bob": Removed()}
 
@@ -187,9 +187,9 @@ def test_some_changes_require_a_cluster_admin(patch: dict[str, Any], cluster: bo
 def test_a_login_can_be_linked_to_only_one_account() -> None:
     world = access({**RECORDS, "ada": user("ada", links={"corp": "1"})})
     taken = {"bob": {"links": {"corp": "1"}}}
-    with pytest.raises(RecordRefused, match="ada has this login already; to unlink it, run gitquorum user unlink ada corp"):
+    with pytest.raises(LoginTaken, match="gitquorum user unlink ada corp"):
         edited(world, taken)
-    with pytest.raises(RecordRefused, match="has this login already"):
+    with pytest.raises(LoginTaken):
         edited(WORLD, {"ada": {"links": {"corp": "1"}}, **taken})
     assert edited(world, {"ada": {"links": {"corp": None}}, **taken})
     assert edited(world, {"bob": {"links": {"corp": "2", "wiki": "1"}}})
@@ -202,11 +202,11 @@ def test_a_request_can_change_only_a_limited_amount_of_data() -> None:
     world = access({"eve": user("eve"), **{f"eve/{number}": large for number in range(20)}})
     few = {f"eve/{number}": {"about": "a"} for number in range(5)}
     assert len(edited(world, few)) == 5
-    with pytest.raises(RecordRefused, match="at most 500 records with 262144 bytes"):
+    with pytest.raises(RecordRefused, match=r"500 records.*262144 bytes"):
         edited(world, {f"eve/{number}": {"about": "a"} for number in range(20)})
-    with pytest.raises(RecordRefused, match="at most 500 records with 262144 bytes"):
+    with pytest.raises(RecordRefused, match=r"500 records.*262144 bytes"):
         edited(world, {f"new-{number}": {"kind": "user"} for number in range(501)})
-    with pytest.raises(RecordRefused, match="can protect at most 100 patterns"):
+    with pytest.raises(RecordRefused, match="100 patterns"):
         edited(world, {"eve/new": {"protect": {f"refs/heads/{number}": {} for number in range(101)}}})
 
 

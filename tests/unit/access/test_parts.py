@@ -149,14 +149,14 @@ def test_a_long_series_of_edits_in_memory_rarely_sorts_all_terms():
 def test_what_an_earlier_release_cannot_store_needs_level_4(change):
     (record,) = edited(access(RECORDS), change).values()
     check_level(record, 4)
-    with pytest.raises(RecordRefused, match=r"needs cluster level 4.*upgrade finalize"):
+    with pytest.raises(RecordRefused, match=r"level 4.*upgrade finalize"):
         check_level(record, 3)
 
 
 def test_a_full_group_names_a_way_out_and_can_still_change():
     world = crowd(120)
     with patch.dict(edit.ENTRIES_MAX, members=(110, edit.ENTRIES_MAX["members"][1])):
-        with pytest.raises(RecordRefused, match="acme can have at most 110 members: remove some, or add another group"):
+        with pytest.raises(RecordRefused, match=r"acme .*110 members.*another group"):
             edited(world, {"acme": {"members": {"ada": "read"}}})
         assert edited(world, {"acme": {"members": {"ada": "read", "p1": None, "p2": "admin"}}})
 

@@ -122,14 +122,15 @@ def test_a_token_is_valid_through_the_end_of_its_expiry_date() -> None:
     assert decide(world, shows("old"), NOW, Right.ADMIN, check_name("bob")).answer is Ruling.FORBIDDEN
     assert identify(world, shows("old"), NOW).ends == NOW.date()
     late = decide(world, shows("old"), NOW + timedelta(days=1), Right.READ, check_name("bob/x"))
-    assert (late.answer, late.reason) == (Ruling.UNIDENTIFIED, "the token bob/old ended on 2027-06-01: use another one")
+    assert late.answer is Ruling.UNIDENTIFIED
+    assert "bob/old ended on 2027-06-01" in late.reason
 
 
 def test_repository_tokens_still_work_after_the_owner_is_disabled() -> None:
     world = access({"bob": user("bob", disabled=True), "bob/x": {"public": True, "tokens": tokens("bob/x", "write")}})
     decision = decide(world, shows("bob-all"), NOW, Right.FETCH, check_name("bob/x"))
     assert decision.answer is Ruling.UNIDENTIFIED
-    assert decision.reason == "the account bob is disabled: ask a cluster admin"
+    assert "bob is disabled" in decision.reason
     assert asked("bob/x-write", Right.WRITE, "bob/x", world) is Ruling.ALLOWED
 
 

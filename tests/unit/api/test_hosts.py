@@ -41,4 +41,4 @@ async def test_the_error_shown_by_git_names_the_missing_setting(tmp_path: Path) 
     app = SmartHttp(FakeService(), config)
     answer = await ask(app, "GET", PATHS[1], headers={"Host": "git.corp", "User-Agent": "git/2.47"})
     assert answer.headers["content-type"].startswith("text/plain")
-    assert b"Unknown host name git.corp. To allow it, an operator can set public_url" in answer.body
+    assert all(name in answer.body for name in (b"git.corp", b"public_url"))

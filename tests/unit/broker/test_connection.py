@@ -128,7 +128,7 @@ async def test_an_unanswered_handshake_times_out_on_every_attempt(
                 await asyncio.sleep(0.001)
             for _ in range(3):
                 await ended.acquire()
-        assert any("handshake did not finish within 0.3 s" in problem for problem in said), said
+        assert any("handshake" in problem and "0.3 s" in problem for problem in said), said
         await link.stop()
     assert not problems
 

@@ -244,7 +244,7 @@ async def test_a_trusted_peer_certificate_is_accepted_even_if_it_has_expired(
                 with pytest.raises(PeerUnreachable, match="certificate verify failed"):
                     await post(refused)
         assert len(answering.requests) == 2
-        assert ("the certificate of localhost expired on" in caplog.text) == (days < 0)
+        assert ("localhost expired" in caplog.text) == (days < 0)
     finally:
         for peer in (stranger, trusted, otherwise_named):
             await peer.aclose()

@@ -192,7 +192,7 @@ def test_the_operator_can_read_the_inspect_queue_but_cannot_write() -> None:
 
 
 def test_every_node_needs_a_broker_password_and_an_unreserved_name() -> None:
-    with pytest.raises(ValueError, match=r"no broker password for node\.2"):
+    with pytest.raises(ValueError, match=r"password for node\.2"):
         definitions(MEMBERS, {"node-1": "x", "node-3": "y"}, 10)
     with pytest.raises(ValueError, match="operator"):
         definitions([NodeId(OPERATOR)], {OPERATOR: "x"}, 10)

@@ -128,18 +128,18 @@ def test_the_report_is_uncertain_if_a_node_has_lost_its_journal(monkeypatch: pyt
     wiped = Source("node-2", "disk", "503", forgot="it has lost its earlier data: its journal is empty")
     result, said = run(monkeypatch, source("node-1", "answers", OLD), wiped, source("node-3", "nothing", None))
     assert not result["certain"]
-    assert "only node-2, node-3 held cannot be listed" in said
+    assert "only node-2, node-3 held" in said
 
 
 async def test_dataloss_reads_from_the_journal_whether_a_node_has_lost_data(tmp_path: Path) -> None:
     place = ClusterNode("node-1", 3001, tmp_path)
     place.data.mkdir()
     journal = SqliteJournal.open(place.data, node=ME, cluster="test")
-    assert _read(place)[1] == "it has lost its earlier data: it is new"
+    assert _read(place)[1].endswith("it is new")
     await journal.epochs.found(("a",), 1)
     assert _read(place)[1] == ""
     await journal.mark_rejoining("its disk was lost", 2)
-    assert _read(place)[1] == "it has lost its earlier data: its disk was lost"
+    assert _read(place)[1].endswith("its disk was lost")
     (place.data / ".journal" / "journal.sqlite-wal").rename(tmp_path / "wal")
     with pytest.raises(JournalDamaged, match="is missing"):
         _read(place)

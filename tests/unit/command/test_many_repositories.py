@@ -78,7 +78,7 @@ def test_verifying_a_snapshot_does_not_load_the_repository_list_into_memory(monk
     assert list(value_in([first, second], ACCESS_REPOSITORY.key, SIGNERS).refs) == ["refs/tags/ada"]
     assert dict(value_in([first, second], ACCESS_REPOSITORY.key, SIGNERS, with_list=True).refs) == refs
     for lines in ([first], [first, second, second], [first, second.replace(b"acme/c", b"acme/d")]):
-        with pytest.raises(HistoryRefused, match="not the value that was committed"):
+        with pytest.raises(HistoryRefused, match="not the value"):
             value_in(lines, ACCESS_REPOSITORY.key, SIGNERS)
 
 

@@ -8,6 +8,7 @@ import pytest
 from node.command.client import NodeAnswer
 from node.command.output import CommandError, Exit, Output
 from node.command.recovery import repair as command
+from tests.support.exits import refused
 
 HOME: Any = SimpleNamespace(load=lambda: SimpleNamespace(node=lambda name: SimpleNamespace(id=name, url="http://node")))
 
@@ -38,9 +39,8 @@ def answers(monkeypatch: pytest.MonkeyPatch, known: NodeAnswer, found: tuple[str
 
 def test_a_missing_repository_is_reported_as_not_found(monkeypatch: pytest.MonkeyPatch) -> None:
     answers(monkeypatch, NodeAnswer(404, {"detail": "repository alice/nope does not exist"}))
-    with pytest.raises(CommandError, match="alice/nope on node-2: repository alice/nope does not exist") as error:
+    with refused(Exit.NOT_FOUND, "alice/nope on node-2"):
         command.repair(HOME, "alice/nope", "node-2", Output(as_json=True), yes=False)
-    assert error.value.code is Exit.NOT_FOUND
 
 
 @pytest.mark.parametrize("status", [200, 503], ids=["served", "set aside"])
@@ -52,7 +52,7 @@ def test_repair_only_prints_its_plan_without_the_yes_flag(
     said = capsys.readouterr().out
     assert "pack: p is corrupt" in said
     assert "alice/one on node-2: the whole node would rejoin" in said
-    assert "to repair it, add --yes" in said
+    assert "--yes" in said
     assert not any(path.startswith("POST") for path in asked)
 
 

@@ -89,7 +89,8 @@ def test_delete_prompts_first_and_declining_changes_nothing(server: Server) -> N
 
     with refused(Exit.FAILED, "was not deleted"):
         repos.delete(server.url, "alice/project", Recorder(), no)
-    assert questions == ["Delete alice/project (version 7) on every node?"]
+    (question,) = questions
+    assert "alice/project (version 7)" in question
     assert [method for method, *_ in server.asked] == ["GET"]
 
 

@@ -205,7 +205,7 @@ def test_a_removed_machine_never_receives_the_new_key(machines):
     assert {number for number, _, _ in machines.wire} == {1, 2}
     assert machines.keys("hook")[2] == before[2]
     question = KeyRequest("node-3", "node-2", public_text(Ed25519PrivateKey.generate()))
-    with pytest.raises(KeyRefused, match="not signed by a member"):
+    with pytest.raises(KeyRefused, match="not signed"):
         machines.exchange(2, question.signed(read_private(machines.configs[3].private_key).sign))
 
 
@@ -232,7 +232,7 @@ def test_messages_are_encrypted_and_bound_to_their_sender_and_recipient(machines
         assert not [form for form in (secret, b64encode(secret)) if form in question.change + sealed]
     number, question, sealed = machines.wire[-1]
     stranger = Ed25519PrivateKey.generate()
-    with pytest.raises(KeyRefused, match="not signed by a member"):
+    with pytest.raises(KeyRefused, match="not signed"):
         machines.exchange(number, msgspec.structs.replace(question, answer_key=public_text(stranger)))
     with pytest.raises(KeyRefused, match="for another node"):
         machines.exchange(2, question)

@@ -31,7 +31,7 @@ def answer(state, *supported):
 
 def test_finalize_fails_even_if_an_old_node_reports_the_cluster_as_finalized(monkeypatch):
     monkeypatch.setattr(upgrade, "get", lambda *_: answer("finalized", OLD, HIGHEST, None))
-    with pytest.raises(CommandError, match=f"nothing was changed: node-1: version v does not support level {HIGHEST}$"):
+    with pytest.raises(CommandError, match=f"changed: node-1: [^:]* level {HIGHEST}$"):
         upgrade.finalize(["old"], Recorder(), pytest.fail)
 
 

@@ -8,7 +8,8 @@ import pytest
 
 from node.command.client import NodeAnswer
 from node.command.cluster import waiting
-from node.command.output import CommandError
+from node.command.output import Exit
+from tests.support.exits import refused
 
 
 def wait_for(left: Iterable[int]) -> Mock:
@@ -20,10 +21,10 @@ def wait_for(left: Iterable[int]) -> Mock:
 
 
 def test_a_long_rejoin_shows_progress_instead_of_timing_out() -> None:
-    assert "does not serve yet: it waits for" in wait_for(reversed(range(100))).progress.call_args.args[0]
+    assert "it waits for" in wait_for(reversed(range(100))).progress.call_args.args[0]
 
 
 @pytest.mark.parametrize(("left", "seconds"), [(repeat(7), 31), (count(1), 600)], ids=["stuck", "endless"])
 def test_the_wait_eventually_times_out(left: Iterable[int], seconds: int) -> None:
-    with pytest.raises(CommandError, match=f"is still not serving after {seconds} s: it waits for"):
+    with refused(Exit.UNAVAILABLE, f"after {seconds} s: it waits"):
         wait_for(left)

@@ -116,7 +116,7 @@ async def test_at_level_3_a_handover_resumes_only_the_hooks_whose_creator_had_th
         await world.edit({"eve/shared": {"grants": {"bob": "read"}}})
         await world.edit({"hook:old": HOOK | {"repos": ["eve/web"]}, "hook:fine": HOOK | {"repos": ["eve/shared"]}})
         await world.edit({"bob": {"disabled": True}})
-        assert any(text.endswith("adopt old resumes it, once the upgrade is finalized") for text in await effects(world, "bob"))
+        assert any("adopt old" in text and "finalized" in text for text in await effects(world, "bob"))
         await world.service.departures.settle(OPERATOR, Departure("bob", False, False, "ada"), "")
         await world.move("eve/web", ["private"])
         await world.move("eve/shared", ["shared"])

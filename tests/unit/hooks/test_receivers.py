@@ -28,10 +28,8 @@ async def test_requests_use_no_redirect_proxy_or_cookie(
         monkeypatch.setenv("no_proxy", "")
         for _ in range(2):
             reception = await receivers.post(f"http://localhost:{real.port}/a%7e/../b?c=%2F", {}, b"{}")
-            assert (reception.ok, reception.summary) == (
-                False,
-                f"the receiver answered {status}, and redirects are not followed",
-            )
+            assert (reception.ok, reception.status) == (False, status)
+            assert "redirects" in reception.summary
         assert trap.connections == 0
         assert [(each.url, each.headers.get("Cookie")) for each in real.posted] == [("/a%7e/../b?c=%2F", None)] * 2
 

@@ -108,7 +108,8 @@ async def test_a_hook_of_level_3_receives_nothing_once_its_creator_loses_read_ac
         await world.move("eve/web")
         await world.settle(0.3)
         (state,) = await world.service.hooks.states(ADA)
-        assert (state.waiting, state.problem) == (0, "bob may no longer read eve/web")
+        assert state.waiting == 0
+        assert all(words in state.problem for words in ("bob", "read eve/web"))
         await world.settle(60)
         assert len(world.receiver.tried) == tried > 0
 

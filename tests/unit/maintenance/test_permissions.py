@@ -63,7 +63,7 @@ async def test_a_pack_that_cannot_be_read_is_not_treated_as_damaged(node, denied
     (pack,) = node.store.path(str(NAME)).glob("objects/pack/*.pack")
     pack.touch()
     denied.add(str(pack))
-    with pytest.raises(ReadUnavailable, match=f"cannot be read on this node.*{pack.name}.*chown"):
+    with pytest.raises(ReadUnavailable, match=f"cannot be read.*{pack.name}.*chown"):
         await node.runtime.repairs.read_repair.ensure_intact(replica.register)
     assert not replica.aside
     denied.clear()

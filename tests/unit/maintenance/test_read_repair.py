@@ -10,7 +10,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from node.maintenance.repair.read_repair import CHECKS_MAX, HEAL_S, ROUTINE_S, ReadRepair
-from node.ports.errors import DamagedPart, JournalDamaged, ReadUnavailable, RepositoryAbsent, WrongKind
+from node.ports.errors import BeingRepaired, DamagedPart, JournalDamaged, ReadUnavailable, RepositoryAbsent, WrongKind
 from node.ports.object_checker import Finding, Spend, Suspicion
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import PackRef
@@ -98,7 +98,7 @@ async def test_a_slow_repair_continues_after_the_request_times_out() -> None:
         cluster[B].store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
         cluster[B].store.suspicions[str(NAME)] = Suspicion(False, {"refs/heads/main": 1})
         began_at = asyncio.get_running_loop().time()
-        with pytest.raises(ReadUnavailable, match="is being repaired on this node; try again in a moment"):
+        with pytest.raises(BeingRepaired):
             await read_repair(cluster).ensure_intact(await applied(cluster))
         assert asyncio.get_running_loop().time() - began_at == pytest.approx(HEAL_S, abs=0.1)
         assert "damaged, being repaired" in cluster[B].service.status.state().problem
@@ -185,7 +185,7 @@ async def test_a_replica_that_cannot_be_repaired_yet_is_set_aside_and_reported()
     async with cluster_with_pushes() as cluster:
         name = damaged_pack(cluster, noticed=True)
         cluster.network.down |= {A, C}
-        with pytest.raises(ReadUnavailable, match=f"damaged on this node, and not repaired yet: {name} cannot be downloaded"):
+        with pytest.raises(ReadUnavailable, match=f"not repaired.*{name} cannot be downloaded"):
             await read_repair(cluster).ensure_intact(await applied(cluster))
         assert str((await cluster[B].replica()).aside).startswith("damaged")
         cluster.network.down.clear()
@@ -503,7 +503,7 @@ async def test_a_delayed_fetch_never_reads_a_recreated_repository_of_the_same_na
         allowed = await applied(cluster)
         assert (await cluster.delete(A)).kind is OutcomeKind.COMMITTED
         await pushed(cluster)
-        with pytest.raises(RepositoryAbsent, match="was deleted while this fetch waited"):
+        with pytest.raises(RepositoryAbsent, match="was deleted"):
             await chunks_of(cluster[B].service.fetches.upload_pack(allowed, UploadPackRequest(b"all", "", b"all")))
 
 

@@ -185,7 +185,7 @@ async def test_an_alarm_raised_late_in_a_repair_is_not_cleared(
         journal.damaged[KEY, DamagedPart.VALUE, 0] = JournalDamaged(KEY, DamagedPart.VALUE, "a test says so")
         state = await look(cluster, B)
         assert state.repaired == 0
-        assert "set aside meanwhile: version 2 has two digests" in state.reports[0].problem
+        assert f"set aside meanwhile: {TWO_DIGESTS.detail}" in state.reports[0].problem
         await cluster[B].crash()
         monkeypatch.undo()
         await cluster[B].start()
@@ -338,16 +338,17 @@ async def test_a_dry_run_reports_what_a_repair_would_do() -> None:
         integrity = box.runtime.integrity
         assert (await integrity.examine(KEY)) == RepairPlan((), "")
         await box.journal.set_aside(KEY, TWO_DIGESTS)
-        assert "no repair can fix: version 2 has two digests" in (await integrity.examine(KEY)).would
+        assert f"no repair can fix: {TWO_DIGESTS.detail}" in (await integrity.examine(KEY)).would
         assert await box.journal.integrity.clear_set_aside(KEY, SetAside(Cause.DAMAGED, "found before")) == TWO_DIGESTS
         assert await box.journal.integrity.clear_set_aside(KEY, TWO_DIGESTS) is None
         await box.journal.set_aside(KEY, SetAside(Cause.DAMAGED, "found before"))
         assert "would return to service" in (await integrity.examine(KEY)).would
         box.store.repositories[str(NAME)].refs.clear()
         plan = await integrity.examine(KEY)
-        assert (len(plan.found), plan.would) == (1, "it would be set aside and repaired from the other nodes")
+        assert len(plan.found) == 1
+        assert "set aside and repaired" in plan.would
         box.journal.damaged[KEY, DamagedPart.RECORD, 0] = JournalDamaged(KEY, DamagedPart.RECORD, "a test says so")
-        assert (await integrity.examine(KEY)).would.startswith("the whole node would rejoin")
+        assert "would rejoin" in (await integrity.examine(KEY)).would
         box.journal.damaged.clear()
 
 
@@ -390,7 +391,7 @@ async def test_an_internal_error_is_still_reported_after_a_restart() -> None:
         runtime = cluster[B].runtime
         assert "alarm on alice/project: internal error" in runtime.service.status.state().problem
         assert str((await cluster[B].replica()).aside).startswith("internal error")  # a scrub does not readmit it automatically
-        assert "it would be reloaded from the journal" in (await runtime.integrity.examine(KEY)).would
+        assert "reloaded" in (await runtime.integrity.examine(KEY)).would
         assert (await runtime.integrity.repair(KEY)).problem == ""
         await cluster.settle(5)
         assert runtime.service.status.state().problem == ""

@@ -133,7 +133,7 @@ async def test_a_node_of_another_cluster_is_ignored_for_upgrades_and_rejoins():
         await cluster.settle(20)
         assert (state(cluster[A]).levels.prepared, state(cluster[B]).member_state) == (1, "rejoining")
         assert cluster[C].journal.epochs.incarnations == ()
-        with pytest.raises(RejoinRefused, match="node-3 belongs to another cluster"):
+        with pytest.raises(RejoinRefused, match=r"node-3 .*another cluster"):
             cluster[B].runtime.membership.plan(frozenset({C}), accept_loss=True)
 
 

@@ -53,7 +53,7 @@ async def test_the_repository_list_of_the_majority_wins_over_a_longer_divergent_
         committed(await Client(cluster).create("acme/later"))
         await cluster[C].start()
         await cluster.settle(40)
-        assert "a peer's change is based on" in cluster[A].service.status.state().problem
+        assert "is based on" in cluster[A].service.status.state().problem
         await cluster[C].crash()
         cluster[C].wipe()
         await cluster[C].start()

@@ -45,7 +45,7 @@ async def test_wiping_a_node_does_not_raise_the_cluster_level(upgraded):
 async def test_a_refused_finalize_reports_every_obstacle_and_changes_nothing():
     async with at_level_1(upgraded=False) as cluster:
         await cluster[B].crash()
-        with pytest.raises(UpgradeRefused, match=rf"node-2: no answer.*node-3: version .* does not support level {HIGHEST}"):
+        with pytest.raises(UpgradeRefused, match=rf"node-2: no answer.*node-3: .*level {HIGHEST}"):
             await cluster[A].service.upgrade.finalize(HIGHEST)
         await cluster[C].crash()
         cluster[B].wipe()

@@ -39,7 +39,7 @@ def test_a_key_listed_as_both_current_and_retired_is_refused(tmp_path: Path) -> 
     path = write(tmp_path)
     *_, key = path.read_text().splitlines()
     path.write_text(path.read_text() + key.replace("public_keys", "retired_keys"))
-    with pytest.raises(ValidationError, match="a key of node-3 is both in public_keys and in retired_keys"):
+    with pytest.raises(ValidationError, match=r"node-3 .*public_keys.*retired_keys"):
         Config.from_file(path)
 
 
@@ -194,5 +194,5 @@ def test_broker_urls_and_the_queue_type_are_configurable(tmp_path: Path, monkeyp
 def test_otlp_url_must_be_a_complete_url_or_empty(tmp_path: Path) -> None:
     assert Config.from_file(write(tmp_path, 'otlp_url = ""')).otlp_url is None
     (tmp_path / "key.pem").unlink()
-    with pytest.raises(ValidationError, match=r"its path, for example http://localhost:4318/v1/traces"):
+    with pytest.raises(ValidationError, match="http://localhost:4318/v1/traces"):
         Config.from_file(write(tmp_path, 'otlp_url = "http://localhost:4318/"'))

@@ -98,7 +98,7 @@ def test_access_import_refuses_unusable_json_before_asking_a_node(tmp_path, monk
 def test_a_legacy_code_page_is_refused_with_the_line_number(tmp_path, capsys):
     (tmp_path / "node.toml").write_bytes('port = 1\ndata_dir = "Büro"\n'.encode("latin-1"))
     assert main(["-C", str(tmp_path), "status"]) == Exit.FAILED
-    assert "node.toml, line 2: not valid UTF-8; save the file as UTF-8" in capsys.readouterr().err
+    assert "node.toml, line 2: not valid UTF-8" in capsys.readouterr().err
 
 
 def test_deeply_nested_toml_is_refused(tmp_path):

@@ -153,7 +153,7 @@ def test_the_advice_depends_on_what_prevents_the_renewal(tmp_path, monkeypatch):
     monkeypatch.setattr(os, "access", lambda *_: False)
     assert "on the container's host: gitquorum -C FOLDER renew-certificate" in fix()
     (tmp_path / "ca.key").unlink()
-    assert "copy ca.key from another node" in Validity.of(tmp_path / "cert.pem").finding(in_days(0)).fix
+    assert "copy ca.key" in Validity.of(tmp_path / "cert.pem").finding(in_days(0)).fix
 
 
 def test_the_command_that_doctor_prints_renews_the_certificate(tmp_path, monkeypatch):

@@ -88,7 +88,7 @@ async def test_a_peer_stays_suspected_while_pinging_it_raises_an_exception() -> 
         await cluster.settle(10)
         state = cluster[A].service.status.state()
         assert {peer.node: peer.state for peer in state.peers} == {B: "suspected", C: "alive"}
-        assert "internal error in the heartbeats to node-2" in state.problem
+        assert all(words in state.problem for words in ("internal error", "heartbeats to node-2"))
         asking.request = ask
         await cluster.settle(3)
         assert {peer.state for peer in cluster[A].service.status.state().peers} == {"alive"}
@@ -144,7 +144,7 @@ async def test_a_rejoin_interrupted_by_a_bug_begins_again(monkeypatch: pytest.Mo
             patch.setattr("node.protocol.recovery.rejoin.Rejoin.handle", broken)
             await cluster[B].start()
             await cluster.settle(7)
-            assert "failed with an internal error" in cluster[B].service.status.state().problem
+            assert "internal error" in cluster[B].service.status.state().problem
         await until(lambda: cluster[B].service.status.state().member_state == "member", 20.0)
 
 

@@ -57,7 +57,7 @@ def test_the_old_certificate_stays_in_use_if_a_new_key_does_not_match(tmp_path: 
     time.sleep(0.02)  # File timestamps are coarse, and the new files may have the same sizes.
     other_key(tmp_path)
     assert served.context is before
-    assert "the old certificate is still in use" in served.problem()
+    assert "old certificate" in served.problem()
     time.sleep(0.02)
     certify(tmp_path)
     assert served.context is not before

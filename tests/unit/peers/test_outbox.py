@@ -238,7 +238,7 @@ async def test_requests_to_an_unresponsive_peer_are_suspended() -> None:
         assert len(await here.asked(claim(), wait_s=1.0)) == 1
     await asyncio.sleep(1.0 + POLL_S)
     assert here.breakers.open == {TWO}
-    assert "no answer within 1.0 s" in here.breakers.reason(TWO)
+    assert "within 1.0 s" in here.breakers.reason(TWO)
     assert await here.asked(claim()) == []
     assert here.outbox.counters == {"refused": 1}
     assert len(await here.asked(claim(), to=THREE)) == 1

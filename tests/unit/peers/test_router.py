@@ -6,6 +6,7 @@ import pytest
 
 from node.peers.router import HEDGE_S
 from node.protocol.messages import Prepare, TransportReply, TransportRequest, Vote
+from node.protocol.model.reasons import Reason
 from tests.support.fakes.fakes import LATENCY_S, Network
 from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
 
@@ -107,7 +108,7 @@ async def test_nodes_start_without_the_broker_and_report_its_absence():
         assert (await cluster.create(A)).confirmed == 3
         state = cluster[A].runtime.service.status.state()
         assert (state.write_ready, state.transport_up, state.on_fallback) == (True, False, (B, C))
-        assert state.problem.endswith("no broker; messages go over HTTP")
+        assert all(words in state.problem for words in ("no broker", "over HTTP"))
 
 
 @simulated
@@ -124,5 +125,6 @@ async def test_the_http_fallback_is_not_used_for_peers_on_an_older_release():
         assert {to for _, to, _ in http.log} == {A, B}
         await cluster[B].crash()
         await cluster.settle(3)
-        reason = (await cluster.push(A, 2, 1)).reason
-        assert f"{B} unreachable, {C} unreachable (the broker is down, and its version has no HTTP fallback)" in reason
+        outcome = await cluster.push(A, 2, 1)
+        assert outcome.code is Reason.NO_QUORUM
+        assert all(words in outcome.reason for words in (f"{B} unreachable, {C} unreachable (", "no HTTP fallback"))

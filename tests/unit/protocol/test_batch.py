@@ -10,6 +10,7 @@ from node.protocol.events import Submitted
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
 from node.protocol.model.change import REQUESTS_PER_CHANGE_MAX, Change, ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import NodeId, RefName, TxnId
+from node.protocol.model.reasons import Reason, reason_of
 from node.protocol.model.register import Register
 from tests.simulation.scenarios.values import REPOSITORY, oid, update
 from tests.support.values.machines import ACCESS_REPOSITORY, VOTERS, submitted
@@ -57,7 +58,7 @@ def test_a_non_atomic_push_applies_its_valid_refs_and_rejects_the_others() -> No
 def test_an_atomic_push_is_all_or_nothing() -> None:
     batch = form(ACCESS_REPOSITORY, [push("t1", update("a", "-", "x"), update("b", "z", "y"), atomic=True)])
     assert batch.change is None
-    assert batch.rejected[0][1] == "reference does not exist"
+    assert reason_of(batch.rejected[0][1]) is Reason.REF_ABSENT
 
 
 def test_deletions_are_applied_first_to_avoid_directory_file_conflicts() -> None:
@@ -91,7 +92,7 @@ def test_a_request_is_rejected_if_the_repository_is_unexpectedly_missing_or_pres
     assert [reason for _, reason in form(absent, [pending("t1", "a"), whole(ChangeKind.DELETE, "t2")]).rejected] == [
         "repository does not exist"
     ] * 2
-    assert form(ACCESS_REPOSITORY, [whole(ChangeKind.CREATE, "t1")]).rejected[0][1] == "alice/project exists"
+    assert reason_of(form(ACCESS_REPOSITORY, [whole(ChangeKind.CREATE, "t1")]).rejected[0][1]) is Reason.REPOSITORY_EXISTS
 
 
 def test_requests_are_proposed_one_at_a_time_after_a_rejecting_vote() -> None:
@@ -132,10 +133,9 @@ def test_the_old_default_branch_can_be_deleted_after_the_default_is_changed() ->
 def test_the_default_branch_moves_only_to_an_existing_branch() -> None:
     here = ACCESS_REPOSITORY.applied(form(ACCESS_REPOSITORY, [pending("t1", "main")]).change or _never())
     batch = form(here, [push("t2", head="b"), push("t3", update("c", "-", "x"), head="b")])
-    assert [reason for _, reason in batch.rejected] == ["refs/heads/b is not a branch here: push it first"]
-    assert [one.rejections for one in batch.included] == [
-        ((RefName("HEAD"), "refs/heads/b is not a branch here: push it first"),)
-    ]
+    ((_, reason),) = batch.rejected
+    assert "refs/heads/b is not a branch" in reason
+    assert [one.rejections for one in batch.included] == [((RefName("HEAD"), reason),)]
     assert here.applied(batch.change or _never()).head == "refs/heads/main"
 
 

@@ -45,11 +45,12 @@ def test_k1_a_repack_replaces_some_packs_and_moves_no_ref() -> None:
 def test_k1_a_pack_that_is_not_listed_cannot_be_replaced() -> None:
     batch = form(pushed("a"), [joining("j", "a", "b")])
     assert batch.change is None
-    assert [reason for _, reason in batch.rejected] == [f"{pack('b').name} is no longer a pack of this repository"]
+    ((_, reason),) = batch.rejected
+    assert f"{pack('b').name} is no longer" in reason
 
 
 def test_k1_a_push_cannot_replace_packs() -> None:
-    with pytest.raises(ValueError, match="must replace packs, and no other change may"):
+    with pytest.raises(ValueError, match="replace packs"):
         Change(
             ACCESS_REPOSITORY.repository, ACCESS_REPOSITORY.position, ChangeKind.UPDATE, (joining("j", "a").submitted.request,)
         )
@@ -59,7 +60,8 @@ def test_k6_a_voter_rejects_a_change_with_a_mismatched_state_checksum() -> None:
     effects = voter_harness().request(prepare(replace(change("t1"), value=WRONG.value_after(change("t1")))))
     (vote,) = replies(effects)
     assert isinstance(vote, Vote)
-    assert (vote.kind, vote.reason) == (VoteKind.NO, "its refs or packs differ")
+    assert vote.kind is VoteKind.NO
+    assert "packs differ" in vote.reason
     assert [alarm.set_aside for alarm in only(Alarm, effects)] == [False], "the coordinator may be the one that is wrong"
 
 

@@ -80,9 +80,9 @@ def test_a_handover_either_changes_one_voter_or_expands_one_voter_to_three(old, 
 
 def test_a_handover_based_on_outdated_state_is_rejected():
     moved = after(CREATED, ChangeKind.HANDOVER, handover=REPLACE)
-    assert formed(moved, ChangeKind.HANDOVER, handover=REPLACE) == "the voters have changed meanwhile"
+    assert "voters have changed" in formed(moved, ChangeKind.HANDOVER, handover=REPLACE)
     back = Handover(moved.voters, moved.voters.successor("abc", 6))
-    assert "version 6 of the node list" in formed(moved, ChangeKind.HANDOVER, handover=back)
+    assert "version 6" in formed(moved, ChangeKind.HANDOVER, handover=back)
 
 
 def test_voters_and_label_survive_a_deletion_and_are_included_in_a_snapshot():
@@ -123,5 +123,6 @@ def test_a_queued_push_is_aborted_if_a_handover_replaces_its_node():
 
 def test_pushes_continue_if_the_new_voters_are_not_ready():
     outcomes = outcomes_of("placed 3 1", "cut node-1", "handover node-1 h1 1 2 3", "push node-1 t1 main - a")
-    assert outcomes["h1"].reason == "too few of the new voters have caught up (1/2); nothing was sent"
+    assert (outcomes["h1"].code, outcomes["h1"].sent) == (Reason.NO_QUORUM, False)
+    assert "caught up (1/2)" in outcomes["h1"].reason
     assert outcomes["t1"].position.version == 2

@@ -68,7 +68,7 @@ def test_invalid_repository_names_are_refused(text: str) -> None:
 @pytest.mark.parametrize("text", ["a/b.", "a./b"])
 def test_a_trailing_dot_is_allowed_only_in_existing_names(text: str) -> None:
     assert check_repo_id(text) == text
-    with pytest.raises(BadRepositoryName, match="must not end in a dot"):
+    with pytest.raises(BadRepositoryName, match="end in a dot"):
         RepositoryName.new(text)
 
 

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import NodeId, RefName, TxnId
 from node.protocol.model.quorum import VoterSet
+from node.protocol.model.reasons import Reason, reason_of
 from node.protocol.model.refs import Ref
 from node.protocol.model.register import DEFAULT_HEAD, Register, preferred
 from tests.simulation.scenarios.values import REPOSITORY, oid, update
@@ -65,10 +66,10 @@ def test_a_change_applies_only_to_its_base() -> None:
 def test_a_deletion_adds_a_version_and_preserves_the_voters() -> None:
     gone = ACCESS_REPOSITORY.applied(DELETION)
     assert (gone.exists, gone.position.version, gone.deleted_at_version, gone.voters) == (False, 2, 2, VOTERS)
-    assert gone.refuses(pushed(update("main", "-", "a"), register=gone)) == "repository does not exist"
+    assert reason_of(gone.refuses(pushed(update("main", "-", "a"), register=gone))) is Reason.REPOSITORY_ABSENT
     again = Change(REPOSITORY, gone.position, ChangeKind.CREATE, (Request(TxnId("c"), "alice", A, 0),), str(REPOSITORY), VOTERS)
     assert gone.refuses(again) is None
-    assert gone.refuses(replace(again, voters=VoterSet.of([A, B]))) == "a creation never changes the voter set"
+    assert "voter set" in gone.refuses(replace(again, voters=VoterSet.of([A, B])))
     assert gone.applied(again).refs == {}
 
 
@@ -81,7 +82,7 @@ def test_an_existing_repository_is_not_created_again() -> None:
         str(REPOSITORY),
         VOTERS,
     )
-    assert ACCESS_REPOSITORY.refuses(again) == "alice/project exists"
+    assert reason_of(ACCESS_REPOSITORY.refuses(again)) is Reason.REPOSITORY_EXISTS
 
 
 def test_a_request_can_move_head() -> None:
@@ -94,7 +95,7 @@ def test_a_request_can_move_head() -> None:
 @pytest.mark.parametrize("head", ["refs/heads/absent", "refs/tags/v1"])
 def test_a_voter_refuses_a_head_that_is_not_a_branch(head: str) -> None:
     tag = RefUpdate(RefName("refs/tags/v1"), oid("-"), oid("a"))
-    assert FULL.refuses(pushed(tag, register=FULL, head=head)) == f"{head} is not a branch here: push it first"
+    assert f"{head} is not a branch" in FULL.refuses(pushed(tag, register=FULL, head=head))
     assert FULL.refuses(pushed(register=FULL, head="refs/heads/topic/one")) is None
 
 

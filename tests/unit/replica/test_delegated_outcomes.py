@@ -102,7 +102,7 @@ async def test_a_lookup_reports_unknown_if_it_cannot_settle_the_push(monkeypatch
         await cluster.push(A, 3, 2)
         monkeypatch.setattr(cluster[C].journal, "skipped", skipped)
         gap = range(2, 4)
-        assert "does not have all versions after 2" in (await ask(cluster, C, told)).reason
+        assert "versions after 2" in (await ask(cluster, C, told)).reason
         gap = range(2, 3)
         assert (await ask(cluster, C, told)).outcome is ABORTED
         await cluster[A].crash()

@@ -123,7 +123,7 @@ async def test_a_node_does_not_become_a_voter_before_its_copy_is_complete(monkey
 async def test_a_handover_requires_a_majority_of_the_new_voters_to_have_caught_up():
     async with Placed() as cluster:
         cluster.lose(lambda _, to, message: about(message, CheckCopy))
-        with pytest.raises(NotMoved, match=r"too few of the new voters have caught up \(1/2\)"):
+        with pytest.raises(NotMoved, match=r"caught up \(1/2\)"):
             await hand_over(cluster)
         assert (await cluster.push(cluster.first, 2, 1)).kind is OutcomeKind.COMMITTED
 

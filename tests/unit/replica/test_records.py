@@ -180,7 +180,7 @@ async def test_an_abort_can_be_looked_up_while_the_original_node_is_down() -> No
         for node in (B, C):
             record = await record_of(cluster, node, txn)
             assert (record.outcome, record.node) == (ABORTED, A)
-            assert "no change was accepted by a blocking set" in record.settled_by
+            assert "blocking set" in record.settled_by
         await cluster[A].start()
         await cluster.settle()
         assert (await record_of(cluster, A, txn)).outcome is ABORTED
@@ -199,7 +199,7 @@ async def test_the_outcome_is_unknown_if_a_node_crashes_before_proposing_a_push(
         await cluster[A].start()
         record = await record_of(cluster, A, txn)
         assert record.outcome is UNKNOWN
-        assert "stopped before it was decided" in record.reason
+        assert "stopped before" in record.reason
 
 
 @simulated

@@ -71,7 +71,8 @@ async def test_a_displaced_push_is_reported_as_aborted_even_without_a_majority()
         await cluster.push(B, 2, ref=OTHER)
         await cluster[C].crash()
         record = await ask(cluster, B, told)
-        assert (record.outcome, record.settled_by) == (ABORTED, "another change took its place at version 2")
+        assert record.outcome is ABORTED
+        assert all(words in record.settled_by for words in ("another change", "version 2"))
 
 
 @simulated

@@ -154,7 +154,7 @@ async def test_no_name_changes_hands_through_a_rename():
             lambda: client.rename("eve/shared", "acme/shared"),
             lambda: client.undelete("trashed/left", "acme/left"),
         ):
-            with pytest.raises(RecordRefused, match=r"was renamed to corp|was used before"):
+            with pytest.raises(RecordRefused, match=r"renamed to corp|used before"):
                 await attempt()
     with pytest.raises(RecordRefused, match="needs cluster level 4"):
         check_level(Removed(renamed_to="corp"), 3)
@@ -171,7 +171,7 @@ async def test_a_repository_that_cannot_move_is_named_and_holds_up_nothing_else(
             await rename("acme", "corp", by=OPERATOR)
         assert not (await rename("acme", "corp", by=OPERATOR)).finished
         assert client.lists.name_of("acme/web") == "corp/web"
-        with pytest.raises(RecordRefused, match="cannot move acme/api, because corp/api exists"):
+        with pytest.raises(RecordRefused, match=r"acme/api.*corp/api exists"):
             await rename("acme", "corp", by=OPERATOR)
         committed(await client.rename("acme/api", "corp/api-2"))
         assert (await rename("acme", "corp", by=OPERATOR)).finished

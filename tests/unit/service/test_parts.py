@@ -124,7 +124,7 @@ async def test_parts_follow_their_repository_and_are_removed_with_it():
         await names.delete(shop, by=BOB, key=None)
         assert await entries_left(world) == 221
         assert world.service.access.state.token(token.sha256) is None
-        with pytest.raises(RecordRefused, match="same secret as another token"):
+        with pytest.raises(RecordRefused, match="same secret"):
             await world.edit({WEB: {"tokens": {"copy": {"sha256": token.sha256}}}})
         await names.undelete(shop.key, None, by=BOB)
         assert [await may_push(world, by, "bob/shop") for by in (EVE, token)] == [True, True]

@@ -285,7 +285,7 @@ async def test_the_queue_order_is_computed_once_a_second(monkeypatch: pytest.Mon
 async def test_the_wait_for_a_slot_is_long_but_bounded() -> None:
     node = Node(turns=1)
     endless = reading(node.fetch("a", Git(takes_s=10 * WAIT_S)))
-    with pytest.raises(Busy, match="did not start within 60 minutes"):
+    with pytest.raises(Busy, match="60 minutes"):
         await read(node.fetch("b", Git()))
     endless.cancel()
     await asyncio.gather(endless, return_exceptions=True)

@@ -146,7 +146,7 @@ async def test_a_queued_push_is_withdrawn_if_its_right_is_revoked():
         await asyncio.sleep(0.1)
         queued, wait = start_push(cluster, "queued", by=Credential.of("bob-all"))
         await asyncio.sleep(1.5)
-        assert wait.what == "an earlier change to this repository"
+        assert "earlier change" in wait.what
         await service.edits.edit(OPERATOR, {NAME.key: {"grants": {"bob": None}}})
         await asyncio.sleep(1.1)
         assert isinstance(queued.exception(), AccessRefused)

@@ -10,13 +10,14 @@ from typing import Any
 import pytest
 
 from node.access.rules import Credential
-from node.ports.errors import DiskFailed, DiskRefused, StorageError
+from node.ports.errors import DiskFailed, DiskFull, DiskRefused, StorageError
 from node.protocol.consensus.acceptor import AcceptOp, CommitOp, PromiseOp
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.events import Committed, Event, Written
 from node.protocol.messages import Commit, Message, Prepare, Promise, Vote
 from node.protocol.model.ids import NodeId, RefName
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.reasons import Reason
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from tests.support.in_process.insides import rows, unanswered
@@ -58,7 +59,8 @@ async def test_the_old_default_branch_can_be_deleted_after_the_default_is_change
         assert (await cluster.push(B, 0, 1, ref=topic)).kind is REJECTED
         set_head = cluster[C].service.pushes.set_head
         absent = await set_head(NAME, RefName("refs/heads/absent"), by=Credential())
-        assert (absent.kind, absent.reason) == (REJECTED, "refs/heads/absent is not a branch here: push it first")
+        assert absent.kind is REJECTED
+        assert "refs/heads/absent is not a branch" in absent.reason
         assert (await set_head(NAME, MAIN, by=Credential())).kind is COMMITTED
         assert (await cluster.push(B, 0, 1, ref=topic)).kind is COMMITTED
         await cluster.settle()
@@ -324,7 +326,7 @@ async def test_a_node_with_a_nearly_full_disk_votes_no_and_gives_the_reason() ->
         outcome = await cluster.push(A, 1, content=b"x")
         assert outcome.kind is COMMITTED
         assert {str(vote) for vote in outcome.votes} >= {"node-2 refused: disk full"}
-        with pytest.raises(DiskRefused, match="accepts no pushes until there is free space"):
+        with pytest.raises(DiskFull):
             await cluster.push(B, 2, 1)
 
 
@@ -369,7 +371,7 @@ async def test_exactly_one_of_several_concurrent_pushes_to_a_ref_succeeds() -> N
             winners = [value for value, outcome in outcomes.items() if outcome.kind is COMMITTED]
             assert len(winners) == 1, outcomes
             loser = next(outcome for outcome in outcomes.values() if outcome.kind is not COMMITTED)
-            assert "fetch first" in loser.reason
+            assert loser.code_of(MAIN) in (Reason.REF_EXISTS, Reason.REF_MOVED)
             now = winners[0]
         await cluster.settle()
         assert len(await cluster.positions()) == 1

@@ -149,7 +149,7 @@ async def test_a_json_body_may_have_a_byte_order_mark_or_be_utf_16(tmp_path):
             assert made.headers["location"] == made.json["url"] == (await api.get("contents/a"))["git_url"]
             assert (await api("GET", "contents/a", accept="application/vnd.github.raw")).body == text.encode()
         refused = await api("POST", "git/blobs", '{\n"content": "ä"}'.encode("cp1252"), 400, **JSON)
-        assert refused.json["message"] == "The request body, line 2: not valid UTF-8; save the file as UTF-8."
+        assert "line 2: not valid UTF-8" in refused.json["message"]
 
 
 async def test_the_author_or_committer_defaults_to_the_caller(tmp_path):

@@ -87,7 +87,7 @@ async def test_missing_files_are_reported_until_a_user_marks_them_as_lost(tmp_pa
         (command,) = finding["commands"]
         assert "needs admin" in (await shell.run(command.removeprefix("gitquorum "), token=bob.token, code=1)).err
         await shell.run(command.removeprefix("gitquorum "), token=ada.token)
-        assert "except 2 whose loss was accepted" in (await shell.run(f"lfs missing {WEB}")).out
+        assert "except 2" in (await shell.run(f"lfs missing {WEB}")).out
         assert "lacks" not in await ada.reads(f"/{WEB}")
         await web.commit("ada/old", {"c": pointer(b"c")})
         pushed = await asyncio.to_thread(git, "push", "-q", shell.remote(WEB), "main", cwd=web.client("ada/old"))

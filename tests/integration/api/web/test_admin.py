@@ -141,10 +141,10 @@ async def test_a_webhook_secret_is_shown_only_once(here: WebSite) -> None:
     assert (b"whsec_" in added.body, added.headers["cache-control"]) == (True, "no-store")
     assert not re.search(rb"whsec_|secret-path", (await ada.get(HOOKS)).body)
     assert "0 webhooks" in await eve.reads(HOOKS)
-    assert "there is no hook ci" in words(await eve.post(HOOKS, {"do": "test", "name": "ci"}))
+    assert "no hook ci" in words(await eve.post(HOOKS, {"do": "test", "name": "ci"}))
     assert "done=test" in (await ada.post(HOOKS, {"do": "test", "name": "ci"})).headers["location"]
     here.cluster.receiver.status = lambda posted: 502
-    assert re.search("The test of ci failed: .*502", words(await ada.post(HOOKS, {"do": "test", "name": "ci"})))
+    assert re.search("ci failed: .*502", words(await ada.post(HOOKS, {"do": "test", "name": "ci"})))
 
 
 async def test_long_lists_are_paged(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:

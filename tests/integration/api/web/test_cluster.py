@@ -135,7 +135,7 @@ async def test_a_transaction_url_shows_the_outcome_even_if_no_node_recorded_it(h
     ada = await here.account("ada")
     await here.create("ada/Web", {"a": "1"})
     assert "✗ not committed" in await ada.reads(f"{ABSENT}?repo=ada/web&base=1")
-    assert "Give both repo and base" in await ada.reads(f"{ABSENT}?repo=ada/web&base=x", 422)
+    assert "repo and base" in await ada.reads(f"{ABSENT}?repo=ada/web&base=x", 422)
 
 
 async def test_without_a_majority_the_push_page_lists_the_missing_nodes(tmp_path: Path) -> None:

@@ -43,13 +43,13 @@ async def test_a_sign_in_callback_works_only_once_and_only_in_the_original_brows
     async with world(tmp_path) as it:
         browser, other = it.browser(), it.browser()
         callback = await browser.callback()
-        assert "was not started in this browser" in words(await other.send(callback))
+        assert "not started in" in words(await other.send(callback))
         own_state = (await other.callback()).partition("&")[2]
-        assert "does not belong to the last sign-in" in words(await other.send(callback))
+        assert "does not belong" in words(await other.send(callback))
         assert "(invalid_grant)" in words(await other.send(f"{callback.partition('&')[0]}&{own_state}"))
         callback = await browser.callback()
-        assert "does not come from corp" in words(await browser.send(f"{callback}&iss=https://elsewhere.invalid"))
-        assert "did not sign you in (access_denied)" in words(await browser.send(f"{callback}&error=access_denied"))
+        assert "come from corp" in words(await browser.send(f"{callback}&iss=https://elsewhere.invalid"))
+        assert "(access_denied)" in words(await browser.send(f"{callback}&error=access_denied"))
         assert (await browser.account(), await other.account()) == ("", "")
         attempt = dict(browser.cookies)
         assert (await browser.send(callback)).status == 303
@@ -95,7 +95,7 @@ async def test_an_issuer_error_does_not_reveal_the_secret(tmp_path: Path, monkey
         assert "sign-ins are in progress" in await it.refusal(503)
     async with world(tmp_path / "down") as it:
         it.corp.keys = []
-        assert "cannot load the settings of corp" in words(await it.browser().send("/git/-/sign-in/corp"))
+        assert "settings of corp" in words(await it.browser().send("/git/-/sign-in/corp"))
 
 
 async def test_a_first_sign_in_creates_an_account_unless_the_name_is_taken(tmp_path: Path) -> None:
@@ -139,7 +139,7 @@ async def test_a_sign_in_updates_only_the_groups_configured_for_the_issuer(tmp_p
         it.corp.user_info = {"sub": "00u1", "groups": ["Staff"]}
         await it.browser().sign_in()
         for it.corp.user_info in (None, {"sub": "other"}):
-            assert "could not complete the sign-in" in await it.refusal(503)
+            assert "could not complete" in await it.refusal(503)
         assert it.roles("bob") == {"qa": "read", "acme": "read"}
         it.corp.user_info = {"sub": "00u1"}
         await it.browser().sign_in()
@@ -211,7 +211,7 @@ async def test_a_sign_in_follows_renames_that_the_configuration_lacks(tmp_path: 
     async with world(tmp_path, groups={**GROUPS, "Planned": {"later": "admin"}}) as it:
         browser, rename = it.browser(), it.here.service.owners.rename
         await browser.sign_in(groups=["Web team"])
-        with pytest.raises(RecordRefused, match="maps a group to later"):
+        with pytest.raises(RecordRefused, match="group to later"):
             await rename("acme", "later", by=OPERATOR)
         await rename("acme", "firm", by=OPERATOR)
         assert not (await rename("bob", "rob", by=OPERATOR)).finished

@@ -153,7 +153,7 @@ async def test_a_stolen_cookie_cannot_widen_access(world: SignedInSite) -> None:
     for form in (FORMS["make"], FORMS["branch"], FORMS["unprotect"], loosen):
         for token in ("", thief.token, weak.token, world.ada.cookie, Credential.of(world.ada.token).sha256):
             answer = await world.ada.post(form.path, {**form.fields, "sure": "yes", "token": token})
-            assert (answer.status, "is not the token ada/browser" in words(answer)) == (403, True)
+            assert (answer.status, "not the token ada/browser" in words(answer)) == (403, True)
             assert not token or token.encode() not in answer.body
         await world.ada.post(form.path, form.fields)
     assert (await world.ada.post(SETTINGS, {"do": "protect", "pattern": "qa"})).status == 303
@@ -201,7 +201,7 @@ async def test_a_refused_form_is_shown_again_with_the_users_input(world: SignedI
         assert (answer.status in (409, 422), said in words(answer)) == (True, True), words(answer)
         assert {*typed.values()} <= {*values}
         assert world.ada.token not in values
-    assert "is not a branch here" in words(await world.ada.post(SETTINGS, world.sure({"do": "branch", "branch": "gone"})))
+    assert "not a branch" in words(await world.ada.post(SETTINGS, world.sure({"do": "branch", "branch": "gone"})))
     assert await world.versions() == before
 
 

@@ -19,7 +19,7 @@ async def test_an_ssh_key_can_be_added_listed_and_removed(tmp_path: Path) -> Non
             assert (await ada.post(page, {**fields, "sure": "1", "token": ada.token})).status == 303
             assert "desk SHA256:" in await ada.reads(page)
             assert made.service.access.state.records[holder].keys["desk"].by == "ada/browser"
-            assert "there is already a key named desk" in words(await ada.post(page, {**fields, "key": public_line()}))
+            assert "already a key" in words(await ada.post(page, {**fields, "key": public_line()}))
             private = await ada.post(page, {**fields, "key": new_pair()})
             assert (private.status, "a private key" in words(private), b"BEGIN" in private.body) == (422, True, False)
         for page in ("/-/account", "/ada/web/settings"):

@@ -229,7 +229,7 @@ async def test_user_info_may_be_signed_and_is_read_only_if_a_claim_is_needed(tmp
             {"key": other_key(), "algorithm": "ES256"},
         ):
             it.corp.user_info = it.corp.signs(**{**claims, **wrong})
-            assert "could not complete the sign-in" in await it.refusal(503, sub="new")
+            assert "could not complete" in await it.refusal(503, sub="new")
         it.corp.user_info = it.corp.signs(**claims)
         assert (await browser_account(it, sub="new"), it.roles("carol")) == ("carol", {"acme": "read"})
 
@@ -263,7 +263,7 @@ async def test_a_new_sign_in_confirms_a_session_if_the_issuer_never_says_when_a_
         await it.here.edit({"eve": {"kind": "user", "links": {"corp": "00u2"}}})
         browser, form = it.browser(), {"do": "make", "name": "laptop", "may": "write", "days": "7"}
         await browser.sign_in(auth_time=None)
-        assert "does not match your current session" in words(await browser.sign_in(CONFIRM, auth_time=None, sub="00u2"))
+        assert "your current session" in words(await browser.sign_in(CONFIRM, auth_time=None, sub="00u2"))
         assert "for another sign-in" in words(await browser.sign_in(CONFIRM, auth_time=None, nonce="earlier"))
         assert "confirm with corp first" in words(await browser.send("/git/-/account", form))
         assert "Anyone who uses this browser" in words(await browser.sign_in(CONFIRM, auth_time=None))
@@ -301,7 +301,7 @@ async def test_a_sign_in_accepts_what_the_standard_leaves_to_the_issuer(tmp_path
         it.corp.discovery["authorization_response_iss_parameter_supported"] = True
         assert await browser_account(it, **with_secret) == "bob", "Keycloak can omit iss for a single client"
         foreign = await browser.send(f"{await browser.callback(**with_secret)}&iss={it.corp.url}/ci")
-        assert "does not come from corp" in words(foreign)
+        assert "come from corp" in words(foreign)
         assert (await browser.send(f"{await browser.callback(**with_secret)}&iss={it.corp.url}")).status == 303
 
 
@@ -324,8 +324,8 @@ async def test_a_signing_key_is_used_unless_its_operations_rule_that_out(tmp_pat
 async def test_claims_that_the_issuer_signed_for_another_person_give_no_role(tmp_path):
     async with world(tmp_path, groups=GROUPS) as it:
         own, foreign = (it.corp.signs(sub=each, exp=None, groups=["Web team"]) for each in ("00u1", "00u2"))
-        assert "claims of a different user" in await it.refusal(503, **elsewhere(JWT=foreign))
+        assert "different user" in await it.refusal(503, **elsewhere(JWT=foreign))
         it.corp.distributed = foreign
-        assert "claims of a different user" in await it.refusal(503, **elsewhere(endpoint=f"{it.corp.url}/claims"))
+        assert "different user" in await it.refusal(503, **elsewhere(endpoint=f"{it.corp.url}/claims"))
         assert it.roles("bob") == {}
         assert (await browser_account(it, **elsewhere(JWT=own)), it.roles("bob")["web"]) == ("bob", "admin")

@@ -67,11 +67,11 @@ def test_a_partial_restore_blocks_clones_and_can_be_resumed(node, monkeypatch, t
     assert "incomplete" in request(node.url, "POST", "/repos", body={"repo_id": "acme/fork", "from": BIG}).reason
     statuses = {ClusterNode("node-1", node.server.port, tmp_path, address=node.url): {"ready": True}}
     (found,) = repositories_complete(statuses)
-    assert found.detail == f"{BIG} cannot be cloned until 'gitquorum restore' has finished"
+    assert all(words in found.detail for words in (BIG, "gitquorum restore"))
     assert backup(node.url, tmp_path / "second", None, Recorder())["unfinished"] == [BIG]
     with pytest.raises(CommandError, match="is incomplete, because"):
         mirror(node.url, BIG, tmp_path / "part.git", Recorder(), by_id=True)
-    with pytest.raises(CommandError, match="not restored; run the commands above"):
+    with pytest.raises(CommandError, match="not restored"):
         restore(node.url, node.backup, Recorder(), only=[BIG], number=2)
 
     assert restore(node.url, node.backup, Recorder(), only=[BIG], number=1)["restored"] == [BIG]

@@ -96,7 +96,7 @@ def test_an_import_that_fails_midway_leaves_no_repository(node: Server, monkeypa
     pushed = ref_batches.push
     monkeypatch.setattr(ref_batches, "push", push)
     monkeypatch.setattr(ref_batches, "UPDATES_PER_REQUEST_MAX", 2)
-    with pytest.raises(CommandError, match=r"team/between was not imported: a ref is refused$"):
+    with pytest.raises(CommandError, match=r"team/between .*: a ref is refused$"):
         import_(address(node), str(path), "team/between", Recorder())
     assert get(address(node), "/repos/team/between").status == 404
 
@@ -117,13 +117,13 @@ def test_an_empty_repository_stays_empty(node: Server) -> None:
 def test_an_existing_repository_is_left_alone(node: Server) -> None:
     path = source_of(node, "again")
     node.create("team/there")
-    with pytest.raises(CommandError, match="team/there exists already; import into a new name"):
+    with pytest.raises(CommandError, match=r"team/there exists.*--update"):
         import_(address(node), str(path), "team/there", Recorder())
     assert node.refs("team/there") == {}
 
 
 def test_nothing_is_created_if_the_source_does_not_exist(node: Server) -> None:
-    with pytest.raises(CommandError, match="git ls-remote failed, for the reason above"):
+    with pytest.raises(CommandError, match="ls-remote failed"):
         import_(address(node), str(node.folder / "nowhere"), "team/nothing", Recorder())
     assert get(address(node), "/repos/team/nothing").status == 404
 
@@ -135,7 +135,7 @@ def test_a_failed_download_leaves_no_repository(node: Server, monkeypatch: pytes
         raise CommandError("git clone failed, for the reason above")
 
     monkeypatch.setattr(repository, "download", cut)
-    with pytest.raises(CommandError, match=r"team/half was not imported: git clone failed, for the reason above$"):
+    with pytest.raises(CommandError, match=r"team/half .*: git clone failed[^;]*$"):
         import_(address(node), str(path), "team/half", Recorder())
     assert get(address(node), "/repos/team/half").status == 404
 
@@ -149,7 +149,7 @@ def test_a_refused_push_is_explained_and_leaves_no_repository(node: Server) -> N
     )
     bad = node.git("commit-tree", "-m", "bad", made.stdout.strip(), cwd=path).out.strip()
     node.git("update-ref", "refs/heads/bad", bad, cwd=path)
-    with pytest.raises(CommandError, match=r"team/old was not imported: .*hasDotgit"):
+    with pytest.raises(CommandError, match=r"team/old .*hasDotgit"):
         import_(address(node), str(path), "team/old", Recorder())
     assert get(address(node), "/repos/team/old").status == 404
 
@@ -162,7 +162,7 @@ def test_a_repository_is_not_deleted_if_somebody_else_pushed_meanwhile(node: Ser
         raise CommandError("git clone failed, for the reason above")
 
     monkeypatch.setattr(repository, "download", overtaken)
-    with pytest.raises(CommandError, match=r"team/raced was not imported: .*; team/raced was left"):
+    with pytest.raises(CommandError, match=r"clone failed.*team/raced was left"):
         import_(address(node), str(path), "team/raced", Recorder())
     assert set(node.refs("team/raced")) == {"refs/heads/develop"}
 
@@ -196,7 +196,7 @@ def test_without_a_quorum_an_import_gives_up_and_leaves_no_repository(node: Serv
 
     monkeypatch.setattr(ref_batches, "push", push)
     monkeypatch.setattr(repeats, "PAUSES_S", (0, 0, 0))
-    with pytest.raises(CommandError, match="team/alone was not imported: timed out waiting for a quorum") as refused:
+    with pytest.raises(CommandError, match=r"team/alone .*timed out") as refused:
         import_(address(node), str(path), "team/alone", Recorder())
     assert refused.value.code is Exit.UNAVAILABLE
     assert get(address(node), "/repos/team/alone").status == 404

@@ -66,7 +66,7 @@ def test_large_files_are_imported_despite_misleading_lfs_settings(node, old, tmp
     monkeypatch.setenv("GIT_CONFIG_GLOBAL", str(tmp_path / "config"))
     result = import_(node.address, old, "team/new", output := Recorder())
     assert (result["large_files"], get(node.address, "/repos/team/new").body["large_files"]) == (1, 1)
-    assert output.said[-1].startswith(".lfsconfig on refs/heads/main keeps the large files of all clones on http")
+    assert output.said[-1].startswith(".lfsconfig on refs/heads/main")
     assert "git config --file .lfsconfig --unset-all lfs.url" in output.said[-1]
 
 

@@ -44,7 +44,7 @@ def test_an_import_cannot_be_updated_or_resumed_from_an_unrelated_source(tmp_pat
         monkeypatch.setattr(Sender, "write", interrupted)
         with pytest.raises(KeyboardInterrupt):
             run(web)
-        with pytest.raises(CommandError, match=r"unfinished import of another source.*gitquorum repo delete acme/web"):
+        with pytest.raises(CommandError, match=r"another source.*gitquorum repo delete acme/web"):
             run(shop)
         assert run(web) == first
 

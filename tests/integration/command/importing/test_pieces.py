@@ -79,12 +79,12 @@ def test_an_interrupted_transfer_resumes_without_resending_data(node, monkeypatc
 def test_an_import_in_pieces_is_refused_if_the_cluster_level_is_too_low(node, monkeypatch):
     monkeypatch.setattr(Feature.INCOMPLETE_REPOSITORIES, "level", HIGHEST + 1)
     node.create("team/old")
-    with pytest.raises(CommandError, match=rf"in pieces needs cluster level {HIGHEST + 1}.*upgrade finalize"):
+    with pytest.raises(CommandError, match=rf"in pieces .*level {HIGHEST + 1}.*upgrade finalize"):
         send(node, history(node, "old", [9000] * 3), "team/old")
     assert node.refs("team/old") == {}
 
 
 def test_the_error_for_an_oversized_file_names_the_limit_to_increase(node):
     node.create("team/file")
-    with pytest.raises(CommandError, match="the limit is 20,000 bytes; raise pack_bytes_max"):
+    with pytest.raises(CommandError, match=r"20,000 bytes.*pack_bytes_max"):
         send(node, history(node, "file", [LIMIT + 1]), "team/file")

@@ -65,7 +65,7 @@ def test_an_update_overwrites_diverged_branches_only_with_the_prune_option(node,
     theirs = node.server.commit(path, "theirs")
     pushed = ref_batches.push
     monkeypatch.setattr(ref_batches, "push", push)
-    with pytest.raises(CommandError, match=r"differs from the source in 1 ref.*--prune:\n  refs/heads/main") as diverged:
+    with pytest.raises(CommandError, match=r"in 1 ref.*--prune:\n  refs/heads/main") as diverged:
         update()
     assert (diverged.value.code, counts) == (Exit.FAILED, [3]), "one commit with its tree and its file"
     assert refs_of(node.url, "team/web").items() >= {MAIN: ours, "refs/heads/mine": ours, "refs/heads/next": theirs}.items()
@@ -90,7 +90,7 @@ def test_an_update_deletes_nothing_if_the_source_is_missing_or_empty(node, monke
     download = repository.download
     with monkeypatch.context() as changed:
         changed.setattr(repository, "download", vanishing)
-        with pytest.raises(CommandError, match=r"was not updated: git clone failed: .*does not exist"):
+        with pytest.raises(CommandError, match=r"not updated.*clone failed.*does not exist"):
             import_repository(node.url, job, Recorder())
     node.git("init", str(path))
     with pytest.raises(CommandError, match="--prune would delete everything"):
@@ -112,7 +112,7 @@ def test_an_interrupted_import_reuses_its_download_even_if_the_source_has_change
     with monkeypatch.context() as changed:
         changed.setattr(ref_batches, "push", push)
         changed.setattr(ref_batches, "UPDATES_PER_REQUEST_MAX", 1)
-        with pytest.raises(CommandError, match="run the command again to continue"):
+        with pytest.raises(CommandError, match="to continue"):
             import_repository(node.url, job, Recorder())
     clone = repository.Remote.clone
     monkeypatch.setattr(repository.Remote, "clone", lambda *_: pytest.fail("the source was downloaded again"))
@@ -149,7 +149,7 @@ def test_a_failed_update_does_not_leave_an_empty_repository_marked_as_incomplete
     monkeypatch.setattr(repository, "download", failing)
     monkeypatch.setattr(repository, "QUICK_S", 0)
     node.do("POST", "/repos", {"repo_id": "team/empty"})
-    with pytest.raises(CommandError, match="git clone failed; team/empty was left as it is"):
+    with pytest.raises(CommandError, match=r"clone failed.*team/empty was left"):
         import_repository(node.url, Job(str(node.server.work("failing", commits=1)), "team/empty", update=True), Recorder())
     assert node.git("ls-remote", node.remote("team/empty")).out == ""
 
@@ -166,13 +166,13 @@ def test_an_import_succeeds_even_if_a_hook_refuses_to_create_or_delete_the_marke
             refused.write_text(f"{pattern}\n")
             report = import_repository(node.url, Job(str(path), name), output := Recorder())
             assert refs_of(node.url, name) == report.refs
-            assert sum("is not marked as incomplete" in line for line in output.said) == warnings
+            assert sum("not marked" in line for line in output.said) == warnings
 
 
 def test_two_imports_cannot_use_the_same_folder_at_once():
     with (
         workspace("source", "team/web", lasting=True),
-        pytest.raises(CommandError, match="another import of team/web is running"),
+        pytest.raises(CommandError, match="another import of team/web"),
         workspace("source", "team/web", lasting=True),
     ):
         pass

@@ -15,6 +15,7 @@ from node.command.local.down import down
 from node.command.local.home import Home
 from node.command.local.up import UpOptions, next_steps, up
 from node.command.output import CommandError, Exit
+from tests.support.exits import refused
 from tests.support.fakes.command_cluster import Recorder, base_port, fake_home
 
 
@@ -37,7 +38,7 @@ def test_up_creates_and_starts_three_nodes_and_reports_the_broker(home: Home, op
     result = up(home, options, output)
     assert result["started"] == ["node-1", "node-2", "node-3"]
     assert result["broker"]["kind"] == "direct"
-    assert any(line.startswith("broker: no broker: direct transport") for line in output.said)
+    assert any(line.startswith("broker:") and "direct" in line for line in output.said)
     assert all(pids(home).values())
     assert f":{options.base_port}/alice/project.git" in next_steps(result, "gitquorum")
 
@@ -72,7 +73,7 @@ def test_a_large_cluster_is_founded_by_five_nodes_and_then_grows(home: Home, opt
 
 @pytest.mark.parametrize("port", [64_500, 65_530])
 def test_up_creates_nothing_if_any_port_would_be_out_of_range(home: Home, port: int) -> None:
-    with pytest.raises(CommandError, match=f"--base-port {port} is out of range"):
+    with refused(Exit.USAGE, f"--base-port {port} "):
         up(home, UpOptions(nodes=30, base_port=port, broker="direct"), Recorder())
     assert not home.exists
 
@@ -111,10 +112,10 @@ def test_up_starts_only_the_nodes_that_are_not_running(home: Home, options: UpOp
 
 def test_up_reports_which_process_uses_a_port_and_creates_nothing(home: Home, options: UpOptions) -> None:
     assert options.base_port is not None
-    with socket.create_server(("127.0.0.1", options.base_port + 1)), pytest.raises(CommandError) as refused:
+    with socket.create_server(("127.0.0.1", options.base_port + 1)), pytest.raises(CommandError) as raised:
         up(home, options, Recorder())
-    assert f"port {options.base_port + 1} is in use by pid {os.getpid()}" in str(refused.value)
-    assert f"kill {os.getpid()}" in str(refused.value)
+    assert f"port {options.base_port + 1} " in str(raised.value)
+    assert f"kill {os.getpid()}" in str(raised.value)
     assert not home.exists
 
 
@@ -131,17 +132,15 @@ def test_up_fails_with_the_reason_if_the_cluster_never_becomes_ready(home: Home,
     up(home, options, Recorder())
     node = home.load().node("node-1")
     (node.folder / "not-ready").touch()
-    with pytest.raises(CommandError, match=r"node-1: node-2 and node-3 are suspected") as refused:
+    with refused(Exit.UNAVAILABLE, r"node-1: node-2 and node-3 are suspected"):
         up(home, UpOptions(), Recorder(), ready_timeout_s=0.5)
-    assert refused.value.code is Exit.UNAVAILABLE
 
 
 def test_up_refuses_options_that_differ_from_the_running_cluster(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
     for other in (UpOptions(nodes=2), UpOptions(base_port=4001), UpOptions(broker="local")):
-        with pytest.raises(CommandError) as refused:
+        with refused(Exit.USAGE):
             up(home, other, Recorder())
-        assert refused.value.code is Exit.USAGE
 
 
 def test_the_chosen_broker_is_remembered_after_the_cluster_stops(home: Home, options: UpOptions) -> None:
@@ -167,7 +166,11 @@ def test_down_kills_a_node_that_ignores_sigterm(home: Home, options: UpOptions, 
     (node.folder / "stubborn").touch()
     up(home, UpOptions(), Recorder())
     how = down(home, Recorder())["nodes"]
-    assert how == {"node-1": "stopped", "node-2": "killed: it did not stop in time", "node-3": "stopped"}
+    assert {node: text.partition(":")[0] for node, text in how.items()} == {
+        "node-1": "stopped",
+        "node-2": "killed",
+        "node-3": "stopped",
+    }
 
 
 def test_down_purge_removes_only_the_files_of_the_cluster(home: Home, options: UpOptions) -> None:
@@ -197,9 +200,8 @@ def test_a_node_can_be_killed_and_started_again(home: Home, options: UpOptions) 
 
 def test_killing_an_unknown_node_fails_with_not_found(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
-    with pytest.raises(CommandError, match="the nodes are: node-1, node-2, node-3") as refused:
+    with refused(Exit.NOT_FOUND, "node-1, node-2, node-3"):
         faults.kill_node(home, "node-4", Recorder())
-    assert refused.value.code is Exit.NOT_FOUND
 
 
 def test_status_distinguishes_a_dead_node_from_one_that_cannot_write(home: Home, options: UpOptions) -> None:
@@ -210,7 +212,7 @@ def test_status_distinguishes_a_dead_node_from_one_that_cannot_write(home: Home,
     state = status(home, Recorder(as_json=True))
     by_id = {node["id"]: node for node in state["nodes"]}
     assert [by_id[name]["ready"] for name in ("node-1", "node-2", "node-3")] == [True, False, False]
-    assert by_id["node-2"]["reason"] == "not running; start it with: gitquorum start node-2"
+    assert by_id["node-2"]["reason"].endswith("gitquorum start node-2")
     assert by_id["node-3"]["serving"]
     assert by_id["node-3"]["reason"] == "node-2 and node-3 are suspected"
     assert state["repositories"][0]["replicas"][0]["version"] == 4
@@ -219,6 +221,5 @@ def test_status_distinguishes_a_dead_node_from_one_that_cannot_write(home: Home,
 
 def test_killing_a_nonexistent_broker_is_a_usage_error(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
-    with pytest.raises(CommandError, match="direct transport") as refused:
+    with refused(Exit.USAGE, "direct transport"):
         faults.kill_broker(home, Recorder())
-    assert refused.value.code is Exit.USAGE

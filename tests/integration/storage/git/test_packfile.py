@@ -8,6 +8,7 @@ import pytest
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.object_format import ObjectFormat
+from node.protocol.model.reasons import Reason
 from node.storage.git.packs.packfile import EntryKind, MalformedPack, Pack, delta_sizes
 from node.storage.git.receive.ref_targets import ObjectLookup
 from tests.support.cluster.harness import git
@@ -61,7 +62,7 @@ def test_objects_in_a_damaged_pack_count_as_missing_for_a_push(base: Path, suffi
     os.truncate(path, 0)
     with ObjectLookup(ObjectFormat.SHA1, [base.parent]) as objects:
         update = RefUpdate(RefName("refs/tags/again"), ZERO_OID, tip)
-        assert objects.examine([update]) == ((), {update.ref: "missing necessary objects"})
+        assert objects.examine([update]) == ((), {update.ref: Reason.OBJECTS_MISSING.sentence()})
 
 
 def test_a_delta_with_an_unterminated_size_field_is_refused() -> None:

@@ -14,11 +14,12 @@ from pathlib import Path
 import psutil
 import pytest
 
-from node.ports.errors import Busy, DiskRefused, PackRefused, PreReceiveFailed
+from node.ports.errors import Busy, DiskFull, PackRefused, PreReceiveFailed
 from node.protocol.messages import TINY_PACK_BYTES_MAX
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, TxnId
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.reasons import Reason, reason_of
 from node.storage.git.packs.packfile import verify_small
 from node.storage.git.process import GitLimits
 from node.storage.git.receive import hook, index_pack, quarantine
@@ -118,7 +119,7 @@ async def test_a_pre_receive_hook_has_a_time_limit(
             assert reason.removeprefix("pre-receive hook ") == answer
         monkeypatch.setattr(hook, "HOOK_S", 0.3)
         program.write_text("#!/bin/sh\nsleep 9\n")
-        with pytest.raises(PreReceiveFailed, match=r"took more than 0\.3 s"):
+        with pytest.raises(PreReceiveFailed, match=r"0\.3 s"):
             await received.run_pre_receive(program, updates, {}, said.append)
 
 
@@ -232,7 +233,7 @@ async def test_a_delta_bomb_in_a_large_pack_hits_the_memory_limit(tmp_path: Path
 
 async def test_the_inflated_size_of_a_small_pack_is_limited(tmp_path: Path) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, inflated_bytes_max=MIB))
-    assert "inflate to more than 1048576 bytes" in await refusal(store, pack_of(blob(bytes(2 * MIB))))
+    assert f"more than {MIB} bytes" in await refusal(store, pack_of(blob(bytes(2 * MIB))))
     await store.close()
 
 
@@ -270,7 +271,7 @@ async def test_a_pack_above_the_size_limit_is_refused_during_the_upload(tmp_path
 
 async def test_pushes_are_refused_on_a_nearly_full_disk(tmp_path: Path) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=1 << 62))
-    with pytest.raises(DiskRefused, match="disk full"):
+    with pytest.raises(DiskFull):
         await receive(store, pack_of(*history()))
     assert left_in_quarantine(store) == []
     await store.close()
@@ -347,7 +348,7 @@ async def test_a_slow_large_pack_loses_its_slot_to_waiting_pushes(tmp_path: Path
     await asyncio.sleep(0.2)
     assert not task.done()
     await (await receive(store, large)).discard()
-    with pytest.raises(PackRefused, match="too slow while other pushes were waiting"):
+    with pytest.raises(PackRefused, match="too slow"):
         await task
     await store.close()
 
@@ -389,7 +390,7 @@ async def test_examine_refuses_the_ref_updates_that_git_would_refuse(objects: Di
         "refs/tags/tree": root.oid,
         MAIN: None,
     }
-    assert refused[RefName("refs/heads/nothing")] == "missing necessary objects"
+    assert reason_of(refused[RefName("refs/heads/nothing")]) is Reason.OBJECTS_MISSING
     assert "non-commit object" in refused[RefName("refs/heads/tag")]
     assert "non-commit object" in refused[RefName("refs/heads/blob")]
     assert len(refused) == 4

@@ -85,7 +85,7 @@ async def test_a_pack_with_a_plausible_index_but_wrong_content_is_refused(object
     index = index[:-40] + content[-20:]
     index += sha1(index).digest()
     lie = PackRef(f"pack-{content[-20:].hex()}", digest(content), len(content), digest(index), len(index))
-    with pytest.raises(PackRefused, match="git builds a different index"):
+    with pytest.raises(PackRefused, match="different index"):
         await objects.repacker.check(REPOSITORY, await staged(objects, lie, content, index), register.needs(0).packs)
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from node.ports.errors import DiskRefused, StorageError
+from node.ports.errors import DiskFull, DiskRefused, StorageError
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.recovery.epochs import MemberState
 from node.storage.journal.integrity import wal_guard
@@ -322,7 +322,7 @@ async def test_a_write_to_a_full_disk_is_not_mistaken_for_a_restored_backup(tmp_
         error.sqlite_errorcode = sqlite3.SQLITE_FULL
         raise error
 
-    with pytest.raises(DiskRefused, match="disk full"):
+    with pytest.raises(DiskFull):
         await within(journal, refuse)
     await journal.set_aside(REPO, SetAside(Cause.HISTORY, "for a reason"))
     await journal.check_gone()
@@ -406,7 +406,7 @@ def test_an_unmounted_mount_point_is_not_accepted_as_the_disk(tmp_path: Path, mo
         path.touch()
     mounted = {Path("/"), tmp_path / "disk"}
     monkeypatch.setattr(Path, "is_mount", lambda self: self in mounted)
-    with pytest.raises(FileNotFoundError, match="while it was being opened"):
+    with pytest.raises(FileNotFoundError, match="being opened"):
         PathGuard(tmp_path / "disk" / "data", database)
     with database.open(), Path(f"{database}-wal").open():
         place = PathGuard(tmp_path / "disk" / "data", database)

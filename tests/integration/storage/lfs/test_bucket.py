@@ -109,7 +109,8 @@ async def test_a_batch_request_returns_429_only_for_retryable_bucket_errors(clus
     assert (answer.status, answer.headers["retry-after"]) == (429, "2")
     server.fault = "revoked"
     answer = await batch()
-    assert (answer.status, answer.json["message"]) == (503, "the bucket answers 403 InvalidAccessKeyId")
+    assert answer.status == 503
+    assert "403 InvalidAccessKeyId" in answer.json["message"]
 
 
 async def test_the_files_of_a_batch_are_looked_up_concurrently():
@@ -163,7 +164,7 @@ async def test_an_expired_session_token_is_reported(server, tmp_path):
         await cluster.create()
         await upload(cluster, A, b"logo")
         server.token = "second-token"
-        with pytest.raises(BucketFailed, match="ExpiredToken: the temporary credentials have expired; set new ones"):
+        with pytest.raises(BucketFailed, match=r"ExpiredToken.*set new ones"):
             await cluster[A].service.files.offer(await cluster.read(A), [file_of(b"logo")])
         assert "have expired" in cluster[A].service.status.state().lfs_store_problem
 

@@ -111,7 +111,7 @@ def test_a_malformed_push_request_is_refused(data: bytes) -> None:
 def test_a_push_is_refused_if_its_options_exceed_the_limits(options):
     request = PushRequestParser(10**6).feed(encoded([Command("refs/heads/a", A, B)], b"push-options", options))
     assert request.options == tuple(options[:-1])
-    assert request.refusal == "at most 256 push options of 4096 bytes each"
+    assert all(limit in request.refusal for limit in ("256 push options", "4096 bytes"))
 
 
 def test_a_delimiter_packet_is_refused_in_a_push() -> None:

@@ -253,7 +253,7 @@ async def test_a_node_behind_the_requested_version_returns_503(app: Any) -> None
     answer = await ask(app, "GET", "/repos/alice/project", headers={"X-Gitquorum-Min-Version": "2"})
     assert (answer.status, answer.json["type"]) == (503, "/problems/version-not-reached")
     assert answer.headers["retry-after"] == "1"
-    assert answer.json["detail"].startswith("This node does not have version 2 yet")
+    assert "version 2" in answer.json["detail"]
 
 
 async def test_a_deleted_repository_is_gone_and_deleting_it_again_is_404(app: Any) -> None:

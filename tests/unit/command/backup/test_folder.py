@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from node.command.backup.folder import Backup, Damaged, Folder, Saved, backup_file, file_of, reading, writing
 from node.command.backup.proof import saved_value
 from node.command.backup.prune import remove_old
-from node.command.output import CommandError
+from node.command.output import CommandError, Exit
 from node.crypto.keys import public_text
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.certificate import Certificate, SignedVote, StatementKind
@@ -22,6 +22,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.recovery.snapshot import Snapshot
 from node.service.repositories.snapshot_reports import Signers
+from tests.support.exits import refused
 
 NODE, NAME, KEY = NodeId("node-1"), RepoId("acme/web"), Ed25519PrivateKey.generate()
 SIGNERS = Signers("test", {NODE: (public_text(KEY),)})
@@ -55,9 +56,9 @@ def test_a_backup_inside_the_data_folder_of_a_node_is_refused(tmp_path: Path) ->
 
 def test_a_folder_with_other_files_is_left_alone(tmp_path: Path) -> None:
     (tmp_path / "thesis").touch()
-    with pytest.raises(CommandError, match="is not empty"), writing(tmp_path):
+    with refused(Exit.USAGE, "not empty"), writing(tmp_path):
         pass
-    with pytest.raises(CommandError, match="is not a backup folder"), reading(tmp_path):
+    with refused(Exit.NOT_FOUND), reading(tmp_path):
         pass
     assert os.listdir(tmp_path) == ["thesis"]
 
@@ -165,5 +166,5 @@ def test_the_backup_format_follows_the_cluster_level_up_to_4(tmp_path, monkeypat
         files = sorted(tmp_path.glob("backups/*"))
         assert [msgspec.json.decode(file.read_bytes()).get("format") for file in files] == [None, 2, 4, 99]
         assert folder.backup(1) == folder.backup(2) == folder.backup(3) == backup
-        with pytest.raises(Damaged, match="format 99, which needs a newer version"):
+        with pytest.raises(Damaged, match=r"format 99.*newer"):
             folder.backup(4)

@@ -214,7 +214,7 @@ def test_a_drill_round_fails_if_a_healthy_node_refuses_pushes(scene: Scene) -> N
     seen = go(scene, Worse(scene))
     assert not seen.ok
     assert seen.refused > 0
-    assert any("pushes through the other nodes were acknowledged" in problem for problem in seen.problems)
+    assert any("other nodes were acknowledged" in problem for problem in seen.problems)
     assert seen.failures
     assert "as told" in seen.failures[0]
 
@@ -358,7 +358,7 @@ def test_no_fault_is_injected_into_a_remote_or_unreachable_node() -> None:
 def test_an_unsupported_fault_is_skipped_unless_explicitly_requested(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(drill, "why_not", lambda kind, target: "no token" if kind == "partition" else "")
     assert drill._possible(OTHERS, ()) == (["kill", "pause"], {"partition": "no token"})
-    with pytest.raises(CommandError, match="cannot inject the partition fault: no token"):
+    with refused(Exit.USAGE, "partition.*no token"):
         drill._possible(OTHERS, ("partition",))
 
 

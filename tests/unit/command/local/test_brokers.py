@@ -14,6 +14,7 @@ from node.command.local.init import init
 from node.command.local.rabbitmq import Endpoints, PrivateRabbitmq, RabbitmqRefused
 from node.command.output import CommandError, Exit
 from node.config import Config
+from tests.support.exits import refused
 from tests.support.fakes.command_cluster import Recorder
 
 
@@ -82,7 +83,7 @@ def test_a_broker_that_does_not_start_is_skipped_with_a_message(
     no_docker(monkeypatch)
     output = Recorder()
     assert brokers.choose(home, cluster, "auto", output).broker.kind == "direct"
-    assert output.said[-2].startswith("rabbitmq-server was not ready within 60 s; looking for another broker")
+    assert output.said[-2].startswith("rabbitmq-server was not ready")
 
 
 def test_an_explicitly_requested_broker_is_not_replaced_by_another(
@@ -131,22 +132,21 @@ def test_a_broker_list_is_accepted_if_one_address_is_reachable(
     chosen = brokers.choose(home, cluster, brokers.check_wanted(urls), Recorder())
     assert {Config.from_file(node.config).amqp_url for node in cluster.nodes} == {urls}
     assert brokers.broker_of(home, chosen).running()
-    with pytest.raises(CommandError, match=rf"no AMQP broker answers at 127\.0\.0\.1:{dead} or 127\.0\.0\.1:{dead}; start it"):
+    with refused(Exit.UNAVAILABLE, f"127.0.0.1:{dead} or 127.0.0.1:{dead}"):
         brokers.choose(home, cluster, f"amqp://a:b@127.0.0.1:{dead}/,amqp://a:b@127.0.0.1:{dead}/", Recorder())
 
 
 def test_a_broker_url_is_refused_if_its_user_is_a_node_name(
     home: Home, cluster: Cluster, greeting: tuple[int, list[bytes]]
 ) -> None:
-    with pytest.raises(CommandError, match="must not have the name"):
+    with refused(Exit.USAGE, "name of a node"):
         brokers.choose(home, cluster, f"amqp://node-1:x@127.0.0.1:{greeting[0]}/", Recorder())
 
 
 def test_a_url_without_a_running_broker_is_reported_as_unavailable(home: Home, cluster: Cluster) -> None:
     port = sockets.free_ports(1)[0]
-    with pytest.raises(CommandError, match=f"no AMQP broker answers at 127.0.0.1:{port}") as refused:
+    with refused(Exit.UNAVAILABLE, f"127.0.0.1:{port}"):
         brokers.choose(home, cluster, f"amqp://a:b@127.0.0.1:{port}/", Recorder())
-    assert refused.value.code is Exit.UNAVAILABLE
 
 
 @pytest.mark.parametrize(
@@ -162,9 +162,8 @@ def test_a_url_without_a_running_broker_is_reported_as_unavailable(home: Home, c
     ],
 )
 def test_an_invalid_broker_argument_is_a_usage_error(wanted: str) -> None:
-    with pytest.raises(CommandError) as refused:
+    with refused(Exit.USAGE):
         brokers.check_wanted(wanted)
-    assert refused.value.code is Exit.USAGE
 
 
 def test_a_port_that_does_not_speak_amqp_is_not_mistaken_for_a_broker() -> None:

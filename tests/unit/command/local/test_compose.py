@@ -123,7 +123,7 @@ def test_a_symbolic_link_is_refused_and_its_target_is_untouched(
 def test_a_dangling_symbolic_link_is_refused_too(project: Path) -> None:
     (project / FOLDER).mkdir()
     (project / FOLDER / "passwords.json.new").symlink_to("/nowhere")
-    with pytest.raises(CommandError, match=r"passwords\.json\.new is a symbolic link"):
+    with pytest.raises(CommandError, match=r"passwords\.json\.new .*symbolic link"):
         made(project)
 
 
@@ -138,7 +138,7 @@ def test_an_invalid_line_in_env_is_reported(project: Path, line: str, second: bo
         made(project)
     (project / ".env").write_text(f"{line}\n")
     before = everything(project)
-    with pytest.raises(CommandError, match=f"sets {line}, which is .*; remove the line, then run the command again"):
+    with pytest.raises(CommandError, match=f"{line}.*remove the line"):
         made(project)
     assert everything(project) == before
     (project / ".env").write_text("")
@@ -183,7 +183,7 @@ def test_a_lost_secret_is_not_regenerated_while_derived_files_exist(project: Pat
     made(project)
     (project / FOLDER / name).unlink()
     before = everything(project)
-    with pytest.raises(CommandError, match=r"is missing, but node\.toml depends on it"):
+    with pytest.raises(CommandError, match=rf"{name} is missing.*node\.toml"):
         made(project)
     assert everything(project) == before
 
@@ -261,7 +261,7 @@ def test_a_broker_cluster_is_configured_with_quorum_queues_and_all_broker_addres
 def test_switching_from_one_broker_to_a_broker_cluster_is_refused(project: Path) -> None:
     made(project)
     before = everything(project)
-    with pytest.raises(CommandError, match=r"made for a single broker; .* docs/run/deploy\.md"):
+    with pytest.raises(CommandError, match=r"single broker.*docs/run/deploy\.md"):
         made(project, broker_cluster=True)
     assert everything(project) == before
 

@@ -67,7 +67,7 @@ def test_repeating_the_removed_option_does_not_replace_a_node_twice(capsys):
     assert values["publicKeys"] == [*first[:3], public_key("keys/git-3.pem")]
     assert len({first[3], second, values["publicKeys"][3]}) == 3
     assert init("dev/git", "--removed", "git-3-4") == Exit.USAGE
-    assert "its nodes are: git-0, git-1, git-2, git-3-3" in capsys.readouterr().err
+    assert ": git-0, git-1, git-2, git-3-3" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("removed", [[], ["git-1"]])

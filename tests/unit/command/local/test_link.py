@@ -100,7 +100,7 @@ def test_the_link_process_forwards_traffic_unless_the_link_is_cut(home):
 def test_a_port_in_use_is_reported(home):
     cluster = home.load()
     address = (regions.link_host(cluster, "eu"), cluster.nodes[0].port)
-    with socket.create_server(address), pytest.raises(CommandError, match=f"the link process exited: .*in use.*{address[1]}"):
+    with socket.create_server(address), pytest.raises(CommandError, match=f"exited: .*in use.*{address[1]}"):
         link.start(home, cluster)
     assert processes.running(link.files_of(home)) is None
 

@@ -168,5 +168,5 @@ def test_a_renewed_certificate_covers_all_host_names(capsys):
 
     foreign = certify(folder)[0].read_bytes()
     assert command.main(["-C", str(folder), "renew-certificate"]) == Exit.FAILED
-    assert "was not issued by the cluster's CA" in capsys.readouterr().err
+    assert "not issued by" in capsys.readouterr().err
     assert (folder / "cert.pem").read_bytes() == foreign

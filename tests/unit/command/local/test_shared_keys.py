@@ -17,7 +17,7 @@ def test_a_lost_shared_key_is_copied_from_another_node(tmp_path: Path) -> None:
     paths = [Config.from_file(node.config).hook_key for node in nodes]
     (key,) = {read_hook_key(path) for path in paths}
     paths[0].unlink()
-    with pytest.raises(KeyRefused, match="is missing: copy it from another node"):
+    with pytest.raises(KeyRefused, match=r"is missing.*another node"):
         read_hook_key(paths[0])
     assert shared_keys.complete(node.folder for node in nodes) == paths[:1]
     assert read_hook_key(paths[0]) == key

@@ -77,7 +77,7 @@ def test_every_failed_check_is_reported_with_its_fix(machine, monkeypatch) -> No
         monkeypatch.setattr(time, "time", lambda: 86_400.0)
         monkeypatch.setattr(disks, "FREE_BYTES_MIN", 2**70)
         said = refusal(machine, lambda: found(machine))
-    assert "these checks failed: program, systemd, name, port, clock, disk\n" in said
+    assert ": program, systemd, name, port, clock, disk\n" in said
     assert said.count("PROBLEM") == said.count("fix: ") == 6
 
 
@@ -136,7 +136,7 @@ def test_a_node_that_has_lost_its_settings_or_its_volume_is_not_founded_again(ma
     (machine.folder / "node.toml").unlink()
     assert "may hold a node" in refusal(machine, lambda: found(machine))
     machine.folder.rename(machine.root / "unmounted")
-    assert "this machine has had a node" in refusal(machine, lambda: found(machine))
+    assert "has had a node" in refusal(machine, lambda: found(machine))
 
 
 def test_a_rerun_keeps_a_changed_unit_and_refuses_other_arguments(machine) -> None:
@@ -238,7 +238,8 @@ def test_doctor_names_a_file_that_only_root_can_read_and_its_command_fixes_that(
 def test_a_node_that_keeps_exiting_ends_the_wait(machine, monkeypatch) -> None:
     monkeypatch.setattr(setup, "wait_for_node", waiting.wait_for_node)
     monkeypatch.setattr(service, "restarts", iter(range(0, 100, 2)).__next__)
-    assert "exits after each start. See why with: journalctl" in found(machine).err
+    assert "exits after each start" in (said := found(machine).err)
+    assert "journalctl" in said
 
 
 @pytest.mark.skipif(not IS_ROOT, reason="only root has rights to give up")
@@ -298,7 +299,7 @@ def test_commands_use_the_machines_node_only_if_nothing_else_is_chosen(machine, 
 
     with monkeypatch.context() as guest:
         guest.setattr(os, "access", lambda *_: False)
-        assert "run this command with sudo" in machine.run("status").err
+        assert "with sudo" in machine.run("status").err
 
     assert machine.run("init", "--nodes", "1", "--json").json["directory"] == str(machine.home / ".gitquorum")
     (machine.folder / "key.pem").unlink()

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from node.ports.errors import DataDirectoryInUse, DiskRefused, JournalRefused, StorageError
+from node.ports.errors import DataDirectoryInUse, DiskFull, DiskRefused, JournalRefused, StorageError
 from node.ports.journal import TransactionRecord
 from node.protocol.consensus.acceptor import WriteVerdict
 from node.protocol.consensus.outcome import OutcomeKind
@@ -230,7 +230,7 @@ async def test_writes_fail_on_a_full_disk_and_resume_when_space_is_freed(journal
     results = await promise_all(journal, 500)
     refused = [result for result in results if isinstance(result, DiskRefused)]
     assert refused
-    assert "disk full" in str(refused[0])
+    assert isinstance(refused[0], DiskFull)
     assert not journal.failed
     db.execute("PRAGMA max_page_count = 1000000")
     results = await promise_all(journal, 500, round_=2)
@@ -534,9 +534,7 @@ async def test_a_second_process_is_refused_with_an_error_naming_the_lock_holder(
     other.stdout.readline()
     with pytest.raises(DataDirectoryInUse) as refusal:
         open_(tmp_path)
-    assert str(refusal.value) == (
-        f"data directory {tmp_path} is in use by process {other.pid}; stop it (kill {other.pid}), or choose another data_dir"
-    )
+    assert all(words in str(refusal.value) for words in (str(tmp_path), f"kill {other.pid}", "data_dir"))
     other.kill()
     other.wait()
     start = time.monotonic()
@@ -570,10 +568,10 @@ async def test_j2_a_deferred_commit_stays_first_in_the_queue_while_the_disk_is_f
     db = connection(journal)
     db.execute(f"PRAGMA max_page_count = {db.execute('PRAGMA page_count').fetchone()[0]}")
     later = journal.write(commit(large), at_ms=1, later=True)
-    with pytest.raises(DiskRefused, match="disk full"):
+    with pytest.raises(DiskFull):
         await journal.write(following, at_ms=1)
     assert len(await journal.history(REPO, 0, 10)) == 1
-    with pytest.raises(DiskRefused, match="disk full"):
+    with pytest.raises(DiskFull):
         await journal.load(REPO, MEMBERS)  # a replica is not reloaded while its commit is queued (J3)
     assert not later.done()
     db.execute("PRAGMA max_page_count = 1000000")

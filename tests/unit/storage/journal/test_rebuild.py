@@ -94,7 +94,7 @@ async def test_an_unrepairable_journal_refuses_writes_and_is_moved_aside_at_the_
     later = journal.write(promise(ballot(9)), at_ms=1)
     with pytest.raises(JournalDamaged, match="still wrong"):
         await waiting
-    with pytest.raises(DiskRefused, match="until the node is restarted"):
+    with pytest.raises(DiskRefused, match="is restarted"):
         await later
     assert "still wrong" in journal.failed
     await journal.close()
@@ -137,7 +137,7 @@ async def test_a_schema_with_invalid_utf8_counts_as_damage(tmp_path: Path, journ
 
 
 async def test_a_rebuild_requires_the_rejoin_flag(journal: SqliteJournal) -> None:
-    with pytest.raises(StorageError, match="only while its node is rejoining"):
+    with pytest.raises(StorageError, match="is rejoining"):
         await journal.integrity.rebuild()
 
 

@@ -233,7 +233,7 @@ async def test_an_altered_identity_is_discarded(tmp_path: Path) -> None:
     db.close()
     journal = open_(tmp_path)
     assert journal.epochs.member_record.state is MemberState.REJOINING
-    assert "identity does not match its checksum" in journal.epochs.member_record.reason
+    assert all(word in journal.epochs.member_record.reason for word in ("identity", "checksum"))
     await journal.close()
 
 

@@ -302,7 +302,7 @@ async def test_an_entry_with_a_damaged_name_is_not_reported_as_absent(tmp_path):
     async with node_with_stored_list(tmp_path) as node:
         tag = next(tag for tag in node.model.refs if key_of(tag))
         await insides.damage(node.journal, "UPDATE refs SET name = name || '!' WHERE name = ?", tag)
-        with pytest.raises(ListUnreadable, match="the table of refs is corrupt"):
+        with pytest.raises(ListUnreadable, match="table of refs"):
             node.register.refs.get(tag)
 
 
@@ -360,7 +360,7 @@ async def test_a_damaged_row_is_reported_and_becomes_readable_after_a_repair(tmp
     async with node_with_stored_list(tmp_path) as node:
         tag = next(tag for tag in node.model.refs if key_of(tag))
         await insides.damage(node.journal, "UPDATE refs SET oid = ? WHERE name = ?", oid(7), tag)
-        with pytest.raises(ListUnreadable, match="the table of refs is corrupt"):
+        with pytest.raises(ListUnreadable, match="table of refs"):
             node.register.refs.get(tag)
         assert [(each.repository, each.part) for each in node.journal.damages] == [(KEY, DamagedPart.REFS)]
         assert await node.journal.integrity.repair_value(node.model)

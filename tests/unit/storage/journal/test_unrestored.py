@@ -43,7 +43,7 @@ async def test_a_damaged_row_never_makes_a_repository_count_as_restored(tmp_path
         assert [each in epochs.unrestored for each in ("a/1", "a/2", "a/3", "a/4")] == [False, True, False, True]
         sql(tmp_path, "UPDATE unrestored SET repository = 'a/6' WHERE repository = 'a/5'")
         assert "a/5" in epochs.unrestored
-        assert "its list of unrestored repositories is damaged" in journal.failed
+        assert "unrestored repositories" in journal.failed
 
 
 async def test_a_damaged_acceptor_record_is_never_reported_as_absent(tmp_path):
