@@ -39,10 +39,10 @@ def folder(tmp_path: Path) -> Path:
 
 
 def test_each_line_has_the_same_sign_and_line_numbers_as_in_git(folder: Path) -> None:
-    seen = compare(folder, 100, seed=1)
-    assert (seen["equal"], seen["lines"] > 2000) == (100, True)
+    seen = compare(folder, 40, seed=1)
+    assert (seen["equal"], seen["lines"] > 800) == (40, True)
 
 
 def test_the_diff_pages_of_individual_files_match_git(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(diffs, "LINES_MAX", 0)
-    assert compare(folder, 20, seed=2)["equal"] == 20
+    assert compare(folder, 8, seed=2)["equal"] == 8

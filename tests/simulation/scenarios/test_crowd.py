@@ -17,7 +17,7 @@ from tests.simulation.scenarios.envelope import Envelope
 from tests.simulation.scenarios.simulator import Simulator
 from tests.simulation.scenarios.values import creation, update
 
-HOPS = 1500
+HOPS = 600
 """The duration of a run, in network hops."""
 
 

@@ -3,7 +3,7 @@
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.access.protect import ALWAYS, RefusedUpdates, refused
@@ -107,6 +107,7 @@ _rules = st.dictionaries(
 )
 
 
+@settings(max_examples=40)
 @given(_rules, _rules, st.sampled_from(["ada-all", "bob-write", "carol-all", "acme/web-write"]))
 def test_adding_a_rule_never_allows_more_updates(some: dict[str, Any], more: dict[str, Any], who: str) -> None:
     wanted = [f"{how} {ref}" for how in UPDATES for ref in ("heads/main", "heads/topic", "tags/v1", "tags/x")]

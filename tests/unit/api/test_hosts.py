@@ -1,5 +1,6 @@
 """Tests which host names a node accepts in REST and Git requests."""
 
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -13,27 +14,23 @@ PATHS = ("/livez", "/alice/project.git/info/refs?service=git-upload-pack", "/now
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("host", "known"),
-    [
-        *((host, True) for host in ("127.0.0.1", "127.0.0.1:3001", "10.1.2.3", "[::1]:3001", "localhost", "LocalHost:3001")),
-        *((host, True) for host in ("git.example.org", "git.example.org:8443", "xn--bcher-kva.example")),
-        *((host, False) for host in ("example.org", "git.example.org.evil.com", "127.0.0.1.evil.com", "[::1", "", ":3001")),
-    ],
-)
-async def test_a_request_for_an_unknown_host_is_refused(tmp_path: Path, host: str, known: bool) -> None:
+async def test_a_request_for_an_unknown_host_is_refused(tmp_path: Path) -> None:
+    unknown = "example.org", "git.example.org.evil.com", "127.0.0.1.evil.com", "[::1", "", ":3001"
+    addresses = "127.0.0.1", "127.0.0.1:3001", "10.1.2.3", "[::1]:3001"
+    names = "localhost", "LocalHost:3001", "git.example.org", "git.example.org:8443", "xn--bcher-kva.example"
     service = FakeService()
     members = make_config(tmp_path).members
     members = (members[0], members[1], members[2].model_copy(update={"url": "https://bücher.example"}))
     config = make_config(tmp_path, public_url="https://git.example.org", members=members, access="tokens")
     app = create_app(service, config, smart_http=SmartHttp(service, config))
-    for path in PATHS:
+    for host, path in product(unknown, PATHS):
         answer = await ask(app, "GET", path, headers={"Host": host})
-        assert (answer.status == 421) == (not known), path
-        if not known:
-            assert answer.json["type"] == "/problems/wrong-host"
-            assert "public_url" in answer.json["detail"]
-            assert not service.calls
+        assert answer.status == 421, (host, path)
+        assert answer.json["type"] == "/problems/wrong-host"
+        assert "public_url" in answer.json["detail"]
+    assert not service.calls
+    for host, path in product(addresses + names, PATHS):
+        assert (await ask(app, "GET", path, headers={"Host": host})).status != 421, (host, path)
 
 
 async def test_the_error_shown_by_git_names_the_missing_setting(tmp_path: Path) -> None:

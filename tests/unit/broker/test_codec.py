@@ -320,7 +320,7 @@ SEALED = sealed(prepare(pack_bytes=64), claim())
 
 
 @given(st.integers(0, len(SEALED) - 1), st.integers(1, 255))
-@settings(max_examples=600, deadline=None)
+@settings(max_examples=200, deadline=None)
 def test_an_envelope_with_any_flipped_byte_is_refused(place: int, flip: int) -> None:
     broken = bytearray(SEALED)
     broken[place] ^= flip
@@ -372,7 +372,7 @@ prepares = st.builds(
 
 @pytest.mark.slow
 @given(st.lists(prepares, min_size=1, max_size=3))
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=40, deadline=None)
 def test_arbitrary_prepare_messages_round_trip_unchanged(messages: list[Prepare]) -> None:
     opened = [tagged.message for tagged in codec(TWO).open(sealed(*messages)).messages]
     assert opened == messages

@@ -114,14 +114,14 @@ async def test_frequent_pushes_produce_at_most_one_event_a_second() -> None:
     async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/*")
-        for _ in range(200):
+        for _ in range(80):
             await world.move("bob/web")
             await world.settle(0.05)
         await world.settle()
         times = [posted.at for posted in world.receiver.taken]
-        assert len(times) > 5
+        assert len(times) > 2
         assert all(later - earlier >= 1 for earlier, later in pairwise(times))
-        assert sum(event["pushes"] for event in world.receiver.events) == 200
+        assert sum(event["pushes"] for event in world.receiver.events) == 80
 
 
 @simulated

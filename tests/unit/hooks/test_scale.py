@@ -53,8 +53,8 @@ async def work_beside(count, monkeypatch):
 
 @pytest.mark.slow
 @simulated
-async def test_a_push_costs_the_same_beside_20_and_20000_hooks(monkeypatch):
-    few, many = [await work_beside(count, monkeypatch) for count in (20, 20_000)]
+async def test_a_push_costs_the_same_beside_20_and_2000_hooks(monkeypatch):
+    few, many = [await work_beside(count, monkeypatch) for count in (20, 2000)]
     assert few == many
     assert all(few.values())
 

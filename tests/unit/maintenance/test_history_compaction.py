@@ -32,7 +32,7 @@ async def test_a_damaged_history_block_is_repaired_with_one_request(tmp_path: Pa
     cluster[A].journal = journal
     try:
         async with cluster:
-            await until(lambda: cluster[A].service.status.state().write_ready)
+            await until(lambda: cluster[A].service.status.state().write_ready, every_s=0.02)
             await cluster.create()
             for number in range(1, BLOCK + 2):
                 assert (await cluster.push(A, number, number - 1)).kind is OutcomeKind.COMMITTED
@@ -43,7 +43,7 @@ async def test_a_damaged_history_block_is_repaired_with_one_request(tmp_path: Pa
             await flip(journal, 1)
             asked = cluster.network.sent[A, "History"]
             cluster[A].runtime.integrity.begin(None)
-            await until(lambda: scrub(cluster, A).repaired == 1)
+            await until(lambda: scrub(cluster, A).repaired == 1, every_s=0.02)
             assert cluster.network.sent[A, "History"] == asked + 1
             await saved_more_than(saved_once)
             assert [(each.change, each.certificate) for each in await journal.history(KEY, 0, 100)] == before

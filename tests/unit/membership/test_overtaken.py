@@ -57,7 +57,7 @@ async def test_an_abandoned_rejoin_attempt_stops_before_the_next_attempt_begins(
         box.store.cleanup.rescue = rescued  # type: ignore[method-assign]
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(Restoring, "restore", restored)
-            await until(lambda: not runtime.membership.refusal, 50.0)
+            await until(lambda: not runtime.membership.refusal, 50.0, every_s=0.01)
         assert not slow
         loaded = await box.journal.load(NAME.key, cluster.config(B).voters)
         assert loaded.record.committed == (await cluster[A].replica()).register.position

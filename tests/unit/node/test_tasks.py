@@ -145,7 +145,7 @@ async def test_a_rejoin_interrupted_by_a_bug_begins_again(monkeypatch: pytest.Mo
             await cluster[B].start()
             await cluster.settle(7)
             assert "internal error" in cluster[B].service.status.state().problem
-        await until(lambda: cluster[B].service.status.state().member_state == "member", 20.0)
+        await until(lambda: cluster[B].service.status.state().member_state == "member", 20.0, every_s=0.1)
 
 
 async def test_a_connection_to_the_broker_survives_a_bug(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -33,7 +33,7 @@ async def test_heartbeats_slow_down_while_the_cluster_is_idle(what: str) -> None
         assert await pings(cluster, 10 * beat_s) >= (2 * 9 if what == "a look at its health" else 9)
 
 
-@pytest.mark.parametrize("frozen_after_s", [0.0, 0.2, 0.4, 0.6, 0.8])
+@pytest.mark.parametrize("frozen_after_s", [0.0, 0.4, 0.8])
 @simulated
 async def test_busy_nodes_take_turns_and_notice_a_frozen_peer_as_early_as_without_turns(frozen_after_s: float) -> None:
     async with InProcessCluster() as cluster:

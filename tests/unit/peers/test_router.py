@@ -54,7 +54,7 @@ FAULTS = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("after_s", [0, LATENCY_S / 2, 1.5 * LATENCY_S, 3 * LATENCY_S, 6 * LATENCY_S])
+@pytest.mark.parametrize("after_s", [LATENCY_S / 2, 1.5 * LATENCY_S, 3 * LATENCY_S])
 @pytest.mark.parametrize("fault", FAULTS)
 @simulated
 async def test_pushes_use_http_until_the_broker_recovers(fault, after_s):

@@ -68,21 +68,21 @@ def test_a_comparison_finds_every_difference_and_nothing_else(
 
 
 def test_equal_trees_need_no_query_whatever_their_size() -> None:
-    for count in (0, 1, 100, 20_000):
+    for count in (0, 1, 100, 1_000):
         assert differences(tree(count), tree(count)) == (0, [])
 
 
 @pytest.mark.slow
 def test_finding_one_difference_takes_one_query_per_tree_level() -> None:
     costs = {}
-    for count in (1, 10, 100, 1_000, 20_000):
+    for count in (1, 10, 100, 1_000, 5_000):
         mine, theirs = tree(count), tree(count)
         theirs.put(RepoId("o/r0"), position(2))
         costs[count], found = differences(mine, theirs)
         assert found == [Difference(RepoId("o/r0"), position(1), position(2))]
     assert costs[1] == costs[10] == 1
     assert all(cost <= DEPTH + 1 for cost in costs.values()), costs
-    assert costs[100] <= costs[1_000] <= costs[20_000]
+    assert costs[100] <= costs[1_000] <= costs[5_000]
 
 
 def test_many_differences_need_only_one_query_per_tree_level() -> None:

@@ -270,7 +270,7 @@ async def test_the_download_of_history_continues_after_an_internal_error(monkeyp
         monkeypatch.setattr(backfill, "fill", fill)
         await cluster[C].start()
         await until(lambda: not errors)
-        await until(lambda: cluster[C].service.status.state().history_whole)
+        await until(lambda: cluster[C].service.status.state().history_whole, every_s=0.1)
         assert not await cluster[C].journal.skipped(NAME.key)
 
 

@@ -169,6 +169,7 @@ async def test_cached_keys_stay_valid_for_a_day_during_an_issuer_outage(node: No
     node.corp.answer = web.Response(status=503)
     node.clock.at = KEPT_S
     assert await node.answer(secret) is Ruling.ALLOWED
+    node.corp.answer = web.Response(status=503)  # aiohttp sends a response only once
     node.clock.at = KEPT_S + AGAIN_S
     assert await node.answer(secret) is Ruling.UNKNOWN
     node.corp.answer = None

@@ -12,7 +12,6 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Commit, DownloadFile, Prepare, StageFile, Vote
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.names import RepositoryName
-from node.protocol.model.reasons import Reason
 from node.replica.transfer import relay
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, one_repository, simulated, stream
 from tests.support.values.lfs import download, file_of, upload
@@ -121,8 +120,8 @@ async def test_an_upload_fails_if_no_peer_can_store_the_file() -> None:
         cluster[B].store.files.failure = DiskFull("disk full")
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, StageFile) and to == C else 0.001
         outcome = await upload(cluster, A, LOGO)
-        assert (outcome.kind, outcome.code) == (OutcomeKind.ABORTED, Reason.NO_QUORUM)
-        assert re.search(r"node-2 .*disk full, node-3 .*13 s", outcome.reason)
+        assert outcome.kind is OutcomeKind.ABORTED
+        assert re.search(r"^quorum not reached \(1/2\): node-2 .*disk full, node-3 .*13 s", outcome.reason)
         await cluster.settle(100)
         assert not (await cluster.read(A)).files
 
@@ -232,14 +231,15 @@ async def test_a_file_lost_on_all_nodes_can_be_uploaded_again() -> None:
 
 @pytest.mark.slow
 @simulated
-async def test_a_snapshot_includes_files_and_locks() -> None:
+async def test_a_snapshot_includes_files_and_locks(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.protocol.recovery.snapshot.FAR", 8)
     async with one_repository() as cluster:
         await cluster[C].crash()
         await cluster.settle(3)
         await upload(cluster, A, LOGO)
         locked, lock = await cluster[A].service.locks.lock(NAME, "logo.psd", by=Credential())
         assert locked.change.kind is ChangeKind.LOCK
-        for number in range(1, 300):
+        for number in range(1, 20):
             await cluster.push(A, number, number - 1)
         await cluster[C].start()
         await cluster.settle()

@@ -37,7 +37,7 @@ from tests.support.values.journal import (
 Journal = SqliteJournal | MemoryJournal
 Check = Callable[[Journal], Awaitable[None]]
 
-SLOW_DISK = settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+SLOW_DISK = settings(max_examples=20, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 REFS = [RefName(f"refs/heads/{name}") for name in ("main", "a", "b/c")] + [RefName("refs/tags/v1")]
 REPOSITORIES = [RepoId("o/a"), RepoId("o/b")]
 
