@@ -17,6 +17,7 @@ from node.ports.stored import as_bytes
 from node.protocol.messages import DownloadFile, StageFile
 from node.protocol.model.ids import NodeId, TxnId
 from node.protocol.model.lfs import LargeFile
+from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.replica.parts import ClusterView
 from node.replica.transfer.distribute import CHECKED_BYTES_PER_S, STRAGGLERS_S
@@ -119,7 +120,8 @@ class Relays:
         except TimeoutError:
             relay.problems += (f"{peer} received nothing for {stall_s:.0f} s" for peer in relay.sent if not holds(peer))
         if (count := sum(map(holds, relay.sent))) < needed:
-            raise NoQuorum(f"quorum not reached ({relay.own + count}/{relay.quorum}): {', '.join(relay.problems)}")
+            said = f"quorum not reached ({relay.own + count}/{relay.quorum}): {', '.join(relay.problems)}"
+            raise NoQuorum(Reason.NO_QUORUM.worded(said))
 
     async def _stage_on(self, relay: _Relay, peer: NodeId, message: StageFile) -> None:
         try:

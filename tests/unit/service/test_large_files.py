@@ -12,6 +12,7 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Commit, DownloadFile, Prepare, StageFile, Vote
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.reasons import Reason
 from node.replica.transfer import relay
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, one_repository, simulated, stream
 from tests.support.values.lfs import download, file_of, upload
@@ -121,7 +122,8 @@ async def test_an_upload_fails_if_no_peer_can_store_the_file() -> None:
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, StageFile) and to == C else 0.001
         outcome = await upload(cluster, A, LOGO)
         assert outcome.kind is OutcomeKind.ABORTED
-        assert re.search(r"^quorum not reached \(1/2\): node-2 .*disk full, node-3 .*13 s", outcome.reason)
+        assert outcome.code is Reason.NO_QUORUM
+        assert re.search(r"\(1/2\): node-2 .*disk full, node-3 .*13 s", outcome.reason)
         await cluster.settle(100)
         assert not (await cluster.read(A)).files
 
