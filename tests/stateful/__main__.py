@@ -1,5 +1,5 @@
-"""``python -m tests.stateful [--only SUBJECT] [--seed N] [--scenarios N | --minutes N] [--shrink] [--without FIX...]``, or
-``--replay STEP...``"""
+"""``python -m tests.stateful [--only SUBJECT] [--seed N] [--scenarios N | --minutes N | --quick] [--shrink]
+[--without FIX...]``, or ``--replay STEP...``"""
 
 import argparse
 import gc
@@ -28,6 +28,8 @@ class Report:
 
     subject: type[Scenario]
     skipped: list[str] = field(default_factory=list)
+    quick: bool = False
+    """Whether the run is a single scenario that tries every rule once."""
     counts: Counter[str] = field(default_factory=Counter)
     steps: list[Step] = field(default_factory=list)
     """The steps of the last scenario."""
@@ -54,6 +56,7 @@ def main():
     )
     parser.add_argument("--scenarios", type=int, help="Run at least this many scenarios of each subject.")
     parser.add_argument("--minutes", type=float, default=0, help="Run for at least this long.")
+    parser.add_argument("--quick", action="store_true", help="Try every rule once. Some may have nothing to work on.")
     parser.add_argument("--shrink", action="store_true", help="Shorten a failing sequence. This takes up to five minutes.")
     parser.add_argument("--replay", nargs="+", type=_step, metavar="STEP", help="Take these steps, and print every request.")
     parser.add_argument(
@@ -68,7 +71,8 @@ def main():
     if options.without:
         return max(_find_failure(FIXES[name], options) for name in options.without)
     options.seed = options.seed or 0
-    return _test({name: Report(each, options.skip) for name, each in SUBJECTS.items() if options.only in (None, name)}, options)
+    subjects = {name: each for name, each in SUBJECTS.items() if options.only in (None, name)}
+    return _test({name: Report(each, options.skip, options.quick) for name, each in subjects.items()}, options)
 
 
 def _test(reports, options):
@@ -83,7 +87,7 @@ def _test(reports, options):
         _print(f"{subject}: {report.scenarios} scenarios in {report.spent_s:.0f} s")
         _print(*(f"{report.counts[name]:7,} {name}" for name in sorted({*report.counts, *report.missing})))
     _print(f"seed {options.seed}: no finding in {time.perf_counter() - began_at:.0f} s ({sum(os.times()[:4]):.0f} s of CPU)")
-    if missing := [name for report in reports.values() for name in report.missing]:
+    if missing := [name for report in reports.values() if not report.quick for name in report.missing]:
         _print(f"FAILED, because these never took effect: {', '.join(missing)}")
     return bool(missing)
 
@@ -93,6 +97,8 @@ def _turns(reports, options):
     ends_at = time.perf_counter() + options.minutes * 60
 
     def is_due(report):
+        if report.quick:
+            return not report.scenarios
         enough = (options.scenarios or report.subject.scenarios_min) + (EXTRA_SCENARIOS_MAX if report.missing else 0)
         return report.scenarios < enough or time.perf_counter() < ends_at
 

@@ -80,7 +80,8 @@ def explore(seed, report, *, shrink=False):
     """Runs one scenario. Raises the first violation."""
     subject = report.subject
     missing = {subject.situations.get(name, name) for name in report.missing} - {None}
-    first, overdue = (sorted(missing), ()) if subject.begins_with_missing else ((), missing if report.steps else ())
+    begins_with_missing = subject.begins_with_missing or report.quick
+    first, overdue = (sorted(missing), ()) if begins_with_missing else ((), missing if report.steps else ())
     length = max(subject.length, len(first))
     if first and report.steps:  # a short scenario makes up for what is missing
         length = len(first := first * RETRIES)

@@ -1,9 +1,10 @@
-"""Runs the property test for about 250 steps, and checks that it fails without each bug fix. ``make test-stateful`` runs it
-for longer, with other seeds.
+"""Runs the property test with every rule once, and checks that it fails without each bug fix. ``make test-stateful`` runs it
+for longer, until every rule and situation has occurred.
 
 A run needs a process of its own: it replaces the clock and the sockets, and fixes the order of sets.
 """
 
+import re
 import subprocess
 import sys
 
@@ -25,7 +26,9 @@ def run(*arguments):
 
 @pytest.mark.timeout(1200)
 def test_the_cluster_keeps_what_users_were_told_is_stored_and_allows_what_the_manual_allows():
-    run()
+    counts = dict(map(reversed, re.findall(r"^ +(\d+) ([a-z_]+)$", run("--quick"), re.MULTILINE)))
+    idle = [rule for rule, count in counts.items() if count == "0"]
+    assert len(idle) < len(counts) / 4, f"too many rules had nothing to work on: {idle}"
 
 
 @pytest.mark.long
