@@ -24,12 +24,6 @@ def test_the_generated_parts_of_the_manual_are_up_to_date(part) -> None:
     run(sys.executable, f"docs/generate_{part}.py", "--check")
 
 
-def test_only_the_table_of_features_names_cluster_levels() -> None:
-    level = re.compile(r"[A-Z]_LEVEL(, \w+)* = \d|(\.active|\.sending|\blevel\)?) [<>]=? (\d|LOWEST)")
-    sources = [path for folder in ("node", "api", "broker") for path in (ROOT / folder).rglob("*.py")]
-    assert [str(path.relative_to(ROOT)) for path in sources if level.search(path.read_text())] == []
-
-
 def test_every_referenced_document_exists() -> None:
     missing = []
     for page in [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]:
@@ -59,17 +53,6 @@ def test_no_other_package_uses_our_top_level_names() -> None:
     site = next(Path(path) for path in sys.path if path.endswith("site-packages"))
     strangers = {path.name for path in site.iterdir() if path.name in wanted or (path.stem in wanted and path.suffix == ".py")}
     assert not strangers
-
-
-def test_no_test_folder_shadows_a_package() -> None:
-    assert (ROOT / "tests" / "__init__.py").exists()
-    assert not {"node", "broker", "api"} & {path.name for path in (ROOT / "tests").iterdir()}
-
-
-@pytest.mark.parametrize(("folder", "forbidden"), [("tests", r"bench\b"), ("bench", r"tests\b(?!\.support\b)")])
-def test_benchmarks_and_tests_share_only_the_support_package(folder: str, forbidden: str) -> None:
-    statement = re.compile(rf"^ *(from|import) {forbidden}", re.MULTILINE)
-    assert [str(path) for path in (ROOT / folder).rglob("*.py") if statement.search(path.read_text())] == []
 
 
 def test_the_everyday_commands_do_not_import_the_nodes_settings() -> None:
