@@ -65,12 +65,14 @@ def unpaced_queries(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Iterator[None]:
-    """Exempts modules and tests from garbage collection. They are never freed, and scanning them costs 10 % of CPU time."""
+    """Exempts modules and tests from garbage collection. They are never freed, and scanning them costs 10 % of CPU time.
+    Also makes collections rarer, so that most objects are freed before the first one."""
     gc.disable()
     try:
         return (yield)
     finally:
         gc.freeze()
+        gc.set_threshold(20_000, 5, 2)
         gc.enable()
 
 
@@ -124,6 +126,8 @@ def _turn(item: pytest.Item) -> int:
     marks = {mark.name for mark in item.iter_markers()}
     if "alone" in marks:
         return 4
+    if "early" in marks:
+        return -1
     if "container" in marks:
         return 2
     return 0 if "xdist_group" in marks else 1 if "slow" in marks else 3

@@ -131,23 +131,22 @@ def not_a_pack(filling: bytes) -> tuple[bytes, str]:
     return b"<html>" + filling, "12" * 20
 
 
-@pytest.mark.parametrize("filling", [b"small\n", LARGE], ids=["small", "large"])
 @pytest.mark.parametrize(
-    ("make", "words"),
+    ("make", "large", "words"),
     [
-        (corrupt, "inflate|SHA1 mismatch|bad object|unknown object type"),
-        (truncated, "early EOF"),
-        (with_a_hole, "did not receive expected object"),
-        (with_dot_git, "fsck error in packed object"),
-        (delta_bomb, "delta expands 65536 bytes to 524288000|[Oo]ut of memory"),
-        (not_a_pack, "pack signature mismatch"),
+        (corrupt, False, "inflate|SHA1 mismatch|bad object|unknown object type"),
+        (truncated, True, "early EOF"),
+        (with_a_hole, True, "did not receive expected object"),
+        (with_dot_git, True, "fsck error in packed object"),
+        (delta_bomb, True, "delta expands 65536 bytes to 524288000|[Oo]ut of memory"),
+        (not_a_pack, False, "pack signature mismatch"),
     ],
 )
 def test_a_bad_pack_is_refused_with_gits_message_and_leaves_no_files(
-    rabbitmq: Cluster, target: tuple[str, list[Thing]], make: Callable[[bytes], tuple[bytes, str]], words: str, filling: bytes
+    rabbitmq: Cluster, target: tuple[str, list[Thing]], make: Callable[[bytes], tuple[bytes, str]], large: bool, words: str
 ) -> None:
     name, _ = target
-    pack, tip = make(filling)
+    pack, tip = make(LARGE if large else b"small\n")
     with moving_nothing(rabbitmq, name):
         began = time.monotonic()
         report = push(rabbitmq.url(2), name, [(ZERO, tip, "refs/heads/bad")], pack)

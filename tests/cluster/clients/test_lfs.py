@@ -148,6 +148,7 @@ def test_refs_and_large_files_can_be_migrated_in_either_order(direct: Cluster, w
 
 
 @pytest.mark.slow
+@pytest.mark.early
 def test_import_and_restore_include_the_large_files(direct: Cluster, work: Work, tmp_path: Path) -> None:
     old, logo = direct.create(), os.urandom(300_000)
     track(work, logo=logo)

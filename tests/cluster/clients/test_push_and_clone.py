@@ -12,7 +12,6 @@ pytestmark = pytest.mark.cluster
 
 @pytest.mark.slow
 @pytest.mark.alone
-@over("rabbitmq")
 def test_a_real_history_is_on_every_node_when_the_push_returns(cluster: Cluster, starlette: Work, tmp_path: Path) -> None:
     name = cluster.create()
     source = starlette.refs()
@@ -54,7 +53,6 @@ def test_every_push_is_immediately_readable_from_another_node(cluster: Cluster, 
 
 @pytest.mark.slow
 @pytest.mark.alone
-@over("rabbitmq")
 def test_a_large_push_is_staged_on_every_node(cluster: Cluster, work: Work) -> None:
     name = cluster.create()
     oid = work.commit("large", size=9_000_000)

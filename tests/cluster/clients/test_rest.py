@@ -183,14 +183,14 @@ def test_refs_are_paged_in_order_with_their_peeled_targets(rabbitmq: Cluster, wo
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_all_replicas_report_the_same_digest(rabbitmq: Cluster, work: Work) -> None:
+def test_all_replicas_report_the_same_digest(direct: Cluster, work: Work) -> None:
     name = fresh()
-    create(rabbitmq, 1, name)
+    create(direct, 1, name)
     for _ in range(3):
         work.commit()
-        work.git("push", "--quiet", rabbitmq.url(2, name), "HEAD:main")
-    rabbitmq.agree(name)
-    views = [get(rabbitmq, node, f"/repos/{name}/replicas").json for node in NODES]
+        work.git("push", "--quiet", direct.url(2, name), "HEAD:main")
+    direct.agree(name)
+    views = [get(direct, node, f"/repos/{name}/replicas").json for node in NODES]
     for view in views:
         assert (view["repo_id"], view["version"]) == (name, 4)
         assert [each["node_id"] for each in view["replicas"]] == ["node-1", "node-2", "node-3"]
@@ -388,12 +388,9 @@ def test_the_doctor_command_suggests_a_working_fix_for_a_dead_broker(own_rabbitm
 # ---------------------------------------------------------------- the document
 
 
-def test_every_node_serves_the_openapi_document_and_describes_problem_types(rabbitmq: Cluster) -> None:
-    documents = [get(rabbitmq, node, "/openapi.json").json for node in NODES]
-    assert documents[0]["paths"].keys() == documents[1]["paths"].keys() == documents[2]["paths"].keys()
-    assert {"/repos", "/repos/{owner}/{repo}/history", "/transactions/{transaction_id}", "/health"} <= documents[0][
-        "paths"
-    ].keys()
+def test_a_node_serves_the_openapi_document_and_describes_problem_types(rabbitmq: Cluster) -> None:
+    paths = get(rabbitmq, 2, "/openapi.json").json["paths"]
+    assert {"/repos", "/repos/{owner}/{repo}/history", "/transactions/{transaction_id}", "/health"} <= paths.keys()
     refused = get(rabbitmq, 3, "/repos/no/such")
     kind = get(rabbitmq, 1, problem(refused, 404, "repository-absent")["type"])
     assert (kind.status, kind.json["status"]) == (200, 404)

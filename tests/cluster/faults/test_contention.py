@@ -16,7 +16,6 @@ from threading import Barrier
 
 import pytest
 
-from tests.cluster import over
 from tests.support.cluster.harness import DEADLINE_S, GIT, NODES, PATIENCE_S, Cluster, Ran, Work, git
 from tests.support.waiting import wait
 
@@ -52,7 +51,6 @@ class Tally:
 @pytest.mark.slow
 @pytest.mark.timeout(300 + 6 * ROUNDS)
 @pytest.mark.alone
-@over("rabbitmq")
 def test_exactly_one_of_two_concurrent_pushes_to_a_branch_wins(cluster: Cluster, tmp_path: Path) -> None:
     name = cluster.create()
     clones = [cluster.clone(node, name, tmp_path / f"clone-{node}") for node in (1, 2)]

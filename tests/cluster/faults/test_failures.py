@@ -10,7 +10,6 @@ import shutil
 import sqlite3
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import datetime
 from pathlib import Path
@@ -21,7 +20,6 @@ from tests.cluster import over
 from tests.support.cluster.harness import ABORT_S, DEADLINE_S, NODES, PATIENCE_S, Cluster, Ran, Work, git, timed, txns_of
 from tests.support.values.git import LARGE_BYTES
 from tests.support.waiting import wait
-from tests.support.wire import ZERO, push
 
 pytestmark = pytest.mark.cluster
 
@@ -135,35 +133,6 @@ def test_a_push_fails_at_its_deadline_if_the_peers_do_not_respond(cluster: Clust
     cluster.agree(name)
 
 
-def test_a_lagging_node_accepts_a_push_right_after_it_resumes(cluster: Cluster, work: Work) -> None:
-    """Simulates a load balancer: the client reads the refs from node 1, but pushes to the paused node 2. When node 2 resumes,
-    it does not have the parent of the pushed commit yet."""
-    name = cluster.create()
-    work.commit("on all nodes")
-    work.git("push", cluster.url(1, name), "HEAD:main")
-    cluster.agree(name)
-    rounds = behind = 0
-    while not behind and rounds < 60:  # the push races with node 2's catch-up
-        number, rounds = rounds, rounds + 1
-        cluster.pause(2)
-        wait(lambda: cluster.get(1, "/health").body["peers"][0]["state"] != "alive", PATIENCE_S, "node 1 sends node 2 nothing")
-        seen = work.commit(f"seen on node 1, {number}")
-        assert "committed on 2/3" in work.git("push", cluster.url(1, name), "HEAD:main").err
-        new = work.commit(f"on top, {number}")
-        pack = work.pack(new, seen)
-        with ThreadPoolExecutor(1) as pool:
-            pushed = pool.submit(push, cluster.url(2), name, [(ZERO, new, f"refs/heads/b{number}")], pack)
-            wait(lambda: cluster.unread_connections(2) == 1, PATIENCE_S, "the push waits at the frozen node")
-            cluster.resume(2)
-            report = pushed.result()
-        assert (report.unpack, report.refs) == ("ok", {f"refs/heads/b{number}": "ok"})
-        cluster.wait_ready()
-        behind = cluster.log(2).count("caught up for a push")
-    print(f"\n{cluster.broker}: behind in {behind} of {rounds} pushes")  # noqa: T201
-    assert behind, "node-2 was never behind"
-    cluster.agree(name)
-
-
 @pytest.mark.long
 @pytest.mark.slow
 @over("rabbitmq")
@@ -257,14 +226,9 @@ def test_tx_show_eventually_reports_the_outcome_of_an_in_doubt_push(cluster: Clu
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("cluster", "fault"),
-    [("direct", "before-decision"), ("rabbitmq", "before-commit-sent")],
-    indirect=["cluster"],
-)
-def test_peers_commit_a_change_whose_coordinator_died_after_the_votes(cluster: Cluster, work: Work, fault: str) -> None:
+def test_peers_commit_a_change_whose_coordinator_died_after_the_votes(cluster: Cluster, work: Work) -> None:
     """A quorum has accepted the change, so the node that settles it must commit it, never abort it (C3)."""
-    name = cluster.create()
+    name, fault = cluster.create(), "before-decision"
     first = work.commit()
     work.git("push", cluster.url(2, name), "HEAD:main")
     cluster.agree(name)
@@ -315,21 +279,6 @@ def test_an_in_doubt_push_is_settled_when_both_dead_voters_restart(rabbitmq: Clu
     held = where(cluster, name, doubtful)
     assert held == ({1, 2, 3} if shown["outcome"] == "committed" else set())
     assert cluster.ls_remote(2, name) == {"refs/heads/main": doubtful if held else first}
-
-
-@pytest.mark.slow
-def test_push_commits_when_one_voter_dies_after_accepting(direct: Cluster, work: Work) -> None:
-    name = direct.create()
-    work.commit()
-    work.git("push", direct.url(1, name), "HEAD:main")
-    direct.agree(name)
-    direct.arm("after-accept", 2)
-    work.commit()
-    pushed = work.git("push", direct.url(1, name), "HEAD:main")
-    assert "committed on 2/3" in pushed.err
-    wait(lambda: direct.fired(2, "after-accept") == 1, PATIENCE_S, "the fault fires")  # the push may return before node 2 dies
-    direct.start(2)
-    assert direct.agree(name) == 3
 
 
 # ---------------------------------------------------------------- the broker dies

@@ -121,6 +121,7 @@ def test_a_node_without_its_journal_stops_voting_and_rejoins_by_itself(work: Wor
 
 
 @pytest.mark.slow
+@pytest.mark.early
 def test_a_node_without_its_journal_also_rejoins_over_a_broker(rabbitmq: Cluster, work: Work, tmp_path: Path) -> None:
     pushes = Pushes(rabbitmq, work, rabbitmq.create())
     struck(rabbitmq, pushes, 1, "", removed, tmp_path / "old", kill=False)

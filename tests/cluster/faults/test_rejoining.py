@@ -59,6 +59,7 @@ def whole(cluster: Cluster, name: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.early
 def test_a_wiped_node_rejoins_and_its_vote_counts_again(cluster: Cluster, work: Work) -> None:
     name = cluster.create()
     pushed(cluster, work, name, 3)

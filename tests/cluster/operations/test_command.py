@@ -123,6 +123,7 @@ def test_the_up_command_names_the_process_that_occupies_its_port(direct: Cluster
 
 
 @pytest.mark.slow
+@pytest.mark.early
 def test_start_and_doctor_name_the_process_that_occupies_a_nodes_port(direct: Cluster) -> None:
     direct.kill(3)
     port = str(direct.base_port + 2)

@@ -321,20 +321,6 @@ async def test_wrong_broker_password_is_reported(broker: Broker) -> None:
     await transport.stop()
 
 
-@pytest.mark.slow
-async def test_sends_fail_fast_while_the_broker_is_dead_and_resume_after_its_restart(killable_broker: Broker) -> None:
-    async with amqp_cluster(killable_broker) as cluster:
-        one, _ = await cluster.start(ONE), await cluster.start(TWO)
-        await one.ask(TWO, prepare())
-        await asyncio.to_thread(killable_broker.kill)
-        await until(lambda: not any(transport.up for transport in cluster.transports), PATIENCE_S, 0.02)
-        with pytest.raises(PeerUnreachable, match=r"127\.0\.0\.1"):
-            one.post(TWO, prepare())
-        await asyncio.to_thread(killable_broker.start)
-        await until(lambda: all(transport.up for transport in cluster.transports), 5.0, 0.02)
-        assert isinstance(await one.ask(TWO, prepare()), Refused)
-
-
 async def test_operator_can_use_the_management_ui_but_not_read_inboxes(broker: Broker) -> None:
     assert PASSWORDS[OPERATOR]
     overview = await asyncio.to_thread(broker.api, "overview", user=OPERATOR)

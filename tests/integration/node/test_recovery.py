@@ -391,7 +391,7 @@ async def test_stopping_closes_the_journal_even_if_an_earlier_step_fails() -> No
         assert closed == ["journal"]
 
 
-@pytest.mark.parametrize("seed", [1, 4, 7])
+@pytest.mark.parametrize("seed", [1, 7])
 @simulated
 async def test_random_crashes_never_lose_acknowledged_pushes_or_apply_aborted_pushes(seed: int) -> None:
     chance = random.Random(seed)

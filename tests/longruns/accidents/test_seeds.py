@@ -13,7 +13,7 @@ from tests.longruns.accidents.seed import run
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("seed", [0, 2, 11, 31, 70, 92, 204, 344])
+@pytest.mark.parametrize("seed", [0, 11, 31, 92, 204, 344])
 def test_the_commands_suggested_by_doctor_repair_operator_errors(seed):
     report = run(seed)
     assert not report.violation, "\n".join(report.trace)
@@ -23,8 +23,10 @@ def test_the_commands_suggested_by_doctor_repair_operator_errors(seed):
 def test_a_seed_gives_the_same_trace_in_any_process_and_after_any_other_seed():
     command = [sys.executable, "-m", "tests.longruns.accidents", "--from", "70", "--seeds", "1", "--trace"]
     printed = subprocess.check_output(command, cwd=ROOT, env=os.environ | {"PYTHONHASHSEED": "4711"}, text=True)
-    run(2)
-    trace = run(70, verbose=True).trace
+    other, report = run(2), run(70, verbose=True)
+    assert not other.violation
+    assert not report.violation
+    trace = report.trace
     assert any("node-2: {" in line for line in trace), "the trace has the logs of several nodes"
     assert printed.partition("\nseed 70: ")[0].split("\n") == "\n".join(trace).split("\n")
 

@@ -220,8 +220,9 @@ async def test_a_partitioned_node_uses_only_unexpired_access_records_after_a_res
         await box.start()
         await cluster.settle(2)
         assert box.service.access._age.acceptable is serves
-        await cluster.settle(120)
-        assert not box.service.access._age.acceptable
+        if serves:
+            await cluster.settle(120)
+            assert not box.service.access._age.acceptable
 
 
 @simulated

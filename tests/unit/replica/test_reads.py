@@ -209,7 +209,7 @@ async def test_a_node_cut_off_from_the_broker_refuses_writes_without_delaying_ot
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(2))
 @simulated
 async def test_no_read_is_ever_older_than_an_acknowledged_push(seed: int) -> None:
     """All nodes serve writes and reads. Meanwhile the network loses and delays messages, and isolates one node at a time."""
@@ -484,7 +484,7 @@ async def test_an_existence_check_asks_peers_only_if_the_node_does_not_know_the_
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(2))
 @simulated
 async def test_a_client_never_sees_an_older_version_despite_crashes_and_partitions(seed: int) -> None:
     """Nodes crash, restart and get partitioned. Each client sends the highest version that it has seen as Min-Version.

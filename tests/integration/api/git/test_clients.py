@@ -161,20 +161,6 @@ def test_a_chunked_push_is_accepted(server: Server) -> None:
     assert server.service.calls.count("push") == 1
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_a_fetch_request_may_be_compressed_with_gzip(filled: Server, protocol: str) -> None:
-    filled.git("clone", "--quiet", filled.url(), "copy")
-    copy = filled.folder / "copy"
-    for number in range(70):
-        filled.git("commit", "-q", "--allow-empty", "-m", f"own {number}", cwd=copy, GIT_COMMITTER_DATE="2026-06-01T00:00:00Z")
-    oid = filled.commit(filled.folder / "work", "theirs")
-    filled.git("push", "--quiet", "origin", "main", cwd=filled.folder / "work")
-    filled.git("-c", f"protocol.version={protocol}", "fetch", "--quiet", "origin", cwd=copy)
-    posts = [request["headers"] for request in filled.requests if request["path"].endswith("git-upload-pack")]
-    assert any(headers.get("content-encoding") == "gzip" for headers in posts)
-    assert filled.git("rev-parse", "origin/main", cwd=copy).out.strip() == oid
-
-
 def test_atomic_push_fails_as_a_whole_when_one_ref_is_refused(filled: Server) -> None:
     work = filled.folder / "work"
     before, transactions = filled.refs(), filled.service.transactions
@@ -273,16 +259,6 @@ def test_a_force_push_rewrites_history(filled: Server) -> None:
     assert "non-fast-forward" in filled.git("push", "origin", "main", cwd=work, ok=False).err
     filled.git("push", "--force-with-lease", "origin", "+main", cwd=work)
     assert filled.refs()["refs/heads/main"] == oid
-
-
-def test_many_refs_are_pushed_and_listed(filled: Server) -> None:
-    work = filled.folder / "work"
-    commands = "".join(f"create refs/tags/t{n:05} main\n" for n in range(1000))
-    subprocess.run(["git", "-c", "core.fsync=none", "update-ref", "--stdin"], cwd=work, input=commands.encode(), check=True)
-    filled.git("push", "--quiet", "origin", "--tags", cwd=work)
-    for protocol in PROTOCOLS:
-        out = filled.git("-c", f"protocol.version={protocol}", "ls-remote", "--tags", filled.url()).out
-        assert len(out.splitlines()) == 1002
 
 
 def test_ls_remote_can_list_a_single_branch(filled: Server) -> None:

@@ -2,6 +2,7 @@
 
 import json
 import re
+from functools import cache
 from typing import Any
 
 import jsonschema_rs
@@ -93,6 +94,12 @@ def test_the_openapi_document_lists_exactly_the_public_paths() -> None:
     }
 
 
+@cache
+def validator_of(schema: str) -> Any:
+    """Most responses share their schema, and compiling one takes far longer than using it."""
+    return jsonschema_rs.validator_for({**json.loads(schema), "components": DOCUMENT["components"]})
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("operation", OPERATIONS)
 def test_every_response_is_fully_documented(operation: dict[str, Any]) -> None:
@@ -107,9 +114,8 @@ def test_every_response_is_fully_documented(operation: dict[str, Any]) -> None:
         assert (media_type == "application/problem+json") == (int(status) >= 400)
         examples = [content["example"]] if "example" in content else [one["value"] for one in content["examples"].values()]
         assert examples, status
-        schema = {**content["schema"], "components": DOCUMENT["components"]}
         for example in examples:
-            jsonschema_rs.validate(schema, example)
+            validator_of(json.dumps(content["schema"])).validate(example)
             assert int(status) < 400 or example["status"] == int(status)
 
 
