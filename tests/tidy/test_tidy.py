@@ -24,6 +24,12 @@ def test_the_generated_parts_of_the_manual_are_up_to_date(part) -> None:
     run(sys.executable, f"docs/generate_{part}.py", "--check")
 
 
+def test_only_the_table_of_features_names_cluster_levels() -> None:
+    level = re.compile(r"[A-Z]_LEVEL(, \w+)* = \d|(\.active|\.sending|\blevel\)?) [<>]=? (\d|LOWEST)")
+    sources = [path for folder in ("node", "api", "broker") for path in (ROOT / folder).rglob("*.py")]
+    assert [str(path.relative_to(ROOT)) for path in sources if level.search(path.read_text())] == []
+
+
 def test_every_referenced_document_exists() -> None:
     missing = []
     for page in [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]:
