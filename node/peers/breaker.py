@@ -13,12 +13,14 @@ no safety rule depends on it. Heartbeats continue, so recovery is always noticed
 concurrent requests, provided that the healthy peers form a write quorum.
 
 Slowness is relative: a peer is slow if a much faster one answered meanwhile, and it is skipped only while the others still form
-a write quorum. An overloaded node finds all its peers slow, and must not cut itself off as a result. The same applies to
-recovery. If the write quorum needs a peer, its slow answers count as quick ones. Any other peer that answers slowly after the
-pause receives requests again, but is not waited for. Without this rule, a distant peer would never be used again.
+a write quorum. A peer that has recently refused a request does not count. An overloaded node finds all its peers slow, and must
+not cut itself off as a result. The same applies to recovery. If the write quorum needs a peer, its slow answers count as quick
+ones. Any other peer that answers slowly after the pause receives requests again, but is not waited for. Without this rule, a
+distant peer would never be used again.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import Enum
 
@@ -42,6 +44,9 @@ A pending request counts as one slow answer for every ``SLOW_S`` seconds that it
 SLOW_FACTOR = 3
 """The other peer must be this many times as fast. On an overloaded cluster, all answers are late, and skipping a peer would
 only add the work of its catch-up."""
+
+DECLINED_S = 60.0
+"""For this long after a refusal, a peer cannot take the place of a slow one. No write waits longer."""
 
 RETRY = Backoff(0.5, 8.0)
 """Bounds on how long the circuit stays open before a trial. The time doubles with each failed trial."""
@@ -94,6 +99,7 @@ class Breakers:
         """``needed`` is the size of the write quorum, including this node. ``suspected`` returns the suspected peers."""
         self._peers = {peer: _PeerCircuit() for peer in peers}
         self._unclosed: set[NodeId] = set()
+        self._declined_at: dict[NodeId, float] = {}
         self._needed = needed
         self._suspected = suspected
         self._on_change = on_change
@@ -104,6 +110,7 @@ class Breakers:
     def set_peers(self, peers: Iterable[NodeId], *, needed: int) -> None:
         self._peers = {peer: self._peers.get(peer) or _PeerCircuit() for peer in peers}
         self._unclosed.intersection_update(self._peers)
+        self._declined_at = {node: at for node, at in self._declined_at.items() if node in self._peers}
         self._needed = needed
 
     @property
@@ -172,6 +179,9 @@ class Breakers:
         if peer is None:
             return
         peer.answered_at = now
+        if now >= self._declined_at.get(node, now) + DECLINED_S:
+            with self._reporting_changes():
+                del self._declined_at[node]
         if ping or took_s:
             peer.took_s = took_s
         if not ping:
@@ -193,6 +203,13 @@ class Breakers:
             peer.circuit, peer.good, peer.failures = Circuit.HALF_OPEN, 0, 0
             log.info("circuit half-open", peer=node)
             self._on_change()
+
+    def declined(self, node: NodeId, now: float) -> None:
+        """Records that a peer has refused to vote or to store data, for example because its disk is full. The quorum may then
+        need a slow peer."""
+        if node in self._peers:
+            with self._reporting_changes():
+                self._declined_at[node] = now
 
     def failed(self, node: NodeId, reason: str, began_at: float, now: float) -> None:
         """Records a timeout or a refused connection. If the peer answered other requests meanwhile, the failure is not counted,
@@ -222,9 +239,16 @@ class Breakers:
         return self._enough_without(self.open | {node})
 
     def _enough_without(self, nodes: frozenset[NodeId]) -> bool:
-        return 1 + len(self._peers.keys() - nodes - self._suspected()) >= self._needed
+        return 1 + len(self._peers.keys() - nodes - self._suspected() - self._declined_at.keys()) >= self._needed
 
     # ------------------------------------------------------------ the states
+
+    @contextmanager
+    def _reporting_changes(self) -> Iterator[None]:
+        skipped = self.open
+        yield
+        if self.open != skipped:
+            self._on_change()
 
     def _open(self, node: NodeId, peer: _PeerCircuit, reason: str, now: float) -> None:
         peer.pause_s = RETRY.after(peer.pause_s) if peer.circuit is Circuit.HALF_OPEN else RETRY.first_s

@@ -38,6 +38,7 @@ from node.protocol.messages import (
     TransportReply,
     TransportRequest,
     Vote,
+    VoteKind,
     refused,
 )
 from node.protocol.model.ids import Ballot, NodeId, RepoId
@@ -239,6 +240,8 @@ class Outbox:
         if not request.failed:
             self._breakers.ended(sender)
         self._breakers.answered(sender, 0.0, self._clock.now())  # never slow: a voter may be waiting for data or a turn (C7)
+        if (isinstance(message, Vote) and message.kind is VoteKind.NO) or (isinstance(message, Refused) and message.reason):
+            self._breakers.declined(sender, self._clock.now())  # first, so that the coordinator still waits for a slow peer
         if self._handler is not None:
             self._handler.on_reply(sender, message)
 

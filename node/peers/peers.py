@@ -226,6 +226,10 @@ class Peers:
         named = ", ".join(f"{node} unreachable" for node in gone)
         return self.explain(f"quorum not reachable ({alive}/{quorum}): {named}; nothing was sent")
 
+    def declined(self, node: NodeId) -> None:
+        """Records that a peer has not stored a write's data. Slow peers that the quorum now needs are no longer suspected."""
+        self._breakers.declined(node, self.clock.now())
+
     def take_recovered(self, skipped: set[NodeId]) -> NodeId | None:
         """Removes and returns a peer that is no longer suspected. A peer is suspected for being slow only while others answer,
         so it can take the place of one that has just failed."""

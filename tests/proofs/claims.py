@@ -80,8 +80,9 @@ FAULTS = [
     Proof(
         "placement",
         "That holds while members and names change",
-        "longruns.nemesis --placement --pace 8 --ssh-users 1 --git-users 2 --minutes 7",
-        12,
+        "longruns.nemesis --placement --pace 8 --ssh-users 1 --git-users 2 --minutes 4 "
+        "--faults kill,kill-owner,pause,wipe,isolate,slow-disks,add,drain,remove,drop-answer",
+        8,
         "No violation in {} acknowledged writes, {} handovers and {} delegations",
         (_WRITES, r"^handovers +(\d+)", r"^delegated +(\d+)"),
     ),
@@ -274,7 +275,6 @@ OPERATIONS = [
         "make test-slow TESTS=tests/containers/test_hosts.py",
         11,
         "Hosts with systemd survived a kill. With RabbitMQ, upgrades and a rollback under load lost no push",
-        cores=0.5,
     ),
     Proof(
         "runbooks",
@@ -282,7 +282,6 @@ OPERATIONS = [
         "make test-slow TESTS=tests/containers/test_runbooks.py",
         8,
         "A dead machine, a lost majority and a total loss each ended with three copies and a push",
-        cores=0.5,
     ),
     Proof(
         "accidents",

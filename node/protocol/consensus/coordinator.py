@@ -173,6 +173,10 @@ class Coordinator:
             case SetAside():
                 self._set_aside(str(event))
             case Suspected():
+                if self._activity.delay_s and self._reach.suspected.difference(event.nodes).intersection(
+                    self.register.voters.nodes
+                ):
+                    self._resend_now(now)
                 self._reach.suspected = event.nodes
                 self._out += self._clients.fail_fast()
                 self._count(now)
@@ -807,6 +811,12 @@ class Coordinator:
             if proposal.kind is not ProposalKind.NEW:
                 proposal.noes.clear()
             self._send(proposal, self._activity.silent({*proposal.yes, *proposal.noes}, now), now)
+
+    def _resend_now(self, now: float) -> None:
+        """A suspected voter was not sent the request. Between distant voters, the next resend may follow the deadline (C8)."""
+        self._claim_resend_at = min(self._claim_resend_at, now)
+        if self._proposal is not None:
+            self._proposal.resend_at = min(self._proposal.resend_at, now)
 
     def _why_queued(self) -> str:
         promised, needed = len(self._promises), self.register.voters.majority

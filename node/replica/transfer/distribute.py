@@ -86,8 +86,10 @@ class Distributor:
 
         async def stage_on(peer: NodeId) -> str:
             problem = await self._stage_on(peer, message, copied)
-            if problem and (other := self._peers.take_recovered(skipped)):
-                return (second := await stage_on(other)) and f"{problem}, {second}"
+            if problem:
+                self._peers.declined(peer)
+                if other := self._peers.take_recovered(skipped):
+                    return (second := await stage_on(other)) and f"{problem}, {second}"
             return problem
 
         tasks = {asyncio.create_task(stage_on(peer)): peer for peer in peers}

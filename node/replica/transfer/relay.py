@@ -132,6 +132,7 @@ class Relays:
         if problem:
             del relay.sent[peer]
             relay.problems.append(problem)
+            self._cluster.peers.declined(peer)
             if other := self._cluster.peers.take_recovered(relay.skipped):
                 relay.sent[other] = 0
                 await self._stage_on(relay, other, message)

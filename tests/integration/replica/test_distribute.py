@@ -19,7 +19,7 @@ class FakePeers(SimpleNamespace):
     take_recovered = Peers.take_recovered
 
     def __init__(self, ask, *, suspected=frozenset(), silent=frozenset()) -> None:
-        super().__init__(request=ask, suspected=suspected, silent=silent, conditions={}, explain=str)
+        super().__init__(request=ask, suspected=suspected, silent=silent, conditions={}, explain=str, declined=lambda _: None)
 
 
 async def distributed(peers: FakePeers) -> str:

@@ -154,3 +154,15 @@ def test_the_longer_waits_after_a_slow_round_trip_do_not_use_up_the_deadline():
     sim.after(0.0005, sim.nodes[C].feed, Announced())
     sim.after(0.0007, sim.conditions.away.add, C)
     assert push(sim, B, "t")[0] is OutcomeKind.COMMITTED
+
+
+def test_a_distant_voter_gets_the_pending_request_when_it_is_no_longer_suspected():
+    """B never answers. A has skipped C, and its next resend would follow the deadline."""
+    sim = cluster(0.001, 0.001, 0.001)
+    sim.conditions.away.add(B)
+    sim.nodes[A].feed(Delayed(Timing().prepare_s))
+    sim.nodes[A].suspect(frozenset({C}))
+    sim.after(0.05, sim.nodes[A].suspect, frozenset())
+    kind, took_s = push(sim, A, "t")
+    assert kind is OutcomeKind.COMMITTED
+    assert took_s < Timing().resend_s

@@ -2,10 +2,13 @@
 
 import asyncio
 import statistics
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
-from node.peers.breaker import FAILURES_MAX, GOOD_MAX, RETRY, SLOW_MAX, SLOW_S, TRIALS_MAX, Breakers
+from node.peers.breaker import DECLINED_S, FAILURES_MAX, GOOD_MAX, RETRY, SLOW_MAX, SLOW_S, TRIALS_MAX, Breakers
+from node.peers.fencing import UNRESTORED
 from node.peers.majority import HEDGE_S
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Message, Ping, Pong, Prepare, Query
@@ -288,3 +291,28 @@ async def test_a_peer_that_answers_only_pings_is_skipped_and_rarely_retried() ->
         refused = await cluster.push(A, 1)
         assert refused.kind is not OutcomeKind.COMMITTED
         assert refused.quorum == 2
+
+
+def test_a_slow_peer_is_waited_for_while_the_other_peer_refuses_requests() -> None:
+    changes = Changes()
+    changes.breakers.answered(C, 0.01, 2.0)
+    for _ in range(SLOW_MAX):
+        changes.breakers.slow(B, 1.0, 2.3)
+    changes.breakers.declined(C, 3.0)
+    changes.breakers.answered(C, 0.01, 2.0 + DECLINED_S)
+    assert changes.told == [{B}, set()]
+    changes.breakers.answered(C, 0.01, 3.0 + DECLINED_S)
+    assert changes.told == [{B}, set(), {B}]
+
+
+@simulated
+async def test_a_push_waits_for_a_skipped_peer_if_the_fast_peer_refuses_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """B has rejoined, and has not restored the repository yet. C is slow, but its vote completes the quorum."""
+    async with cluster_with_repository(settle_s=1) as cluster:
+        cluster.network.rule = lambda sender, to, message: 0.4 if C in (sender, to) else 0.001
+        await push_for(cluster, 3.0, [])
+        assert C in peers(cluster[A].runtime).late
+        outbox = peers(cluster[B].runtime).outbox
+        monkeypatch.setattr(outbox, "_handler", SimpleNamespace(on_request=partial(outbox.refuse, reason=UNRESTORED)))
+        outcome = await cluster.push(A, 1)
+        assert (outcome.kind, outcome.confirmed) == (OutcomeKind.COMMITTED, 2), outcome.reason

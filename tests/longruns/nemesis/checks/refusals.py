@@ -25,11 +25,11 @@ MAJORITY = 2
 """Each repository has three voters. With placement, any two nodes count, because the voters change."""
 
 _OVERLOAD = re.compile(r"\b503 busy\b|too busy", re.IGNORECASE)
-_CLIENTS_FAULT = re.compile(r"(?:^|not listed: |returned error: )4\d\d\b")
+_CLIENTS_FAULT = re.compile(r"(?:^|not listed: |returned error: )4\d\d\b|^protected: ")
 _OLD_VALUES = re.compile(
     "fetch first|stale info|does not exist|missing necessary objects|meanwhile[:;] (?:try|push) again"
     "|deletion of the current branch|has just become the default branch|did not receive expected object"
-    "|mismatched object format"
+    "|mismatched object format|now belongs to another repository"
 )
 _AMBIGUOUS = re.compile("an identical push was committed|the name has just passed")
 """These outcomes are unknown by rule, however well the nodes are (D2, D3, D5)."""

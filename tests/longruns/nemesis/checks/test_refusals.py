@@ -44,6 +44,8 @@ def test_a_refusal_without_an_outage_is_unjustified(refused):
         (Outcome.UNKNOWN, "remote: repository o/r does not exist; create it with gitquorum repo create"),
         (Outcome.UNKNOWN, "fatal: remote error: mismatched object format: server sha256; client sha1"),
         (Outcome.REJECTED, "403 forbidden: ask an admin, and try again"),
+        (Outcome.REJECTED, "protected: force needs admin"),
+        (Outcome.UNKNOWN, "ERROR: the name o/r now belongs to another repository; try again"),
         (Outcome.REJECTED, "503 busy: 100 requests wait"),
         (Outcome.REJECTED, "too busy; try again"),
         (Outcome.REJECTED, "a sweep of the repository has begun meanwhile: try again"),
