@@ -337,7 +337,14 @@ OPERATIONS = [
         "Nothing was lost after {} kills and {} full disks",
         (r"'kill': (\d+)", r"'full': (\d+)"),
     ),
-    Proof("alerts", "Alerts arrive", "observability.wake", 3, "Each fault raised exactly the expected alerts", cores=0.5),
+    Proof(
+        "alerts",
+        "Alerts arrive",
+        "observability.wake --times 5",
+        5,
+        "Each fault raised exactly the expected alerts, with shortened delays",
+        cores=0.5,
+    ),
     Proof(
         "tx-show",
         "`tx show` names the cause",
