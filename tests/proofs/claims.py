@@ -352,7 +352,7 @@ OPERATIONS = [
         2,
         "It did for all {} slow pushes",
         (r'"named": (\d+)',),
-        cores=0.5,
+        cores=2,  # other work would add delays as long as those that it injects
     ),
     Proof(
         "private-names",
