@@ -365,9 +365,9 @@ OPERATIONS = [
     Proof(
         "diffs",
         "Diffs match git's",
-        "integration.workers.pairs .git --count 200",
+        "integration.workers.pairs --count 300",
         1,
-        "All {} that fit on a page were equal, on this project's history",
+        "All {} that fit on a page were equal",
         (r"'equal': (\d+)",),
     ),
     Proof("seaweedfs", "git-lfs works with a real bucket", "make test-seaweedfs", 1.5, "It did with SeaweedFS", cores=0.5),

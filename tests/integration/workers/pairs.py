@@ -1,6 +1,6 @@
 """Compares the web UI's diffs with ``git diff``, on random pairs of commits.
 
-    python -m tests.integration.workers.pairs FOLDER.git [--count 1000] [--seed 1]
+    python -m tests.integration.workers.pairs [FOLDER.git] [--count 1000] [--seed 1]
 
 The rendered HTML must show the same lines as git, in the same order and with the same signs and line numbers.
 """
@@ -9,6 +9,7 @@ import argparse
 import random
 import re
 import sys
+import tempfile
 from collections import Counter
 from html import unescape
 from pathlib import Path
@@ -19,6 +20,7 @@ from node.workers.html import diffs
 from node.workers.html.formatting import render
 from node.workers.html.job import PageJob
 from tests.support.in_process.git_node import git
+from tests.support.values.history import long_history
 
 Line = tuple[str, int, int, str]
 
@@ -70,8 +72,10 @@ def compare(folder: Path, count: int, seed: int) -> Counter[str]:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("folder", type=Path)
+    parser.add_argument("folder", type=Path, nargs="?", help="by default, GITQUORUM_TEST_BUNDLE or a generated history")
     parser.add_argument("--count", type=int, default=1000)
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
-    sys.stdout.write(f"{dict(compare(options.folder.absolute(), options.count, options.seed))}\n")
+    with tempfile.TemporaryDirectory() as temporary:
+        folder = options.folder or long_history(Path(temporary) / "history.git")
+        sys.stdout.write(f"{dict(compare(folder.absolute(), options.count, options.seed))}\n")
