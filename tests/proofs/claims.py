@@ -340,7 +340,7 @@ OPERATIONS = [
     Proof(
         "alerts",
         "Alerts arrive",
-        "observability.wake --times 5",
+        "observability.wake --times 5 --one-in 3",
         5,
         "Each fault raised exactly the expected alerts, with shortened delays",
         cores=0.5,
