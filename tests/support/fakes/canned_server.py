@@ -3,7 +3,7 @@
 import json
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, NamedTuple
@@ -60,6 +60,11 @@ def answering(told: Server) -> Iterator[Server]:
 
         def log_message(self, *_: object) -> None:
             """Suppresses the request log."""
+
+        def handle(self) -> None:
+            """Ignores a client that has left. The traceback would appear in the output of a later test."""
+            with suppress(ConnectionError):
+                super().handle()
 
     made = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
     told.url = f"http://127.0.0.1:{made.server_port}"
