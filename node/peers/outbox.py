@@ -240,7 +240,7 @@ class Outbox:
         if not request.failed:
             self._breakers.ended(sender)
         self._breakers.answered(sender, 0.0, self._clock.now())  # never slow: a voter may be waiting for data or a turn (C7)
-        if (isinstance(message, Vote) and message.kind is VoteKind.NO) or (isinstance(message, Refused) and message.reason):
+        if _declines(message):
             self._breakers.declined(sender, self._clock.now())  # first, so that the coordinator still waits for a slow peer
         if self._handler is not None:
             self._handler.on_reply(sender, message)
@@ -291,3 +291,11 @@ class Outbox:
     def _failed(self, node: NodeId, reason: str, began_at: float) -> None:
         if node not in self._router.unroutable:  # do not blame the peer if this node has lost its own connection
             self._breakers.failed(node, reason, began_at, self._clock.now())
+
+
+def _declines(reply: TransportReply) -> bool:
+    """Whether the peer cannot take part in a write. A refusal in favor of a higher ballot is only contention. A peer that
+    failed to store its promise gives no reason, but names a lower ballot."""
+    if isinstance(reply, Refused):
+        return bool(reply.reason) or reply.promised < reply.ballot
+    return isinstance(reply, Vote) and reply.kind is VoteKind.NO

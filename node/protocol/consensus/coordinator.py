@@ -173,9 +173,8 @@ class Coordinator:
             case SetAside():
                 self._set_aside(str(event))
             case Suspected():
-                if self._activity.delay_s and self._reach.suspected.difference(event.nodes).intersection(
-                    self.register.voters.nodes
-                ):
+                recovered = self._reach.suspected.difference(event.nodes)
+                if self._activity.delay_s and recovered.intersection(self.register.voters.nodes):
                     self._resend_now(now)
                 self._reach.suspected = event.nodes
                 self._out += self._clients.fail_fast()

@@ -10,6 +10,7 @@ import pytest
 from node.peers.breaker import DECLINED_S, FAILURES_MAX, GOOD_MAX, RETRY, SLOW_MAX, SLOW_S, TRIALS_MAX, Breakers
 from node.peers.fencing import UNRESTORED
 from node.peers.majority import HEDGE_S
+from node.ports.errors import DiskRefused
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Message, Ping, Pong, Prepare, Query
 from node.protocol.model.ids import NodeId, RefName
@@ -315,4 +316,18 @@ async def test_a_push_waits_for_a_skipped_peer_if_the_fast_peer_refuses_it(monke
         outbox = peers(cluster[B].runtime).outbox
         monkeypatch.setattr(outbox, "_handler", SimpleNamespace(on_request=partial(outbox.refuse, reason=UNRESTORED)))
         outcome = await cluster.push(A, 1)
+        assert (outcome.kind, outcome.confirmed) == (OutcomeKind.COMMITTED, 2), outcome.reason
+
+
+@simulated
+async def test_a_claim_waits_for_a_skipped_peer_if_the_fast_peer_cannot_store_its_promise() -> None:
+    async with cluster_with_repository(settle_s=1) as cluster:
+        cluster.network.rule = lambda sender, to, message: 0.4 if C in (sender, to) else 0.001
+        await push_for(cluster, 3.0, [])
+        assert (await cluster.push(B, 1)).kind is OutcomeKind.COMMITTED
+        await asyncio.sleep(0.1)
+        assert C in peers(cluster[A].runtime).late
+        cluster[B].journal.failure = DiskRefused("the disk is full")
+        outcome = await cluster.push(A, 2, 1)
+        cluster[B].journal.failure = None
         assert (outcome.kind, outcome.confirmed) == (OutcomeKind.COMMITTED, 2), outcome.reason
