@@ -1,4 +1,5 @@
-"""``POST objects/batch``: git-lfs lists files, and receives an upload or download URL for each.
+"""``POST objects/batch``: git-lfs lists files, and receives an upload or download URL for each. ``action`` builds such a URL
+with its credential.
 
 Reference: https://github.com/git-lfs/git-lfs/blob/main/docs/api/batch.md
 """

@@ -1,4 +1,5 @@
-"""Wraps a page's body in the common layout, and builds the response with its headers, ``ETag`` and compression.
+"""Wraps a page's body in the common layout, and builds the response with its headers, ``ETag`` and compression. Also
+finds the labels that pages show beside a repository's name.
 
 Browsers may cache a page, but must revalidate it. So the Back button is fast, and a revoked permission takes effect at once.
 """
