@@ -3,10 +3,14 @@
 FastAPI builds a validator for each parameter and each response of each route, which is most of the cost of ``create_app``.
 A node pays that cost once, but the tests build more than a thousand applications. A validator depends only on the route's
 declaration, and FastAPI does not change a validator after building it.
+
+Most applications in tests serve only git, pages or GitHub's API. So a route is also built only when it is first used.
 """
 
+import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from typing import Any
 from unittest.mock import patch
 
@@ -19,8 +23,25 @@ def sharing_route_fields() -> Iterator[None]:
     with (
         patch.object(utils, "analyze_param", _memoized(utils.analyze_param)),
         patch.object(routing, "create_model_field", _memoized(routing.create_model_field)),
+        _building_on_first_use(routing.APIRoute),
     ):
         yield
+
+
+def _building_on_first_use(route_class: type) -> AbstractContextManager[object]:
+    build, lock = route_class.__init__, threading.RLock()
+
+    def defer(route: Any, path: str, endpoint: Callable[..., Any], **options: Any) -> None:
+        route.path, route.name = path, ""  # ``include_router`` reads only these
+        route.deferred = partial(build, route, path, endpoint, **options)
+
+    def build_and_get(route: Any, name: str) -> Any:
+        with lock:
+            if deferred := vars(route).pop("deferred", None):
+                deferred()
+        return object.__getattribute__(route, name)
+
+    return patch.multiple(route_class, create=True, __init__=defer, __getattr__=build_and_get)
 
 
 def _memoized(build: Callable[..., Any]) -> Callable[..., Any]:

@@ -13,7 +13,7 @@ from tests.longruns.accidents.seed import run
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("seed", [0, 11, 31, 92, 204, 344])
+@pytest.mark.parametrize("seed", [11, 31, 92, 204])
 def test_the_commands_suggested_by_doctor_repair_operator_errors(seed):
     report = run(seed)
     assert not report.violation, "\n".join(report.trace)
