@@ -101,22 +101,8 @@ async def test_a_sweep_does_not_wait_for_the_next_bitmap(tmp_path: Path) -> None
         assert set(seen) == {False}, "one that is late gives way to the deletion, and is begun again"
 
 
-async def test_a_restarted_node_needs_no_bitmap_to_delete_swept_packs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(repacker.DiskRepacker, "make_bitmap", lambda *_: asyncio.Event().wait())
-    async with one_repository((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 2.5}) as cluster:
-        await grown(cluster, None, 300)
-        await push(cluster, A, "refs/heads/gone", None, gone := history(1, b"gone"))
-        await push(cluster, A, "refs/heads/gone", gone[-1], [])
-        await cluster[A].service.writes.mark(NAME, by=Credential(), now=True)
-        folder = cluster[A].store.path(str(NAME))
-        await until(lambda: any(file.endswith(".replaced") for file in pack_files(folder)), 60, every_s=0.02)
-        await cluster[A].release().stop()
-        cluster[A].store = DiskObjects(tmp_path / A, GitLimits(free_bytes_min=0))
-        await cluster[A].start()
-        await until(lambda: not any(file.endswith(".replaced") for file in pack_files(folder)), 60, every_s=0.02)
-
-
 async def test_a_restart_does_not_extend_the_retention_of_swept_packs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The restarted node does not wait for a bitmap either."""
     monkeypatch.setattr(repacker.DiskRepacker, "make_bitmap", lambda *_: asyncio.Event().wait())
     monkeypatch.setattr(obsolete_packs, "PAGES_S", 0.0)
     async with one_repository((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 600.0}) as cluster:
