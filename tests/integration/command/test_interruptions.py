@@ -1,9 +1,11 @@
 """Kills commands at each step and then reruns them. Covers the commands that change a cluster through its API."""
 
 import io
+import itertools
 import json
 import shutil
 import sys
+from functools import partial
 
 import pytest
 
@@ -19,7 +21,7 @@ from node.command.repo.importing import ref_batches
 from node.command.repo.importing.importing import import_
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.operated import operated
-from tests.support.interruptions import killed_at_each_step
+from tests.support.interruptions import killed_at_each_step, killed_before
 
 
 @pytest.fixture(scope="module")
@@ -56,13 +58,18 @@ def test_user_add_refuses_an_existing_account_that_has_rights(node):
 
 
 def test_rerunning_an_interrupted_repo_import_finishes_it(node, monkeypatch):
+    """Only requests count as steps, because the import's git processes change nothing in the cluster."""
+
     def run(step):
         import_(node.url, str(node.source), f"imported/r{step}", Recorder())
 
     monkeypatch.setattr(ref_batches, "UPDATES_PER_REQUEST_MAX", 1)
-    for step in killed_at_each_step(run, steps_min=5, files=False):
+    for step in itertools.count():
+        if not killed_before(step, partial(run, step), files=False, processes=False):
+            break
         run(step)
         assert refs(node, f"imported/r{step}") == refs(node, "acme/web")
+    assert step >= 4, "the creation, a push for each of the two refs, and the report"
 
 
 def test_a_repeated_import_does_not_restore_deleted_refs(node):

@@ -20,11 +20,12 @@ from node.command.local.init import init
 from node.command.local.up import UpOptions, up
 from node.command.observability.programs import for_prometheus
 from node.command.output import CommandError
-from node.config import Config
+from node.common.text.files import read_toml
 from node.crypto.invitations import InvitationText, Welcome
 from node.crypto.keys import Keyring, public_text, read_private
 from node.storage.node_list import DiskFolder
 from tests.support.fakes.command_cluster import Recorder, base_port, fake_home
+from tests.support.in_process.runtime import config_of
 from tests.support.interruptions import killed_at_each_step
 
 
@@ -41,7 +42,7 @@ def clear(folder):
 def check_keys(folders):
     """Checks that each node's configuration lists that node's key, and that the shared keys are identical on all nodes."""
     for folder in folders:
-        config = Config.from_file(folder / "node.toml")
+        config = config_of(**read_toml(folder / "node.toml"))
         (me,) = (member for member in config.members if member.id == config.node_id)
         assert me.public_keys == (public_text(read_private(folder / "key.pem")),)
     for name in shared_keys.FILES:
