@@ -1,6 +1,6 @@
 """Tests what a sweep removes, what it keeps, and how it handles concurrent pushes (K3). Uses full nodes with real git.
 
-``GITQUORUM_TEST_SWEEP_STEPS`` (default 300) sets the length of the random run. Each ``--seed`` tests different steps.
+``GITQUORUM_TEST_SWEEP_STEPS`` (default 150) sets the length of the random run. Each ``--seed`` tests different steps.
 """
 
 import asyncio
@@ -534,6 +534,10 @@ class Client:
             if await self._push(node, "new commit", ref, made.oid, file, root, made):
                 self._commits.append(made)
 
+    async def push_a_removed_commit(self, left: set[str]) -> None:
+        for gone in [each for each in self._commits if each.oid not in left][-1:]:
+            assert not await self._push(A, "removed commit", RefName(f"refs/heads/{self._seed}-0"), gone.oid)
+
     async def _push(self, node: NodeId, what: str, ref: RefName, new: Oid, *sent: Thing) -> bool:
         command = Command(ref, self.refs.get(ref, ZERO_OID), new)
         try:
@@ -550,20 +554,23 @@ class Client:
 @pytest.mark.slow
 @pytest.mark.timeout(0)
 async def test_git_fsck_passes_after_random_ref_changes_and_sweeps(tmp_path: Path, pytestconfig: pytest.Config) -> None:
-    steps, counts = int(os.environ.get("GITQUORUM_TEST_SWEEP_STEPS", "300")), Counter[str]()
+    steps, counts = int(os.environ.get("GITQUORUM_TEST_SWEEP_STEPS", "150")), Counter[str]()
     async with one_repository(disks=tmp_path, join_packs=16, join_quiet_s=8.0, prepare_timeout_s=30.0, **SOON) as cluster:
         await push(cluster, A, MAIN, None, history(1))
         clients = [Client(cluster, 3 * int(pytestconfig.getoption("seed")) + number, counts) for number in range(3)]
 
         async def run(client: Client, first: int) -> None:
-            for number in range(first, first + 50):
+            for number in range(first, first + 25):
                 await client.step(number)
 
-        for first in range(0, steps // len(clients), 50):
+        for first in range(0, steps // len(clients), 25):
             async with asyncio.timeout(300):
                 await asyncio.gather(*(run(client, first) for client in clients))
+            await mark(cluster)
             await quiet(cluster)
-            await swept(cluster)
+            left = await swept(cluster)
+            for client in clients:
+                await client.push_a_removed_commit(left)
         register: Register = await cluster.read(A)
         assert {ref: it.oid for ref, it in register.refs.items() if ref != MAIN} == {
             ref: oid for client in clients for ref, oid in client.refs.items()
@@ -572,7 +579,7 @@ async def test_git_fsck_passes_after_random_ref_changes_and_sweeps(tmp_path: Pat
     sys.stdout.write(f"{report.collections} sweeps, {report.repacks} joins, {dict(sorted(counts.items()))}\n")
     assert report.collections
     assert counts["old commit committed"]
-    assert counts["old commit rejected"] + counts["new commit rejected"], "no push came after its objects had gone"
+    assert counts["removed commit rejected"], "no push came after its objects had gone"
 
 
 async def quiet(cluster: InProcessCluster) -> None:
