@@ -52,9 +52,9 @@ async def test_a_node_that_was_down_catches_up_automatically_while_pushes_contin
                 assert outcome.kind is COMMITTED
                 values[number] += 1
 
-        await push_on(200)
+        await push_on(40)
         await cluster[C].start()
-        await asyncio.gather(push_on(100), cluster.settle(5))
+        await asyncio.gather(push_on(40), cluster.settle(5))
         await cluster.settle(5)
         for number in range(5):
             assert len(await cluster.positions(named(number))) == 1

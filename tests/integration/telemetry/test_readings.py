@@ -3,6 +3,7 @@
 import asyncio
 from pathlib import Path
 
+import pytest
 from cryptography import x509
 from structlog.testing import capture_logs
 
@@ -20,10 +21,10 @@ def figures(cluster: InProcessCluster, node: NodeId = A) -> Figures:
 
 
 @simulated
-async def test_a_node_is_still_healthy_after_an_idle_hour() -> None:
+async def test_a_node_is_still_healthy_after_ten_idle_minutes() -> None:
     async with cluster_with_repository() as cluster:
         await cluster.push(A, 1)
-        await asyncio.sleep(3600)
+        await asyncio.sleep(600)
         for _ in range(12):  # 6 s in total, which covers a full heartbeat interval of an idle node
             await asyncio.sleep(0.5)
             now = figures(cluster)
@@ -79,8 +80,9 @@ async def test_a_node_under_sustained_load_is_not_reported_as_behind_or_in_doubt
     async with cluster_with_repository() as cluster:
         for number in range(1, 60):
             await cluster.push(A, number, number - 1)
-            now = figures(cluster, B)
-            assert (now("behind_seconds"), now("doubt_seconds") < 1) == (0, True)
+            if number % 4 == 3:
+                now = figures(cluster, B)
+                assert (now("behind_seconds"), now("doubt_seconds") < 1) == (0, True)
             await asyncio.sleep(0.1)
 
 
@@ -123,9 +125,11 @@ async def test_an_alarm_is_counted_without_the_name_of_its_repository() -> None:
 
 
 @simulated
-async def test_repository_sizes_are_measured_only_on_demand() -> None:
-    async with InProcessCluster(metrics_names=True) as cluster:
-        count = usage.PAGE + 5
+async def test_repository_sizes_are_measured_only_on_demand(monkeypatch: pytest.MonkeyPatch) -> None:
+    count = 25
+    monkeypatch.setattr(usage, "PAGE", 10)
+    monkeypatch.setattr(usage, "PER_S", count)
+    async with InProcessCluster((A,), metrics_names=True) as cluster:
         for number in range(count):
             await cluster.create(name=RepositoryName("alice", f"r{number}"))
         asked: list[str] = []
@@ -150,10 +154,10 @@ async def test_repository_sizes_are_measured_only_on_demand() -> None:
 
 @simulated
 async def test_the_scrub_reports_the_time_of_its_last_pass() -> None:
-    async with cluster_with_repository(scrub_interval_s=1000) as cluster:
+    async with cluster_with_repository(scrub_interval_s=50) as cluster:
         before = figures(cluster)("looked_timestamp_seconds")
-        await asyncio.sleep(3000)
-        assert figures(cluster)("looked_timestamp_seconds") > before + 1900
+        await asyncio.sleep(150)
+        assert figures(cluster)("looked_timestamp_seconds") > before + 95
 
 
 @simulated

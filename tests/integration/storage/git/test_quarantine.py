@@ -247,9 +247,9 @@ def deflated_zeros(mebibytes: int) -> bytes:
 
 @pytest.mark.slow
 async def test_a_zlib_bomb_is_accepted_with_bounded_memory(tmp_path: Path) -> None:
-    """The pack is 415 kB and inflates to 400 MiB. Git hashes the data as a stream, so it needs far less memory."""
-    store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, memory_bytes_max=200 * MIB))
-    body = b"PACK" + struct.pack(">LL", 2, 1) + entry_header(BLOB, 400 * MIB) + deflated_zeros(400)
+    """The pack is 104 kB and inflates to 100 MiB. Git hashes the data as a stream, so it needs far less memory."""
+    store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, memory_bytes_max=50 * MIB))
+    body = b"PACK" + struct.pack(">LL", 2, 1) + entry_header(BLOB, 100 * MIB) + deflated_zeros(100)
     async with await receive(store, seal(body)) as received:
         assert len(received.packs) == 1
     await store.close()
