@@ -28,7 +28,7 @@ async def test_a_damaged_history_block_is_repaired_with_one_request(tmp_path: Pa
     small_blocks(monkeypatch, BLOCK)
     monkeypatch.setattr(history_compaction, "PAUSE_S_MIN", 0.05)
     cluster = InProcessCluster(history_days=1e-8, **FAST)
-    journal: Any = SqliteJournal.open(tmp_path, node=A, cluster=cluster.config(A).cluster)
+    journal: Any = SqliteJournal.open(tmp_path, node=A, cluster=cluster.config(A).cluster, linger_s=0.05)
     cluster[A].journal = journal
     try:
         async with cluster:

@@ -27,7 +27,7 @@ MODEL = [Leaf(change.repository, change.position) for change in CREATIONS]
 
 
 def opened(data_dir: Path) -> SqliteJournal:
-    return SqliteJournal.open(data_dir, node=ME, cluster="test")
+    return SqliteJournal.open(data_dir, node=ME, cluster="test", linger_s=0.01)
 
 
 @pytest.fixture

@@ -36,7 +36,8 @@ WITHOUT_ME = WITH_ME.successor((PEER, "node-8", "node-9"), 2)
 
 @pytest.fixture(params=["sqlite", "memory"])
 async def journal(request, tmp_path):
-    journal = SqliteJournal.open(tmp_path, node=ME, cluster="test") if request.param == "sqlite" else MemoryJournal(ME)
+    on_disk = request.param == "sqlite"
+    journal = SqliteJournal.open(tmp_path, node=ME, cluster="test", linger_s=0.01) if on_disk else MemoryJournal(ME)
     yield journal
     await journal.close()
 
