@@ -219,14 +219,14 @@ def test_no_route_is_missing(service: FakeService, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("method", "path"), TABLE)
-async def test_every_route_checks_its_callers(service: FakeService, tmp_path: Path, method: str, path: str) -> None:
-    app, asked = app_of(service, tmp_path), path
-    for pattern, value in PATHS.items():
-        asked = asked.replace(pattern, value)
-    for who, secret in COLUMNS.items():
-        vars(service).update(vars(await three_repositories()))  # the previous caller may have deleted a repository
-        shown = [("Authorization", f"Bearer {secret}")] if secret else []
+@pytest.mark.parametrize("who", COLUMNS)
+async def test_every_route_checks_its_callers(service: FakeService, tmp_path: Path, who: str) -> None:
+    app, shown = app_of(service, tmp_path), [("Authorization", f"Bearer {COLUMNS[who]}")] if COLUMNS[who] else []
+    for method, path in TABLE:
+        asked = path
+        for pattern, value in PATHS.items():
+            asked = asked.replace(pattern, value)
+        vars(service).update(vars(await three_repositories()))  # the previous request may have deleted a repository
         try:
             answer = await ask(app, method, asked, headers=shown)
         except NotReached:
@@ -235,7 +235,7 @@ async def test_every_route_checks_its_callers(service: FakeService, tmp_path: Pa
             about = json.loads(answer.body).get("type", "") if answer.status >= 400 and answer.body else ""
             refused = about in ("/problems/unauthenticated", "/problems/forbidden", "/problems/repository-absent")
             status = answer.status if refused else OK
-        assert status == TABLE[method, path][who], f"{who}: {status}"
+        assert status == TABLE[method, path][who], f"{method} {path}: {status}"
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ import shlex
 import shutil
 import ssl
 from base64 import b64encode
+from functools import cache
 from itertools import count
 from types import SimpleNamespace
 
@@ -15,6 +16,7 @@ import msgspec
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import load_pem_private_key, load_ssh_private_key
 
 from node.__main__ import main
 from node.catalog.nodes import NodeRecord
@@ -120,6 +122,13 @@ def _without_network(monkeypatch):
     monkeypatch.setattr("node.command.rotation.holders.request", no_node)
     monkeypatch.setattr("node.command.rotation.followers.first_alive", no_node)
     monkeypatch.setattr(os, "fsync", lambda _: None)
+
+
+@pytest.fixture(autouse=True)
+def _parsing_each_key_once(monkeypatch):
+    """Every step reads all keys of all machines, and the library validates a private key whenever it parses one."""
+    monkeypatch.setattr("node.crypto.authority.load_pem_private_key", cache(load_pem_private_key))
+    monkeypatch.setattr("node.crypto.host_keys.load_ssh_private_key", cache(load_ssh_private_key))
 
 
 @pytest.fixture

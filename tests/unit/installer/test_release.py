@@ -1,6 +1,7 @@
 """What a release is built from, and what it is asked before a switch."""
 
 import json
+import runpy
 import subprocess
 import sys
 from contextlib import closing
@@ -53,17 +54,18 @@ def test_the_units_variables_are_read_as_systemd_reads_them(fresh):
 
 
 @pytest.mark.slow
-def test_the_probe_reads_a_real_configuration_and_journal(tmp_path):
-    def probe():
-        return subprocess.run([sys.executable, "-c", PROBE.read_text(), config, "--journal"], capture_output=True, text=True)
-
+def test_the_probe_reads_a_real_configuration_and_journal(tmp_path, capsys):
+    probe = runpy.run_path(str(PROBE))["main"]
     init_machines(tmp_path, ["https://git1.example.org"], "gitquorum", Output())
     config, data = tmp_path / "git1.example.org/node.toml", tmp_path / "git1.example.org/data"
     data.mkdir()
     with closing(open_database(data, "node-1", "gitquorum")[0]) as db:
         expected = {"node_id": "node-1", "supported_level": HIGHEST, "journal_is_too_new": False, "suspect_after_s": 1.5}
-        assert json.loads(probe().stdout) == expected
+        probe(config, read_journal=True)
+        assert json.loads(capsys.readouterr().out) == expected
         db.execute("UPDATE identity SET schema = 999")
-        assert json.loads(probe().stdout)["journal_is_too_new"]
+        printed = subprocess.check_output([sys.executable, "-c", PROBE.read_text(), config, "--journal"])
+        assert json.loads(printed) == expected | {"journal_is_too_new": True}
     config.write_text(f"colour = 1\n{config.read_text()}")
-    assert "colour" in probe().stderr
+    with pytest.raises(SystemExit, match="colour"):
+        probe(config, read_journal=True)

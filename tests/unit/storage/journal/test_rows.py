@@ -89,14 +89,14 @@ async def mark(journal: SqliteJournal) -> Any:
 RECORD = RegisterRow._fields[: RegisterRow._fields.index("sequence")]
 VALUE = RegisterRow._fields[len(RECORD) :]
 ALTERATIONS = [
-    *(("registers", column, PART.RECORD, ask) for column in (*RECORD[1:], "sum") for ask in (load, vote, mark)),
-    *(("registers", column, PART.VALUE, ask) for column in (*VALUE, "value_sum") for ask in (load, vote, mark)),
-    *(("accepted", column, PART.RECORD, ask) for column in ("repository", "accepted", "sum") for ask in (load, vote)),
-    *(("refs", column, PART.REFS, load) for column in ("name", "oid", "peeled")),
-    *(("history", column, PART.HISTORY, history) for column in ("version", "digest", "change", "committed_at_ms", "sum")),
-    *(("history", column, PART.CERTIFICATE, history) for column in ("certificate", "certificate_sum")),
-    *(("inline_packs", column, PART.PACK, small) for column in ("pack", "pack_index", "sum")),
-    *(("pack_uses", column, PART.INDEX, uses) for column in ("sha256", "repository", "role", "version", "sum")),
+    *(("registers", column, PART.RECORD, (load, vote, mark)) for column in (*RECORD[1:], "sum")),
+    *(("registers", column, PART.VALUE, (load, vote, mark)) for column in (*VALUE, "value_sum")),
+    *(("accepted", column, PART.RECORD, (load, vote)) for column in ("repository", "accepted", "sum")),
+    *(("refs", column, PART.REFS, (load,)) for column in ("name", "oid", "peeled")),
+    *(("history", column, PART.HISTORY, (history,)) for column in ("version", "digest", "change", "committed_at_ms", "sum")),
+    *(("history", column, PART.CERTIFICATE, (history,)) for column in ("certificate", "certificate_sum")),
+    *(("inline_packs", column, PART.PACK, (small,)) for column in ("pack", "pack_index", "sum")),
+    *(("pack_uses", column, PART.INDEX, (uses,)) for column in ("sha256", "repository", "role", "version", "sum")),
 ]
 
 
@@ -126,22 +126,21 @@ async def test_listing_acceptor_records_reports_damaged_ones_to_the_scrub(tmp_pa
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("table", "column", "part", "ask"), ALTERATIONS, ids=[f"{t}.{c}-{a.__name__}" for t, c, _, a in ALTERATIONS]
-)
+@pytest.mark.parametrize(("table", "column", "part", "asks"), ALTERATIONS, ids=[f"{t}.{c}" for t, c, *_ in ALTERATIONS])
 async def test_a_modified_column_is_detected_as_damage(
-    tmp_path: Path, table: str, column: str, part: DamagedPart, ask: Ask
+    tmp_path: Path, table: str, column: str, part: DamagedPart, asks: tuple[Ask, ...]
 ) -> None:
     journal = await filled(tmp_path)
     try:
         await within(journal, lambda db: alter(db, table, column))
-        with pytest.raises(JournalDamaged) as caught:
-            await ask(journal)
-        assert caught.value.part is part
-        assert caught.value.repository == (REPO if part not in (PART.PACK, PART.INDEX) else None)
-        assert [damage.part for damage in journal.damages] == [part], "remembered for the scrub"
-        journal.repaired(journal.damages[0])
-        assert not journal.damages
+        for ask in asks:
+            with pytest.raises(JournalDamaged) as caught:
+                await ask(journal)
+            assert caught.value.part is part
+            assert caught.value.repository == (REPO if part not in (PART.PACK, PART.INDEX) else None)
+            assert [damage.part for damage in journal.damages] == [part], "remembered for the scrub"
+            journal.repaired(journal.damages[0])
+            assert not journal.damages
     finally:
         await journal.close()
 
