@@ -110,7 +110,7 @@ async def test_a_hook_of_level_3_receives_nothing_once_its_creator_loses_read_ac
         (state,) = await world.service.hooks.states(ADA)
         assert state.waiting == 0
         assert all(words in state.problem for words in ("bob", "read eve/web"))
-        await world.settle(60)
+        await world.settle()
         assert len(world.receiver.tried) == tried > 0
 
 
@@ -226,6 +226,7 @@ async def test_a_failure_is_logged_once_and_without_the_url_path() -> None:
             await world.hook("bob/*")
             world.receiver.status = lambda posted: 502
             await world.move("bob/web")
-            await world.settle(60)
+            await world.settle()
+        assert len(world.receiver.tried) > 3
         assert [line["reason"] for line in lines if line["event"] == "hook event not taken"] == ["the receiver answered 502"]
         assert "s3cr3t" not in repr(lines)

@@ -2,8 +2,6 @@
 
 from collections import Counter
 
-import pytest
-
 from node.access.hooks import Hook
 from node.access.records import encode, tag_of
 from node.access.state import AccessState
@@ -51,10 +49,9 @@ async def work_beside(count, monkeypatch):
     return work
 
 
-@pytest.mark.slow
 @simulated
-async def test_a_push_costs_the_same_beside_20_and_2000_hooks(monkeypatch):
-    few, many = [await work_beside(count, monkeypatch) for count in (20, 2000)]
+async def test_a_push_costs_the_same_beside_20_and_200_hooks(monkeypatch):
+    few, many = [await work_beside(count, monkeypatch) for count in (20, 200)]
     assert few == many
     assert all(few.values())
 

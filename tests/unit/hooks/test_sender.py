@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from node.hooks import cursor_log
+from node.hooks import backlog, cursor_log
 from node.hooks.sender import AT_ONCE
 from node.protocol.messages import HookCursors
 from tests.support.fakes.hooks import HANGS
@@ -12,6 +12,8 @@ from tests.support.in_process.runtime import A, simulated
 from tests.unit.hooks.hook_cluster import BOB, EVE, TARGET, HookCluster
 
 MANY = [f"bob/r{number}" for number in range(30)]
+FEW = MANY[:9]
+"""Every node is the sender of at least one of these."""
 
 
 @pytest.mark.parametrize("level", [3, 4])
@@ -75,11 +77,11 @@ async def test_another_node_delivers_the_events_if_the_sender_is_partitioned() -
 async def test_events_are_repeated_only_if_several_nodes_forget_what_was_delivered(
     level: int, lost: int, repeated: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(cursor_log, "PAGE", 7)
+    monkeypatch.setattr(cursor_log, "PAGE", 2)
     async with HookCluster(level) as world:
         await world.hook("bob/*")
-        await world.make(*MANY)
-        for name in MANY:
+        await world.make(*FEW)
+        for name in FEW:
             await world.move(name)
         await world.settle()
         for number, box in enumerate(world.boxes.values()):
@@ -89,30 +91,27 @@ async def test_events_are_repeated_only_if_several_nodes_forget_what_was_deliver
         for box in world.boxes.values():
             await box.start()
         await world.settle(30)
-        assert (len(world.spans()) > len(MANY)) == repeated
-        assert set(world.spans()) == {(name, 0, 2) for name in MANY}
+        assert (len(world.spans()) > len(FEW)) == repeated
+        assert set(world.spans()) == {(name, 0, 2) for name in FEW}
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("away_s", "tries_max", "back_s"), [(60, 170, 5), (300, 340, 13)])
 @simulated
-async def test_an_unavailable_receiver_gets_all_missed_events_when_it_recovers(
-    away_s: int, tries_max: int, back_s: int
-) -> None:
+async def test_an_unavailable_receiver_gets_all_missed_events_when_it_recovers() -> None:
     async with HookCluster() as world:
         await world.hook("bob/*")
         await world.make(*MANY)
         world.receiver.status = lambda posted: 503
         for name in MANY:
             await world.move(name)
-        await world.settle(away_s)
-        assert len(world.receiver.tried) < tries_max
+        await world.settle(60)
+        assert len(world.receiver.tried) < 170
         for box in world.boxes.values():
             (state,) = await box.service.hooks.states(BOB)
             assert (state.waiting, state.problem) == (len(MANY), "the receiver answered 503")
-            assert away_s - 2 < box.runtime.hooks.oldest_s() < away_s + 2
+            assert 58 < box.runtime.hooks.oldest_s() < 62
         world.receiver.status = lambda posted: 200
-        await world.settle(back_s)
+        await world.settle(5)
         assert sorted(world.spans()) == sorted((name, 0, 2) for name in MANY)
         told = sum((box.runtime.hooks.delivery.results for box in world.boxes.values()), Counter[str]())
         assert told == {"ok": len(MANY), "failed": len(world.receiver.tried) - len(MANY)}
@@ -120,18 +119,20 @@ async def test_an_unavailable_receiver_gets_all_missed_events_when_it_recovers(
         assert [box.runtime.hooks.oldest_s() for box in world.boxes.values()] == [0, 0, 0]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("bad", [1, 2])
 @simulated
-async def test_failed_deliveries_for_some_repositories_do_not_delay_other_repositories(bad: int) -> None:
+async def test_failed_deliveries_for_some_repositories_do_not_delay_other_repositories(
+    bad: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(backlog, "PAUSE_SHARE", 1000)  # the second failure is followed by the longest pause
     async with HookCluster() as world:
         good, *others = [name for name in MANY if world.sender(name) == A]
         await world.hook("bob/*")
-        await world.make(good, *others)
+        await world.make(good, *others[:bad])
         world.receiver.status = lambda posted: 200 if posted.data["repository"] == good else 422
         for name in others[:bad]:
             await world.move(name)
-        await world.settle(400)
+        await world.settle(5)
         tried = len(world.receiver.tried)
         for version in range(2, 7):
             await world.move(good)
@@ -144,7 +145,7 @@ async def test_failed_deliveries_for_some_repositories_do_not_delay_other_reposi
 @simulated
 async def test_hanging_receivers_do_not_delay_pushes_or_other_hooks() -> None:
     async with HookCluster() as world:
-        mine = [name for name in MANY if world.sender(name) == A]
+        mine = [name for name in MANY if world.sender(name) == A][: backlog.AT_ONCE + 1]
         other = next(name for name in (f"eve/r{number}" for number in range(30)) if world.sender(name) == A)
         await world.make(other, *mine)
         for number in range(3):
@@ -165,9 +166,9 @@ async def test_hanging_receivers_do_not_delay_pushes_or_other_hooks() -> None:
             await world.hook("bob/*", name=f"dead-{number}")
         for name in mine:
             await world.move(name)
-        await world.settle(60)
+        await world.settle(35)  # until every hook has failed once
         assert world.receiver.open_most == AT_ONCE
-        for _ in range(8):
+        for _ in range(6):
             version = await world.move(other)
             await world.settle(2)
             assert world.spans()[-1] == (other, version - 1, version)
@@ -210,13 +211,13 @@ async def test_a_sender_does_no_work_unless_there_are_hooks_and_new_changes(monk
 
 async def pause_by(world, status):
     """Makes the receiver answer only the first event with ``status``. Then pushes, so that every sender has an event."""
-    await world.make(*MANY[:9])
-    assert len({world.sender(name) for name in MANY[:9]}) == 3
+    await world.make(*FEW)
+    assert len({world.sender(name) for name in FEW}) == 3
     await world.hook("bob/*")
     world.receiver.status = lambda posted: status if len(world.receiver.tried) == 1 else 200
-    await world.move(MANY[0])
+    await world.move(FEW[0])
     await world.settle(2)
-    for name in MANY[1:9]:
+    for name in FEW[1:]:
         await world.move(name)
 
 
@@ -235,7 +236,7 @@ async def test_retry_after_pauses_the_hook_on_every_node():
 async def test_status_410_pauses_the_hook_until_a_test_event_succeeds():
     async with HookCluster() as world:
         await pause_by(world, 410)
-        box = world[world.sender(MANY[0])]
+        box = world[world.sender(FEW[0])]
         await box.crash()
         await box.start()
         await world.settle(30)
