@@ -54,9 +54,13 @@ async def test_heartbeats_announce_a_change_if_its_commit_message_was_lost():
 
 
 @simulated
-async def test_a_linearizable_read_sees_a_push_just_acknowledged_in_the_home_region():
+async def test_a_read_sees_a_push_just_acknowledged_at_home_if_it_is_linearizable_or_names_the_version():
     async with Regions() as cluster:
-        for number in range(2, 12):
+        await cluster.main(cluster.replica, Bounded(10))
+        await cluster.advance(2)
+        version = (await cluster.read(A)).position.version
+        assert await cluster.main(cluster.replica, Bounded(10), version) == 2
+        for number in range(3, 12):
             await cluster.advance(number)
             assert await cluster.main(cluster.replica) == number
 
@@ -84,15 +88,6 @@ async def test_a_bounded_read_is_served_locally_only_within_its_staleness_bound(
         await cluster.settle(5)
         assert await cluster.main(cluster.replica, Bounded(10)) == 2
         assert Figures.of(cluster[cluster.replica].runtime)("behind_seconds") == 0
-
-
-@simulated
-async def test_a_bounded_read_honors_the_minimum_version_of_its_client():
-    async with Regions() as cluster:
-        await cluster.main(cluster.replica, Bounded(10))
-        await cluster.advance(2)
-        version = (await cluster.read(A)).position.version
-        assert await cluster.main(cluster.replica, Bounded(10), version) == 2
 
 
 @simulated
@@ -211,17 +206,18 @@ async def test_a_wrong_region_is_refused_and_changes_nothing():
 @simulated
 async def test_a_partitioned_node_uses_only_unexpired_access_records_after_a_restart(down_s, ahead_ms, serves):
     async with Regions(access_max_age_s=120) as cluster:
-        box = cluster[cluster.replica]
+        box, loop = cluster[cluster.replica], asyncio.get_running_loop()
         await cluster.settle(60)
         cluster.linked = False
         await box.crash()
-        await cluster.settle(down_s)
+        loop.jump(down_s)
         box.clock.ahead_ms = ahead_ms
         await box.start()
         await cluster.settle(2)
         assert box.service.access._age.acceptable is serves
         if serves:
-            await cluster.settle(120)
+            loop.jump(110)
+            await cluster.settle(10)
             assert not box.service.access._age.acceptable
 
 

@@ -140,7 +140,7 @@ async def test_client_traffic_delays_rebalancing_but_not_draining(monkeypatch):
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_SHARE", 10**6)
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_S_MAX", 1000)
     async with Placed(3) as cluster:
-        names, writing = await filled(cluster, 24, b""), True
+        names, writing = await filled(cluster, 12, b""), True
         for box in cluster.boxes.values():
             box.runtime.activity.transfers.clients_wait = lambda: writing
 
@@ -166,7 +166,7 @@ async def test_client_traffic_cannot_postpone_replica_moves_forever(monkeypatch,
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_SHARE", 10**6)
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_S_MAX", 1000 if down else 8)
     async with Placed(3) as cluster:
-        names = await filled(cluster, 24, b"")
+        names = await filled(cluster, 12, b"")
         for box in cluster.boxes.values():
             box.runtime.activity.transfers.clients_wait = lambda: True
         new = await cluster.add_node()

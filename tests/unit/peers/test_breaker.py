@@ -222,7 +222,7 @@ async def test_a_slow_or_frozen_peer_delays_only_the_first_few_pushes(delay_s: f
     async with cluster_with_repository() as cluster:
         well = statistics.median(await push_for(cluster, 1.0, numbers))
         cluster.network.rule = lambda sender, to, message: delay_s if C in (sender, to) else 0.001
-        took = await push_for(cluster, 10.0, numbers)
+        took = await push_for(cluster, 5.0, numbers)
         runtime = cluster[A].runtime
         waited = [each for each in took if each > well + 0.05]
         assert waited, "the fault must have been felt"

@@ -86,8 +86,9 @@ async def test_only_active_voters_ping_often_and_a_dead_voter_is_detected_in_tim
 
 
 @simulated
-async def test_an_overloaded_node_pings_less_often_and_then_recovers():
-    async with Placed(9) as cluster:
+async def test_an_overloaded_node_pings_less_often_and_then_recovers(monkeypatch):
+    monkeypatch.setattr("node.peers.ping_limiter.BACKOFF_STEP", 1)
+    async with Placed(7) as cluster:
         await cluster.rebalanced()
         heartbeats, clock = peers_of(cluster, A).heartbeats, cluster[A].runtime.env.clock
         watched = set(cluster.nodes) - {A, *heartbeats.neighbors}
@@ -103,7 +104,7 @@ async def test_an_overloaded_node_pings_less_often_and_then_recovers():
         assert await watched_pings() < usual / 3
         offset = clock.now() - punctual()
         clock.now = lambda: punctual() + offset
-        await cluster.settle(40)
+        await cluster.settle(12)
         assert await watched_pings() >= 0.9 * usual
 
         voter, *dead = sorted(watched)

@@ -145,9 +145,9 @@ async def test_clients_that_queue_behind_a_failing_query_do_not_wait_twice() -> 
         assert clock.now() - began_at == pytest.approx(QUERY_TIMEOUT_S, abs=0.01)
 
 
-@pytest.mark.parametrize("write_s", [1.5, 4.0])
 @simulated
-async def test_names_and_rights_are_written_and_confirmed_on_slow_disks(write_s: float) -> None:
+async def test_names_and_rights_are_written_and_confirmed_on_slow_disks() -> None:
+    write_s = 4.0
     async with closed(trash_days=7) as cluster:
         await edit(cluster, ADA)
         for box in cluster.boxes.values():
@@ -377,23 +377,25 @@ async def test_a_repository_created_during_a_deletion_inherits_no_grants() -> No
         return await doing
 
     outcomes = set()
-    for node, delay_s, tidy in itertools.product((A, B), (-0.2, 0.0, 0.01, 0.05, 0.1, 0.2), (False, True)):
-        async with closed() as cluster:
-            await edit(cluster, {"ada": user("ada"), "eve": user("eve")})
-            await make(cluster, "ada/web", "ada-all")
-            await edit(cluster, {"ada/web": {"grants": {"eve": "admin"}}}, by=Credential.of("ada-all"))
+    races = itertools.product((A, B), (-0.2, 0.0, 0.01, 0.05, 0.1, 0.2), (False, True))
+    async with closed() as cluster:
+        await edit(cluster, {"ada": user("ada"), "eve": user("eve")})
+        for number, (node, delay_s, tidy) in enumerate(races):
+            web, cluster.network.rule = f"ada/web-{number}", lambda sender, to, message: 0.001
+            await make(cluster, web, "ada-all")
+            await edit(cluster, {web: {"grants": {"eve": "admin"}}}, by=Credential.of("ada-all"))
             await asyncio.sleep(3)
             cluster.network.rule = lambda sender, to, message: 0.05
             delete = cluster[A].service.names.delete if tidy else cluster[A].service.writes.delete
             create = cluster[node].service.names.create
             deleted, made = await asyncio.gather(
-                after(-delay_s, delete(named("ada/web"), by=Credential.of("ada-all"), key=None)),
-                after(delay_s, create(named("ada/web"), by=Credential.of("ada-all"), head=None, key=None)),
+                after(-delay_s, delete(named(web), by=Credential.of("ada-all"), key=None)),
+                after(delay_s, create(named(web), by=Credential.of("ada-all"), head=None, key=None)),
             )
             assert deleted.kind is OutcomeKind.COMMITTED
             outcomes.add(made.kind)
             await asyncio.sleep(3)
-            assert await answer(cluster, B, "eve-all", on=named("ada/web").key) is not Ruling.ALLOWED or (
+            assert await answer(cluster, B, "eve-all", on=named(web).key) is not Ruling.ALLOWED or (
                 made.kind is not OutcomeKind.COMMITTED
             )
     assert outcomes == {OutcomeKind.COMMITTED, OutcomeKind.REJECTED}

@@ -11,7 +11,6 @@ from node.ports.errors import Busy
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.service.departures import cleanup
-from node.service.departures.cleanup import FIRST_PASS_S
 from node.service.departures.departures import Departure
 from node.service.departures.patches import trash_patched, write_in_steps
 from tests.support.in_process.runtime import OPERATOR, A, B, InProcessCluster, simulated
@@ -113,14 +112,15 @@ async def test_a_token_that_was_replaced_meanwhile_is_not_revoked():
 
 
 @simulated
-async def test_the_daily_pass_cleans_up_if_the_node_that_removed_a_name_crashes():
+async def test_the_daily_pass_cleans_up_if_the_node_that_removed_a_name_crashes(monkeypatch):
+    monkeypatch.setattr(cleanup, "FIRST_PASS_S", 20)
     async with company(grants={"bob": "write"}) as cluster:
         await cluster[A].service.edits.edit(OPERATOR, {"bob": None})
         await cluster[A].crash()
         await cluster.settle()
         access = cluster[B].service.access
         assert (access.state.record("bob"), access.state.groups_of("bob")) == (Removed(), ["acme", "qa"])
-        await asyncio.sleep(FIRST_PASS_S)
+        await asyncio.sleep(cleanup.FIRST_PASS_S)
         assert (access.state.groups_of("bob"), access.state.named(WEB.key).grants) == ([], {})
 
 

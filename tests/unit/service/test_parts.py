@@ -112,7 +112,8 @@ async def test_a_flood_of_requests_for_tokens_cannot_delay_or_outlive_a_revocati
 
 @pytest.mark.slow
 @simulated
-async def test_parts_follow_their_repository_and_are_removed_with_it():
+async def test_parts_follow_their_repository_and_are_removed_with_it(monkeypatch):
+    monkeypatch.setattr(part_removal, "IDLE_S", 2)
     async with HookCluster(trash_days=7) as world:
         await crowded(world)
         names, token = world.service.names, Credential.of("p5")

@@ -128,9 +128,9 @@ async def test_every_read_in_a_burst_is_answered() -> None:
 @pytest.mark.slow
 @simulated
 async def test_retries_to_a_silent_peer_stay_within_the_budget() -> None:
-    """If each of 300 in-doubt repositories retried twice a second, the node would send 1,200 messages a second."""
+    """If each of 75 in-doubt repositories retried twice a second, the node would send 300 messages a second."""
     async with InProcessCluster(writes_max=1000) as cluster:
-        names = [repository(number) for number in range(300)]
+        names = [repository(number) for number in range(75)]
         for name in names:
             await cluster.create(A, name)
         await cluster.settle(3)

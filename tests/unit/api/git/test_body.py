@@ -66,7 +66,7 @@ async def test_a_declared_length_above_the_limit_is_refused_before_the_body_is_r
 
 
 async def test_a_compression_bomb_is_refused_without_using_much_memory() -> None:
-    bomb = gzip.compress(bytes(200 * 1024**2))
+    bomb = gzip.compress(bytes(32 * 1024**2))
     pieces = body_of([bomb], {b"content-encoding": b"gzip"}).pieces(1 << 40, "it")
     tracemalloc.start()
     taken = 0

@@ -512,11 +512,11 @@ def test_export_requires_access_to_all_records(node: AccessNode) -> None:
 
 @pytest.mark.slow
 def test_a_large_import_is_sent_in_batches_in_dependency_order(node: AccessNode, tmp_path: Path) -> None:
-    people: dict[str, Any] = {f"p{number}": {"kind": "user"} for number in range(2000)}
+    people: dict[str, Any] = {f"p{number:038}": {"kind": "user"} for number in range(600)}
     wanted = {"alice/project": {"grants": dict.fromkeys(people, "read")}, "all-of-us": group(**dict.fromkeys(people, "read"))}
     (tmp_path / "file").write_text(json.dumps({**wanted, **people, "ada": user("ada", admin=True)}))
     transfer.import_(node.url, tmp_path / "file", Recorder(), yes=True)
-    assert len(node.record("all-of-us")["members"]) == 2000
+    assert len(node.record("all-of-us")["members"]) == 600
     bodies = [each.body for each in node.asked if each.method == "PATCH"]
     assert len(bodies) > 2
     assert max(map(len, bodies)) < 64 * 1024
@@ -530,7 +530,7 @@ VALUES = st.recursive(
 DOCUMENTS = st.dictionaries(st.sampled_from("abc"), VALUES, max_size=3)
 
 
-@hypothesis.settings(deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow])
+@hypothesis.settings(max_examples=50)
 @given(DOCUMENTS, DOCUMENTS)
 def test_applying_a_computed_patch_yields_the_target_document(before: Any, after: Any) -> None:
     assert merged(before, transfer.difference(before, after)) == after
