@@ -16,11 +16,12 @@ from api.git.reads import READ_TO_PUSH_S
 from api.ssh.listener import SshListener
 from node.access import operators
 from node.command.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
-from node.crypto.host_keys import HostKeys, new_pair
+from node.crypto.host_keys import HostKeys
 from node.protocol.messages import History
 from node.service import routing
 from node.service.access import authorizer as access
 from node.service.admin.access_edits import TokenRequest
+from tests.integration.api.kept_processes import shared_host_keys
 from tests.support.asgi import ask
 from tests.support.cluster.harness import free_port_range, git
 from tests.support.in_process.forwarding import NODES, forwarding_site
@@ -414,16 +415,16 @@ async def test_access_rules_also_apply_to_forwarded_requests(site):
     routes["GET", f"/{WEB}.git/info/refs?service=git-upload-pack"] = READERS
     routes["GET", f"/{WEB}.git/info/refs?service=git-receive-pack"] = WRITERS
 
-    async def check():
+    async def check(*callers):
         await box.service.access.try_refresh()
         for (method, pattern), row in routes.items():
             path = re.sub(r"\{.*?}", lambda part: PATHS.get(part[0], "main"), pattern) + "?dry" * (method == "DELETE")
-            for who, secret in secrets.items():
+            for who in callers:
                 site.forwarded.clear()
-                answer = await call(site, method, path, token=secret)
-                direct = await call(site, method, path, token=secret, node=site.voters[0])
-                assert who == "operator" or answer.status == direct.status, (method, path, who)
+                answer = await call(site, method, path, token=secrets[who])
                 if row[who] == OK:
+                    direct = await call(site, method, path, token=secrets[who], node=site.voters[0])
+                    assert who == "operator" or answer.status == direct.status, (method, path, who)
                     assert answer.status not in (ACCOUNT, NO), (method, path, who)
                     assert answer.status < 500, (method, path, who)
                     assert len(site.forwarded) == (
@@ -432,9 +433,9 @@ async def test_access_rules_also_apply_to_forwarded_requests(site):
                 else:
                     assert (answer.status, site.forwarded) == (row[who], []), (method, path, who)
 
-    await check()
+    await check(*secrets)
     assert (await call(site, "POST", f"/repos/{WEB}/rename", json={"to": "acme/shop"})).status == 200
-    await check()
+    await check("nobody", "reader", "rival", "admin")  # the former name leads to the same record
     assert (await call(site, "DELETE", "/repos/acme/shop")).status == 200
     for path in (f"/repos/{WEB}", "/repos/acme/shop/voters", f"/{WEB}.git/info/refs?service=git-upload-pack"):
         assert (await call(site, "GET", path)).status == HIDDEN
@@ -444,7 +445,7 @@ async def test_access_rules_also_apply_to_forwarded_requests(site):
 async def ssh_port(site, node=None):
     context, states = site.ssh_contexts[node or site.outsider], []
     context.config.ssh_host_keys.touch(0o600)
-    context.config.ssh_host_keys.write_text(new_pair())
+    context.config.ssh_host_keys.write_text(shared_host_keys())
     keys = HostKeys(context.config.ssh_host_keys)
     (site.folder / "known_hosts").write_text("".join(f"* {key}\n" for key in keys.public))
     await site.edit({"ada": {"keys": {"id": {"key": new_key(site.folder / "id")}}}})

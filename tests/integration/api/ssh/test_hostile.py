@@ -24,6 +24,7 @@ from api.ssh.connection_limiter import ConnectionLimiter
 from node.common.text.hosts import network_of
 from node.protocol.model.ids import ZERO_OID, NodeId
 from node.ssh import ipc
+from node.ssh.fork_server import ForkServer
 from tests.support.in_process.ssh_listener import WEB, SshSite, children, ssh_site, started, wait_for
 from tests.support.values.git import pack_of
 from tests.support.values.ssh import new_key
@@ -229,6 +230,7 @@ async def test_a_stalled_reader_uses_bounded_memory_and_holds_no_fetch_slot(tmp_
 
 
 async def test_a_crashed_process_ends_only_its_own_connection(here: SshSite) -> None:
+    here.listener._fork_server = ForkServer()  # not the one that is kept for other tests
     async with here.connect("bob") as first:
         (child,) = children()
         async with here.connect("ada") as second:
