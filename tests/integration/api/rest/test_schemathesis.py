@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 import schemathesis
 from hypothesis import HealthCheck, Phase, settings
+from hypothesis.internal.conjecture import providers
 from schemathesis.checks import CHECKS, load_all_checks
 from schemathesis.pytest.lazy import get_all_tests
 from schemathesis.specs.openapi.checks import (
@@ -68,6 +69,16 @@ def one_repository():
     asyncio.run(SERVICE.create(RepositoryName("alice", "project"), by=Credential(), head=None, key=None))
 
 
+_PERMITTED_CONSTANTS: dict[object, object] = {}
+
+
+@pytest.fixture(autouse=True)
+def no_constants_from_the_source(monkeypatch):
+    """Hypothesis would draw from the literals of all loaded modules, and filter thousands of them for each pattern."""
+    monkeypatch.setattr(providers, "_get_local_constants", providers.Constants)
+    monkeypatch.setattr(providers, "CONSTANTS_CACHE", _PERMITTED_CONSTANTS)
+
+
 SETTINGS = settings(
     max_examples=5,
     derandomize=True,
@@ -79,7 +90,7 @@ SETTINGS = settings(
 OPERATIONS = [f"{method.upper()} {path}" for path, methods in SCHEMA.raw_schema["paths"].items() for method in methods]
 
 
-@pytest.mark.xdist_group("openapi")  # each process first scans the application for constants, which takes seconds
+@pytest.mark.xdist_group("openapi")  # each process first builds strategies that the operations share, which takes seconds
 @pytest.mark.parametrize("operation", OPERATIONS)
 def test_the_api_conforms_to_its_openapi_document(operation: str) -> None:
     """``SCHEMA.parametrize`` is not used, because every worker would generate all requests during test collection."""
