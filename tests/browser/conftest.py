@@ -29,5 +29,5 @@ def browser(scene: Scene) -> Iterator[Browser]:
 @pytest.fixture
 def page(browser: Browser, scene: Scene) -> Iterator[Page]:
     """A tab in which an admin is signed in."""
-    with tab(browser, scene.url, scene.ada.cookie(), permissions=["clipboard-read", "clipboard-write"]) as made:
+    with tab(browser, scene.url, scene.session, permissions=["clipboard-read", "clipboard-write"]) as made:
         yield made

@@ -66,6 +66,8 @@ class Scene:
     cluster: Lab
     ada: Person
     """An admin."""
+    session: str
+    """The value of her session cookie."""
     push: str
     """The transaction ID of an ordinary push."""
     hostile_push: str
@@ -89,7 +91,8 @@ def arrange(cluster: Lab, folder: Path) -> Scene:
     _publish(cluster)
     assert request(cluster.node(1).url, "POST", "/repos", body={"repo_id": "acme/shop", "from": "ada/web"}, timeout_s=60).ok
     edit(cluster, {"acme/shop": {"internal": True, "archived": True}})
-    return Scene(cluster, ada, push, mallory.push(_hostile().write(folder / "hostile"), HOSTILE).transaction)
+    hostile_push = mallory.push(_hostile().write(folder / "hostile"), HOSTILE).transaction
+    return Scene(cluster, ada, ada.cookie(), push, hostile_push)
 
 
 def _publish(cluster: Lab) -> None:

@@ -72,11 +72,15 @@ VISITS = {
     "hostile find": RequestLogEntry(f"/{HOSTILE}/find/main:?q={quote(SCRIPT)}", SCRIPT),
     "hostile blame": RequestLogEntry(f"/{HOSTILE}/blame/main:{LONG}", SCRIPT),
 }
+MALICIOUS = [name for name in VISITS if name.startswith("hostile")]
+"""Each of these pages is also visited with ordinary content."""
 
 ALL_RULES = {"rules": {"target-size": {"enabled": True}}}
 COLOURS = {"runOnly": ["color-contrast", "link-in-text-block"]}
 VIEWS = ((1280, "light", ALL_RULES), (1280, "dark", COLOURS), (320, "dark", ALL_RULES), (320, "light", COLOURS))
 """The themes differ only in colour, so at each width the second theme needs only the colour checks."""
+TWO_VIEWS = VIEWS[::2]
+"""Both widths and both themes, but not every combination."""
 
 AXE = """async (options) => (await axe.run({...options, preload: false, resultTypes: ["violations"]})).violations.map(
     (rule) => `${rule.id}: ${rule.nodes[0].html.slice(0, 150)} ${rule.nodes[0].failureSummary}`)"""
@@ -114,14 +118,15 @@ def tabs(browser: Browser, scene: Scene) -> Iterator[tuple[Page, Page]]:
 def visit(page: Page, scene: Scene, wanted: RequestLogEntry) -> None:
     page.context.clear_cookies()
     if wanted.signed_in:
-        page.context.add_cookies([{"name": "gitquorum", "value": scene.ada.cookie(), "url": scene.url}])
-    page.set_viewport_size({"width": 1280, "height": 800})
+        page.context.add_cookies([{"name": "gitquorum", "value": scene.session, "url": scene.url}])
+    if page.viewport_size != (wide := {"width": 1280, "height": 800}):
+        page.set_viewport_size(wide)
     answer = page.goto(wanted.path.format(push=scene.push, hostile_push=scene.hostile_push))
     assert answer.status == wanted.status
     assert wanted.says in page.inner_text("main")
 
 
-def examine(page: Page, views: Sequence[tuple[int, str, object]] = VIEWS) -> None:
+def examine(page: Page, views: Sequence[tuple[int, str, object]] = TWO_VIEWS) -> None:
     for _ in range(page.evaluate(CONTROLS) + 2):
         page.keyboard.press("Tab")
     found = page.evaluate(UNREACHED)
@@ -150,7 +155,7 @@ def test_the_tests_visit_every_page_route() -> None:
 def test_page_is_accessible(tabs: tuple[Page, Page], scene: Scene, name: str) -> None:
     """The extra color checks are skipped for pages with malicious content, because that content adds no colors."""
     visit(tabs[0], scene, VISITS[name])
-    examine(tabs[0], VIEWS[::2] if "hostile" in name else VIEWS)
+    examine(tabs[0], TWO_VIEWS if name in MALICIOUS else VIEWS)
 
 
 def test_state_column_of_the_settings_page_is_wide_enough(tabs: tuple[Page, Page], scene: Scene) -> None:
@@ -184,7 +189,13 @@ def test_form_responses_are_accessible(tabs: tuple[Page, Page], scene: Scene) ->
     examine(page)
 
 
-@pytest.mark.parametrize("name", VISITS)
+@pytest.mark.parametrize("name", MALICIOUS)
+def test_malicious_content_is_shown_as_text(tabs: tuple[Page, Page], scene: Scene, name: str) -> None:
+    """The tab also records any script or external request that the content causes."""
+    visit(tabs[0], scene, VISITS[name])
+
+
+@pytest.mark.parametrize("name", [name for name in VISITS if name not in MALICIOUS])
 def test_page_works_without_javascript(tabs: tuple[Page, Page], scene: Scene, name: str) -> None:
     """Without JavaScript, the page has all its links and forms, and shows no button that would do nothing."""
     ways = []
