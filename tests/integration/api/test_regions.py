@@ -5,10 +5,12 @@ import json
 import os
 from contextlib import asynccontextmanager
 from hashlib import sha256
+from unittest.mock import patch
 
 import pytest
 from structlog.testing import capture_logs
 
+from node.placement.moves import rebalancer
 from node.service.cluster.nodes import NodeUpdate, PlacementUpdate
 from tests.support.asgi import ask
 from tests.support.cluster.harness import git
@@ -26,7 +28,7 @@ FAR = NODES[3:]
 
 @asynccontextmanager
 async def two_regions(folder, **settings):
-    with capture_logs():
+    with capture_logs(), patch.object(rebalancer, "PASS_S", 0.2):
         async with forwarding_site(folder, NODES, **settings) as site:
             await site.service.nodes.set_placement("operator", PlacementUpdate(home="us"))
             for node in FAR:

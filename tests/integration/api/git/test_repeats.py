@@ -5,6 +5,7 @@ import os
 from contextlib import asynccontextmanager, closing, suppress
 from functools import partial
 
+import pytest
 from yarl import URL
 
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -48,6 +49,7 @@ async def balancer(site, first, then, meanwhile):
         await asyncio.gather(*tasks)
 
 
+@pytest.mark.usefixtures("unpaced_queries")
 async def test_git_is_told_the_truth_about_a_push_that_it_sent_twice(tmp_path, monkeypatch):
     async def git_push(port, *arguments, name=WEB, token=""):
         url = f"http://x:{token or ada.token}@127.0.0.1:{port}/{name}.git"

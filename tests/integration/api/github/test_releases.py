@@ -14,6 +14,7 @@ from api.server.middleware import as_problem
 from node.command.backup.source import Source
 from node.maintenance.housekeeping import pack_scheduler
 from node.membership.upgrade import UpgradeRefused
+from node.placement.moves import rebalancer
 from node.ports.errors import ArchiveRefused, EditRefused, QuotaExceeded, RepositoryIncomplete
 from node.protocol.features import Feature
 from node.protocol.model.metadata_refs import RELEASES_REF, feature_of, is_metadata
@@ -35,6 +36,7 @@ from tests.support.waiting import until
 BINARY = {"accept": "application/octet-stream"}
 
 
+@pytest.mark.usefixtures("unpaced_queries")
 async def test_a_release_is_drafted_published_edited_and_deleted(tmp_path):
     async with site(tmp_path) as here:
         ada, eve = await here.account("ada"), await here.account("eve")
@@ -109,10 +111,12 @@ async def test_a_release_is_drafted_published_edited_and_deleted(tmp_path):
         assert await api.get("/api/v3/repos/acme/fork/releases") == []
 
 
+@pytest.mark.usefixtures("unpaced_queries")
 async def test_statuses_and_releases_survive_maintenance_and_a_restore(tmp_path, capsys, monkeypatch):
     for module, name in (applier, "SYNC_DELAY_S"), (pack_scheduler, "TICK_S"):
         monkeypatch.setattr(module, name, 0.02)
     monkeypatch.setattr(repacker, "NICE", 0)
+    monkeypatch.setattr(rebalancer, "PASS_S", 0.2)
     monkeypatch.setattr("node.protocol.messages.INLINE_PACK_BYTES_MAX", 64 * 1024)
     content, notes = random.randbytes(300_000), random.randbytes(60_000).hex()  # the notes exceed the inline pack limit
     with capture_logs():

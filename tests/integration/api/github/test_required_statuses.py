@@ -3,6 +3,8 @@
 import asyncio
 import json
 
+import pytest
+
 from node.access.rules import Credential
 from node.ports.errors import FetchFailed
 from node.ports.objects import EMPTY_PACK
@@ -37,6 +39,7 @@ async def report(api, commit, **states):
         await api("POST", f"statuses/{commit}", {"context": context, "state": state})
 
 
+@pytest.mark.usefixtures("unpaced_queries")
 async def test_every_route_that_moves_a_ref_needs_the_statuses(tmp_path):
     async with site(tmp_path) as here:
         rules = {pattern: {"statuses": ["ci"]} for pattern in ("HEAD", "refs/heads/release/*", "refs/tags/v*")}
@@ -120,6 +123,7 @@ async def _push_main(service, commit):
     return await push_to(service, name, [Command(MAIN, old, commit)], EMPTY_PACK, by=Credential.of("bob-all"))
 
 
+@pytest.mark.usefixtures("unpaced_queries")
 async def test_stock_git_and_the_commands_name_what_is_missing(tmp_path, capsys):
     async with site(tmp_path) as here, terminal(here, capsys) as shell:
         first, second = await furnished(here, {})
@@ -167,6 +171,7 @@ async def test_stock_git_and_the_commands_name_what_is_missing(tmp_path, capsys)
             await shell.run(f"repo protect acme {wrong}", code=2)
 
 
+@pytest.mark.usefixtures("unpaced_queries")
 async def test_an_option_changes_only_the_setting_that_it_names(tmp_path, capsys):
     async with site(tmp_path) as here, terminal(here, capsys) as shell:
         await furnished(here, {})
@@ -215,6 +220,7 @@ async def test_an_outpost_reads_the_statuses_at_home_and_home_checks_them_again(
         await bob.push("main:other")
 
 
+@pytest.mark.usefixtures("unpaced_queries")
 async def test_the_pages_set_an_owners_rules_and_show_them_as_inherited(tmp_path):
     async with site(tmp_path) as here:
         ada, bob = await here.account("ada"), await here.account("bob")
@@ -239,6 +245,7 @@ async def test_the_pages_set_an_owners_rules_and_show_them_as_inherited(tmp_path
         assert "inherited" not in await bob.reads(f"/{WEB}/settings")
 
 
+@pytest.mark.usefixtures("unpaced_queries")
 async def test_only_the_reports_of_the_named_reporters_count(tmp_path, capsys):
     async with site(tmp_path) as here, terminal(here, capsys) as shell:
         _, second = await furnished(here, {})

@@ -5,6 +5,8 @@ import json
 from dataclasses import replace
 from unittest.mock import AsyncMock
 
+import pytest
+
 from api.github.request import BODY_BYTES_MAX
 from node.command.audit import audit
 from node.maintenance.housekeeping import pack_scheduler
@@ -179,6 +181,7 @@ async def test_a_merge_leaves_the_stored_packs_untouched(tmp_path):
         assert (await api("GET", "contents/a?ref=other", accept="application/vnd.github.raw")).body == b"x\n2\ny\n"
 
 
+@pytest.mark.usefixtures("unpaced_queries")
 async def test_rest_writes_are_subject_to_the_same_rules_as_pushes(tmp_path):
     program = tmp_path / "pre-receive"
     program.write_text('#!/bin/sh\nread old new ref\n! git log -1 --format=%s "$new" | grep WIP\n')

@@ -88,6 +88,7 @@ REQUESTS = [
 """Each entry ends with two expected statuses: for a reader, and for an anonymous client of a public repository."""
 
 
+@pytest.mark.usefixtures("unpaced_queries")
 async def test_every_route_checks_the_required_permission(site: LfsNode) -> None:
     assert len({request[:2] for request in REQUESTS}) == sum(map(len, ROUTES.values()))
     for method, path, body, reader, _ in REQUESTS:

@@ -24,7 +24,7 @@ _ROW = re.compile(r'<bdi>([^<]*)</bdi></td><td><a href="\?record=[^"]*">([^<]*)<
 
 
 @pytest.fixture
-async def here(tmp_path: Path) -> AsyncIterator[WebSite]:
+async def here(tmp_path: Path, unpaced_queries: None) -> AsyncIterator[WebSite]:
     async with site(tmp_path, hook_targets=["https://ci.example.org"]) as made:
         yield made
 

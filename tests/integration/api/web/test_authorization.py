@@ -91,7 +91,7 @@ async def populate(here: WebSite) -> SiteWithViewers:
 
 
 @pytest.fixture
-async def world(tmp_path: Path) -> AsyncIterator[SiteWithViewers]:
+async def world(tmp_path: Path, unpaced_queries: None) -> AsyncIterator[SiteWithViewers]:
     async with site(tmp_path) as here:
         yield await populate(here)
 

@@ -21,6 +21,8 @@ from tests.support.in_process.company import GROUPS, PUBLIC, SECRET, world
 from tests.support.in_process.runtime import OPERATOR, A, B, C
 from tests.support.in_process.site import words
 
+pytestmark = pytest.mark.usefixtures("unpaced_queries")
+
 
 async def test_a_sign_in_starts_on_one_node_and_ends_on_another(tmp_path: Path) -> None:
     async with world(tmp_path, (A, B, C), client_secret=SECRET) as it:

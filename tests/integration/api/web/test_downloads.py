@@ -17,12 +17,13 @@ from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site
 from tests.support.values.lfs import file_of
 
-SIZE = 3_000_000
+SIZE = 1_500_000
+"""More than the API puts into a JSON response, and several pieces of a forwarded body."""
 CONTENT = random.Random(1).randbytes(SIZE // 2).hex().encode()
 RANGES = {
     "1000000-": (1_000_000, SIZE),
     "0-0": (0, 1),
-    "70000-2500000": (70_000, 2_500_001),
+    "70000-1250000": (70_000, 1_250_001),
     "-22": (SIZE - 22, SIZE),
     f"-{SIZE + 1}": (0, SIZE),
     f"{SIZE - 1}-{SIZE + 5}": (SIZE - 1, SIZE),
@@ -83,6 +84,7 @@ def test_a_download_keeps_its_name_in_any_script(name, fallback, kept):
     assert (plain, encoded.isascii(), unquote(encoded)) == (f'attachment; filename="{fallback}"', True, kept)
 
 
+@pytest.mark.usefixtures("unpaced_queries")
 async def test_scripts_find_the_latest_release_unless_it_is_private(tmp_path):
     async with site(tmp_path) as here:
         ada, eve = await here.account("ada", admin=True), await here.account("eve")

@@ -85,7 +85,7 @@ async def furnished(here: WebSite) -> SignedInSite:
 
 
 @pytest.fixture
-async def world(tmp_path: Path) -> AsyncIterator[SignedInSite]:
+async def world(tmp_path: Path, unpaced_queries: None) -> AsyncIterator[SignedInSite]:
     async with site(tmp_path, hook_targets=(TARGET,)) as here:
         yield await furnished(here)
 

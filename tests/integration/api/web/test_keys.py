@@ -2,12 +2,15 @@
 
 from pathlib import Path
 
+import pytest
+
 from node.crypto.host_keys import new_pair
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site, words
 from tests.support.values.ssh import public_line
 
 
+@pytest.mark.usefixtures("unpaced_queries")
 async def test_an_ssh_key_can_be_added_listed_and_removed(tmp_path: Path) -> None:
     async with site(tmp_path, ssh_port=3021) as made:
         ada = await made.account("ada")

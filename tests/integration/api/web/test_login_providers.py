@@ -6,6 +6,7 @@ from dataclasses import replace
 from urllib.parse import parse_qsl, urlsplit
 from uuid import UUID
 
+import pytest
 from structlog.testing import capture_logs
 
 from tests.support.asgi import ask
@@ -14,6 +15,8 @@ from tests.support.in_process.company import GROUPS, world
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import BROWSER, words
 from tests.support.in_process.terminal import terminal
+
+pytestmark = pytest.mark.usefixtures("unpaced_queries")
 
 TENANT, STAFF, WEB_TEAM, OID, OTHER_OID, *MANY = (str(UUID(int=number)) for number in range(1, 11_000))
 ENTRA = {"path": f"/{TENANT}/v2.0", "groups": {STAFF: {"acme": "read"}, WEB_TEAM: {"web": "write"}}}
@@ -119,7 +122,7 @@ async def test_every_advised_command_works_as_printed_and_keeps_the_other_links(
         assert (await with_jwt(it, refs, {"sub": "-job"})).status == 200
         for command in reversed(advised(await it.refusal(sub="00u9", preferred_username="two words"), "carol")):
             await admin.run(command)
-        assert (await browser_account(it, sub="00u9"), await git_account(it, **okta("c@example.org", "00u9"))) == ("carol",) * 2
+        assert (await git_account(it, **okta("c@example.org", "00u9")), await browser_account(it, sub="00u9")) == ("carol",) * 2
 
         for subject in ("-Xy_z", "00u1"):  # a further link, and then the first
             taken = await admin.run(f"user link carol corp --add -- {subject}", code=2)
