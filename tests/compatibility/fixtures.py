@@ -51,6 +51,8 @@ class Installation(Cluster):
     token: str = ""
     """An admin's token. It is empty if the cluster has no accounts."""
     expected: dict = field(default_factory=dict, repr=False)
+    nodes_python: str = ""
+    """If set, this installation starts the nodes, and ``python`` runs only the other commands."""
 
     @property
     def nodes(self):
@@ -65,10 +67,11 @@ class Installation(Cluster):
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
         inherited |= {"HOME": str(self.folder), "XDG_CONFIG_HOME": str(self.folder / ".config")}  # ``login`` writes here
         inherited.pop("GIT_CONFIG_GLOBAL", None)
+        python = self.nodes_python if self.nodes_python and arguments[0] in ("up", "start") else self.python
         arguments, environment = ["-C", str(self.home), *arguments], {**inherited, **self.settings, **(env or {})}
-        if self.python == sys.executable:
+        if python == sys.executable:
             return run_gitquorum(arguments, environment, self.folder, timeout_s, ok)
-        return run([self.python, "-P", "-m", "node", *arguments], environment, self.folder, timeout_s, ok)
+        return run([python, "-P", "-m", "node", *arguments], environment, self.folder, timeout_s, ok)
 
     def http(self, node, method, path, body=None, headers=None):
         sent = {"Authorization": f"Bearer {self.token}"} if self.token else {}

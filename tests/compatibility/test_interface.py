@@ -5,14 +5,15 @@ import json
 import re
 import sys
 import tempfile
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from node.config import Config
-from tests.compatibility import interface
+from tests.compatibility import checkout, interface
 from tests.compatibility.checkout import PACKAGES, ROOT
-from tests.compatibility.fixtures import RELEASES, long_unless_latest, richest, unpack
+from tests.compatibility.fixtures import LATEST, RELEASES, long_unless_latest, richest, unpack
 from tests.support.values.ssh import need
 
 OBSOLETE_EVENTS = {
@@ -69,10 +70,25 @@ def test_the_name_of_every_log_event_is_still_in_the_source():
 @pytest.mark.xdist_group("webhook port")
 @pytest.mark.parametrize("release", long_unless_latest(RELEASES))
 def test_requests_commands_and_webhooks_behave_as_in_earlier_releases(release):
+    assert_unchanged(release)
+
+
+@pytest.mark.slow
+@pytest.mark.long
+@pytest.mark.cluster
+@pytest.mark.xdist_group("webhook port")
+def test_the_command_works_with_nodes_of_the_latest_release(tmp_path):
+    if reason := checkout.why_unavailable(LATEST):
+        pytest.skip(reason)
+    assert_unchanged(LATEST, str(checkout.extract(LATEST, tmp_path / "release") / ".venv/bin/python"))
+
+
+def assert_unchanged(release, nodes_python=""):
     need("ssh-keygen", "git-lfs")
     earlier = interface.recorded(release, "observed")
     made = {fact.partition(" => ")[0] for fact in earlier}
     calls = [call for call in interface.CALLS if call in made]
     with tempfile.TemporaryDirectory() as folder:  # avoids tmpfs, where a node cannot tell whether the disk is encrypted
-        gone = interface.missing(earlier, interface.observed(unpack(release, richest(release), Path(folder)), release, calls))
+        cluster = replace(unpack(release, richest(release), Path(folder)), nodes_python=nodes_python)
+        gone = interface.missing(earlier, interface.observed(cluster, release, calls))
     assert not gone, "\n".join(gone)
