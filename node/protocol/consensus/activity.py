@@ -31,10 +31,13 @@ class Activity:
     # ------------------------------------------------------------ this node's ballot
 
     def begin(self, now: float, extra_s: float = 0.0) -> None:
-        """Starts to watch a new ballot. The voters count as working for the first ``extra_s``."""
+        """Starts to watch a new ballot. The voters count as working for the first ``extra_s``.
+
+        The first keepalive waits for a round trip, which is half of ``delay_s``. Otherwise distance alone would make every
+        round look slow, and the node that takes the next push would not claim early (C13)."""
         self._excused_at = now + extra_s if extra_s else -math.inf
         self._began_at = self._answered_at = now
-        self.keepalive_at = now + self._timing.keepalive_s
+        self.keepalive_at = now + self._timing.keepalive_s + self.delay_s / 2
         self._working = {}
 
     def on_answer(self, now: float) -> None:

@@ -166,3 +166,16 @@ def test_a_distant_voter_gets_the_pending_request_when_it_is_no_longer_suspected
     kind, took_s = push(sim, A, "t")
     assert kind is OutcomeKind.COMMITTED
     assert took_s < Timing().resend_s
+
+
+@pytest.mark.parametrize("round_trip_s", [0.12, 0.3])
+def test_a_long_round_trip_alone_does_not_keep_the_next_node_from_claiming_early(round_trip_s):
+    sim = cluster(0.005, 0.005, 0.005)
+    sim.conditions.network_s = sim.conditions.direct_s = round_trip_s / 2
+    for node in VOTERS:
+        sim.nodes[node].feed(Delayed(2 * round_trip_s))
+    push(sim, A, "first")
+    sim.run(sim.now + round_trip_s)
+    sim.nodes[B].feed(Announced())
+    sim.run(sim.now + 1.1 * round_trip_s)
+    assert push(sim, B, "second") == (OutcomeKind.COMMITTED, pytest.approx(round_trip_s, abs=0.02))
