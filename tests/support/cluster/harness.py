@@ -61,8 +61,8 @@ _TXN = re.compile(r"\b\d{8}-[0-9a-f]{20}(?:\.\d+)?\b")
 _numbers = count(1)
 
 _CLIENT_COMMANDS = {
-    *("access", "audit", "dataloss", "doctor", "group", "hook", "key", "kill", "lfs", "node", "quota", "repair", "repo"),
-    *("ssh", "status", "token", "tx", "upgrade", "user", "verify"),
+    *("access", "audit", "backup", "ca", "dataloss", "doctor", "group", "hook", "init", "key", "kill", "lfs", "node"),
+    *("node-key", "quota", "repair", "repo", "restore", "ssh", "status", "token", "tx", "upgrade", "user", "verify", "whoami"),
 }
 _SPAWNING_SUBCOMMANDS = {"import", "join", "mirror", "replace", "reset", "restart"}
 
