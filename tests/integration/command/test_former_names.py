@@ -16,13 +16,15 @@ from api.github.app import ROUTES
 from api.web.addresses import ADDRESSES
 from node.__main__ import app
 from node.protocol.model.names import RepositoryName
+from node.service.read.reads import Consistency
 from tests.support.asgi import ask
 from tests.support.github import Api
-from tests.support.in_process.runtime import OPERATOR
+from tests.support.in_process.runtime import OPERATOR, A
 from tests.support.in_process.site import site, words
 from tests.support.in_process.terminal import terminal
 from tests.support.values.access import group, user
 from tests.support.values.ssh import public_line
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.usefixtures("unpaced_queries")
 
@@ -91,7 +93,15 @@ async def renamed(folder, capsys):
         await shell.run("hook add ci https://ci.example.org/ --repos firm/web")
         await shell.run("repo rename firm/web firm/site")
         await rename(bo="rob", firm="corp")
+        await until_delivered(here, "firm/web")
         yield here, shell
+
+
+async def until_delivered(here, repository):
+    """A pending event would show its age, which differs between two requests."""
+    last = (await here.service.reads.read(RepositoryName.parse(repository), Consistency.LOCAL)).position.version
+    await until(lambda: any(event["to"] == last for event in here.cluster.receiver.events), every_s=0.02)
+    await until(lambda: not here.cluster[A].runtime.hooks.backlogs.waiting(None), every_s=0.02)
 
 
 def lines_of(text):
