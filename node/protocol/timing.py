@@ -14,7 +14,8 @@ class Timing:
     limit_s: float = 60.0
     """How long a request may wait in all, even if a quorum is working."""
     keepalive_s: float = 0.1
-    """A node sends keepalives at this interval, once a claim or a proposal has taken this long (C14)."""
+    """A node sends keepalives at this interval, once a claim or a proposal has taken this long, or twice as long between
+    distant voters (C14)."""
     abort_s: float = 0.6
     """The extra time allowed for aborting a change. After that, the client receives the outcome ``unknown``."""
     hold_s: float = 0.3

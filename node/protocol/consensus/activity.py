@@ -33,11 +33,12 @@ class Activity:
     def begin(self, now: float, extra_s: float = 0.0) -> None:
         """Starts to watch a new ballot. The voters count as working for the first ``extra_s``.
 
-        The first keepalive waits for a round trip, which is half of ``delay_s``. Otherwise distance alone would make every
-        round look slow, and the node that takes the next push would not claim early (C13)."""
+        Distant voters get one more interval before the first keepalive. Otherwise a round trip alone would make every round
+        look slow, and the node that takes the next push would not claim early (C13). Any later, the keepalive would miss the
+        shortest waits of rivals and voters (C7, C11)."""
         self._excused_at = now + extra_s if extra_s else -math.inf
         self._began_at = self._answered_at = now
-        self.keepalive_at = now + self._timing.keepalive_s + self.delay_s / 2
+        self.keepalive_at = now + self._timing.keepalive_s + min(self.delay_s, self._timing.keepalive_s)
         self._working = {}
 
     def on_answer(self, now: float) -> None:

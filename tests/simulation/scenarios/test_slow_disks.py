@@ -168,7 +168,7 @@ def test_a_distant_voter_gets_the_pending_request_when_it_is_no_longer_suspected
     assert took_s < Timing().resend_s
 
 
-@pytest.mark.parametrize("round_trip_s", [0.12, 0.3])
+@pytest.mark.parametrize("round_trip_s", [0.1, 0.16])
 def test_a_long_round_trip_alone_does_not_keep_the_next_node_from_claiming_early(round_trip_s):
     sim = cluster(0.005, 0.005, 0.005)
     sim.conditions.network_s = sim.conditions.direct_s = round_trip_s / 2
@@ -179,3 +179,15 @@ def test_a_long_round_trip_alone_does_not_keep_the_next_node_from_claiming_early
     sim.nodes[B].feed(Announced())
     sim.run(sim.now + 1.1 * round_trip_s)
     assert push(sim, B, "second") == (OutcomeKind.COMMITTED, pytest.approx(round_trip_s, abs=0.02))
+
+
+def test_one_slow_heartbeat_at_the_owner_does_not_let_a_rival_take_its_round():
+    sim = cluster(1.5, 0.001, 1.5)
+    sim.delegations = True
+    push(sim, A, "first")
+    sim.run(sim.now + 10)
+    sim.nodes[A].feed(Delayed(Timing().prepare_s))
+    submit(sim, A, "second")
+    sim.run(sim.now + 0.25)
+    assert push(sim, B, "third")[0] is OutcomeKind.COMMITTED
+    assert sim.nodes[B].disk.record.promised.round == 1
