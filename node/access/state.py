@@ -20,12 +20,12 @@ from typing import Any, NamedTuple, Protocol, Self, TypeVar
 from node.access import parts
 from node.access.entries import Entries, PartEntry, dropped_tag, inline
 from node.access.hooks import PREFIX, Hook
-from node.access.recent import Recent
 from node.access.records import KEYS_TAG, ROLES, Group, Record, Removed, RepositoryRecord, Some, User, tag_of, tokens_of
 from node.access.terms import IN_PARTS, Stored, Term, in_part_text, prefix_of, subject_text, target_of
 from node.access.tokens import Token
 from node.catalog.index import Changes, FrozenIndex
 from node.catalog.repositories import LIST_PREFIXES, Lists, is_access_tag, stays_on_disk
+from node.common.bounded_dict import LruCache
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.refs import RefTable
 from node.protocol.model.table import Table
@@ -47,7 +47,7 @@ _UNREADABLE = RepositoryRecord(archived=True)
 """The settings used if a record is unreadable. The rules are unknown, so the repository is private and refuses pushes."""
 _CREDENTIALS = (Term.TOKEN, Term.TOKEN_ENTRY, Term.KEY, Term.SUBJECT)
 
-_decoded = Recent[tuple[RefName, bytes], Stored](CACHED_BYTES_MAX)
+_decoded = LruCache[tuple[RefName, bytes], Stored](CACHED_BYTES_MAX)
 """Shared by all states, so that a new version need not decode the unchanged records again."""
 
 
@@ -84,7 +84,7 @@ class _Parts:
 
     def __init__(self, blobs: Blobs, index: FrozenIndex) -> None:
         self._blobs, self._index = blobs, index
-        self._cache = Recent[RefName, tuple[bytes | None]](ABSENT_MAX)
+        self._cache = LruCache[RefName, tuple[bytes | None]](ABSENT_MAX)
 
     def entry(self, tag: RefName) -> bytes | None:
         return (self._cache.get(tag) or self._cache.put(tag, (self._blobs.get(tag),)))[0]
@@ -101,11 +101,11 @@ class _Caches:
     __slots__ = ("absent", "bound", "found", "parts", "stored")
 
     def __init__(self) -> None:
-        self.stored = Recent[RefName, Stored](CACHED_BYTES_MAX)
+        self.stored = LruCache[RefName, Stored](CACHED_BYTES_MAX)
         self.parts: _Parts | None = None
-        self.bound = Recent[RefName, Record](CACHED_BYTES_MAX)
-        self.found = Recent[tuple[Term, str], tuple[Found, ...]](CACHED_BYTES_MAX)
-        self.absent = Recent[RefName | tuple[Term, str], bool](ABSENT_MAX)
+        self.bound = LruCache[RefName, Record](CACHED_BYTES_MAX)
+        self.found = LruCache[tuple[Term, str], tuple[Found, ...]](CACHED_BYTES_MAX)
+        self.absent = LruCache[RefName | tuple[Term, str], bool](ABSENT_MAX)
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -1,6 +1,8 @@
 """Containers that evict old entries: ``BoundedDict`` limits their number, and ``LruCache`` their total size."""
 
+import threading
 from collections import OrderedDict
+from collections.abc import Iterable
 from typing import Generic, TypeVar
 
 Key = TypeVar("Key")
@@ -22,29 +24,49 @@ class BoundedDict(OrderedDict[Key, Value]):
 
 
 class LruCache(Generic[Key, Value]):
-    """Evicts the least recently used entries while the total size exceeds ``size_max``, but always keeps the newest one."""
+    """Evicts the least recently used entries while the total size exceeds ``size_max``, but always keeps the newest one.
+    Any thread may use the cache."""
 
     def __init__(self, size_max: int) -> None:
-        self._entries = OrderedDict[Key, tuple[Value, int]]()
+        self._entries: dict[Key, tuple[Value, int]] = {}
+        """The least recently used entry comes first. A plain dictionary is much cheaper to copy than an ``OrderedDict``."""
         self._size, self._size_max = 0, size_max
+        self._lock = threading.Lock()
 
     def get(self, key: Key) -> Value | None:
-        if key not in self._entries:
-            return None
-        self._entries.move_to_end(key)
-        return self._entries[key][0]
+        with self._lock:
+            if (entry := self._entries.pop(key, None)) is None:
+                return None
+            self._entries[key] = entry
+            return entry[0]
 
-    def put(self, key: Key, value: Value, size: int) -> None:
-        self.discard(key)
-        self._entries[key] = value, size
-        self._size += size
-        while self._size > self._size_max and len(self._entries) > 1:
-            self.discard(next(iter(self._entries)))
+    def put(self, key: Key, value: Value, size: int = 1) -> Value:
+        """Adds an entry, and returns ``value``."""
+        with self._lock:
+            self._remove(key)
+            self._entries[key] = value, size
+            self._size += size
+            while self._size > self._size_max and len(self._entries) > 1:
+                self._remove(next(iter(self._entries)))
+        return value
 
     def discard(self, key: Key) -> None:
-        if key in self._entries:
-            self._size -= self._entries.pop(key)[1]
+        with self._lock:
+            self._remove(key)
 
     def clear(self) -> None:
-        self._entries.clear()
-        self._size = 0
+        with self._lock:
+            self._entries, self._size = {}, 0
+
+    def without(self, keys: Iterable[Key]) -> "LruCache[Key, Value]":
+        """Returns an independent copy that lacks these keys."""
+        copy = LruCache[Key, Value](self._size_max)
+        with self._lock:
+            copy._entries, copy._size = self._entries.copy(), self._size
+        for key in keys:
+            copy._remove(key)
+        return copy
+
+    def _remove(self, key: Key) -> None:
+        if (entry := self._entries.pop(key, None)) is not None:
+            self._size -= entry[1]
