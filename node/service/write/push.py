@@ -310,6 +310,8 @@ class Pushes:
         try:
             await quarantine.complete({push.request.stores} if push.request.stores else tips, register.refs)
         except PackRefused as error:
+            if replica.register.deleted_at_version != push.deleted_at_version:
+                raise PackRefused("the repository was deleted meanwhile: push again once it exists") from error
             raise PackRefused(f"{error} (the repository is being swept: fetch, and push again)") from error
         push.checked_against(register)
 

@@ -217,6 +217,23 @@ async def test_a_push_is_checked_again_if_a_sweep_begins_before_it_commits(tmp_p
         assert await swept(cluster) == names(*main, *gone[:3], *new)
 
 
+async def test_a_push_blames_a_deletion_and_not_the_garbage_collection_that_it_interrupts(tmp_path: Path) -> None:
+    async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
+        main, _ = await with_garbage(cluster)
+        collecting, _ = held_up(cluster[A].store.repacker, "collect")
+        await mark(cluster)
+        await asyncio.wait_for(collecting.wait(), 30)
+        checked, go_on = held_up(cluster[A].service.pushes._pushes, "_complete")
+        new = history(1, os.urandom(LARGE_BYTES), main[-1])
+        pushing = asyncio.create_task(create(cluster, A, AGAIN, new[-1], *new))
+        await asyncio.wait_for(checked.wait(), 30)
+        await cluster.delete()
+        await (await cluster[A].replica()).write_out()
+        go_on.set()
+        with pytest.raises(PackRefused, match="deleted meanwhile"):
+            await pushing
+
+
 @pytest.mark.parametrize("lie", ["loses an object", "keeps one too many"])
 async def test_another_node_sweeps_if_the_first_node_has_a_faulty_git(tmp_path: Path, lie: str) -> None:
     async with InProcessCluster(disks=tmp_path, join_quiet_s=4.0, **SOON) as cluster:
