@@ -43,6 +43,7 @@ READ_BYTES = 64 * 1024
 STDERR_BYTES_MAX = 16 * 1024
 END_GRACE_S = 2.0
 EXIT_POLL_S = 0.002
+EXEC_WAIT_S = 5.0
 
 SLOWEST_BYTES_PER_S = 100_000
 """For work on a whole repository, the CPU limit grows by one second per this many bytes of packs."""
@@ -176,6 +177,7 @@ class Git:
             raise
         spawned = Spawned(process, errors, self.seconds["pre-receive" if binary else args[0]], self._running)
         try:
+            _wait_until_owned(process.pid)
             self._limit(process.pid, stored_bytes)
             if nice:
                 os.setpriority(os.PRIO_PROCESS, process.pid, os.nice(0) + nice)
@@ -216,6 +218,18 @@ class Git:
             (resource.RLIMIT_CORE, 0, 0),
         ):
             resource.prlimit(pid, what, (soft, hard))
+
+
+def _wait_until_owned(pid: int) -> None:
+    """A command that root runs as the service's user keeps root as its saved user ID. Its child drops that ID only at the end
+    of ``execve``, which may be after ``Popen`` has returned. Until then, Linux refuses ``prlimit``."""
+    real, _, saved = os.getresuid()
+    give_up_at = time.monotonic() + EXEC_WAIT_S
+    while real != saved and time.monotonic() < give_up_at:
+        with suppress(PermissionError):
+            resource.prlimit(pid, resource.RLIMIT_CORE)
+            return
+        time.sleep(EXIT_POLL_S)
 
 
 class Spawned:

@@ -77,6 +77,20 @@ async def test_limits_are_set_before_git_receives_input(git: Git, tmp_path: Path
         assert resource.prlimit(pid, resource.RLIMIT_CORE) == (0, 0)
 
 
+async def test_limits_wait_until_git_has_dropped_the_saved_user_id_of_root(git: Git, tmp_path: Path, monkeypatch) -> None:
+    prlimit, refusals = resource.prlimit, [PermissionError(), PermissionError()]
+
+    def refusing(*arguments):
+        if refusals:
+            raise refusals.pop()
+        return prlimit(*arguments)
+
+    monkeypatch.setattr(os, "getresuid", lambda: (65_534, 65_534, 0))
+    monkeypatch.setattr(resource, "prlimit", refusing)
+    async with await git.start(lambda: shell(git, "read line", tmp_path)) as process:
+        assert (refusals, prlimit(process.spawned.process.pid, resource.RLIMIT_CPU)) == ([], (7, 8))
+
+
 async def test_ending_git_also_kills_children_that_ignore_sigterm(git: Git, tmp_path: Path) -> None:
     """Otherwise a child that ignores SIGTERM would outlive git and run forever."""
     deaf = "sh -c 'trap \"\" TERM; echo $$; exec sleep 1000'"
