@@ -15,7 +15,6 @@ import re
 import signal
 import socket
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -32,6 +31,7 @@ import psutil
 from node.command.client import NodeAnswer, NodeSilent, request
 from node.command.local import docker
 from node.command.local.home import METRICS_ABOVE, SSH_ABOVE
+from tests.support.cluster.fork_server import COMMAND, ForkServer
 from tests.support.cluster.given_broker import GivenVhost
 from tests.support.cluster.sources import Source
 from tests.support.log_fields import flaws
@@ -59,6 +59,7 @@ OBJECT_FORMAT = os.environ.get("GITQUORUM_TEST_OBJECT_FORMAT", "sha1")
 
 _TXN = re.compile(r"\b\d{8}-[0-9a-f]{20}(?:\.\d+)?\b")
 _numbers = count(1)
+_forks = ForkServer()
 
 _CLIENT_COMMANDS = {
     *("access", "audit", "backup", "ca", "dataloss", "doctor", "group", "hook", "init", "key", "kill", "lfs", "node"),
@@ -97,16 +98,23 @@ def run(
     """Runs a program to completion. If ``ok`` is set, a nonzero exit code fails the test and shows the output."""
     began = time.monotonic()
     done = subprocess.run(command, env=dict(env), cwd=cwd, input=stdin, capture_output=True, check=False, timeout=timeout_s)
-    seconds = time.monotonic() - began
+    return _checked(done, time.monotonic() - began, ok)
+
+
+def _checked(done: subprocess.CompletedProcess[bytes], seconds: float, ok: bool) -> Ran:
     ran = Ran(done.returncode, done.stdout.decode("utf-8", "replace"), done.stderr.decode("utf-8", "replace"), seconds)
-    assert not ok or ran.code == 0, f"{command} ended with {ran.code} after {seconds:.1f} s:\n{ran.said}"
+    assert not ok or ran.code == 0, f"{done.args} ended with {ran.code} after {seconds:.1f} s:\n{ran.said}"
     return ran
 
 
 def run_gitquorum(arguments: list[str], env: Mapping[str, str], cwd: Path, timeout_s: float, ok: bool) -> Ran:
-    """Like ``run``, for the ``gitquorum`` command. Where it is safe, the command runs in this process to save startup time."""
+    """Like ``run``, for the ``gitquorum`` command. To save startup time, it runs in this process where that is safe, or
+    else in a fork."""
     if not _may_run_in_process(arguments):
-        return run([sys.executable, "-P", "-m", "node", *arguments], env, cwd, timeout_s, ok)
+        if not _forks.can_start(env):
+            return run([*COMMAND, *arguments], env, cwd, timeout_s, ok)
+        with timed() as seconds:
+            return _checked(_forks.run([*COMMAND, *arguments], env, cwd, timeout_s), seconds(), ok)
     from node.__main__ import main
 
     stdin, out, err = (io.TextIOWrapper(io.BytesIO(), "utf-8", "replace", write_through=True) for _ in range(3))

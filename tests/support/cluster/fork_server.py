@@ -1,0 +1,196 @@
+"""Starts the commands and nodes of test clusters by forking a process that has already imported them.
+
+Imports and routes cost a node three seconds of CPU time, which is more than it uses in most tests. A fork has its own session,
+folder, environment and command line, so commands and tests find and signal it like any other node. The tests of machines,
+containers, upgrades and the nemesis start new interpreters.
+"""
+
+import atexit
+import ctypes
+import gc
+import json
+import os
+import pkgutil
+import select
+import signal
+import socket
+import struct
+import subprocess
+import sys
+import tempfile
+import threading
+from contextlib import ExitStack
+from functools import partial
+from importlib import import_module
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import patch
+
+from tests import ROOT
+
+COMMAND = [sys.executable, "-P", "-m", "node"]
+REQUEST_BYTES_MAX = 1 << 17
+PR_SET_MM, PR_SET_MM_MAP = 35, 14
+"""The operation of ``prctl`` that tells the kernel where a process keeps its command line and its environment."""
+
+
+class ForkServer:
+    """Starts the server on first use. The server ends with this process."""
+
+    def __init__(self):
+        self._lock, self._process, self._works = threading.Lock(), None, False
+
+    def can_start(self, env):
+        """Whether the kernel lets a fork change its command line, and a new interpreter would start as the server did."""
+        with self._lock:
+            if self._process is None:
+                self._start()
+        return self._works and _read_at_startup(env) == self._startup
+
+    def _start(self):
+        self._folder, self._startup = tempfile.TemporaryDirectory(prefix="gitquorum-forks-"), _read_at_startup(os.environ)
+        self._address = f"{self._folder.name}/socket"
+        command = [sys.executable, "-m", __name__, self._address]
+        self._process = subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        atexit.register(self._close)
+        self._works = bool(self._process.stdout.readline())
+
+    def _close(self):
+        self._process.communicate()
+        self._folder.cleanup()
+
+    def run(self, command, env, cwd, timeout_s):
+        """Like ``subprocess.run`` with captured output."""
+        with tempfile.TemporaryFile() as out, tempfile.TemporaryFile() as err:
+            child = _Fork(self._address, command, env, cwd, out, err)
+            code = child.wait(timeout_s)
+            out.seek(0)
+            err.seek(0)
+            return subprocess.CompletedProcess(command, code, out.read(), err.read())
+
+
+def _read_at_startup(env):
+    return {name: value for name, value in env.items() if name.startswith(("LD_", "PYTHON", "SSL_", "TZ"))}
+
+
+class _Fork:
+    """A child of the server. Its pid is not reused while this object's connection is open."""
+
+    def __init__(self, address, command, env, cwd, out, err):
+        self._command, self._line = command, socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self._line.connect(address)
+        socket.send_fds(self._line, [json.dumps([command, dict(env), str(cwd)]).encode()], [out.fileno(), err.fileno()])
+        self.pid = int(self._line.recv(16))
+
+    def wait(self, timeout_s):
+        with self._line, open(os.pidfd_open(self.pid), "rb") as ended:
+            waiting = select.poll()
+            waiting.register(ended, select.POLLIN)
+            if not waiting.poll(timeout_s * 1000):
+                os.kill(self.pid, signal.SIGKILL)
+                raise subprocess.TimeoutExpired(self._command, timeout_s)
+            return os.waitstatus_to_exitcode(_stat(self.pid)[52])
+
+
+def _stat(pid):
+    """Returns the numeric fields of ``/proc/PID/stat``, by their numbers in proc(5)."""
+    return dict(enumerate(map(int, Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1:]), start=4))
+
+
+# ---------------------------------------------------------------- the server
+
+
+def _show_as(command, env):
+    """Replaces what ``/proc`` shows as the command line and the environment of this process."""
+    libc, fields = ctypes.CDLL(None, use_errno=True), _stat("self")
+    libc.malloc.restype = libc.sbrk.restype = ctypes.c_void_p
+    bounds = []
+    for words in command, [f"{name}={value}" for name, value in env.items()]:
+        text = b"".join(os.fsencode(word) + b"\0" for word in words)
+        ctypes.memmove(start := libc.malloc(len(text)), text, len(text))
+        bounds += start, start + len(text)
+    segments = fields[26], fields[27], fields[45], fields[46], fields[47], libc.sbrk(ctypes.c_long(0)), fields[28]
+    layout = struct.pack("12QIi", *segments, *bounds, 0, 0, -1)
+    if libc.prctl(PR_SET_MM, ctypes.c_ulong(PR_SET_MM_MAP), layout, ctypes.c_ulong(len(layout)), ctypes.c_ulong(0)):
+        raise OSError(ctypes.get_errno(), "the command line cannot be changed")
+
+
+def _start_node(address, startup, command, *, env, cwd, stdout, **options):
+    """Stands in for ``Popen`` where a command starts a node."""
+    if command[:5] == [*COMMAND, "serve"] and _read_at_startup(env) == startup:
+        return _Fork(address, command, env, cwd, stdout, stdout)
+    return subprocess.Popen(command, env=env, cwd=cwd, stdout=stdout, **options)
+
+
+def _preload(address, patches):
+    from api.app import bare_app
+    from node.command.local import processes
+    from tests.support.route_fields import sharing_route_fields
+
+    commands = (module.name for module in pkgutil.walk_packages([f"{ROOT}/node/command"], "node.command."))
+    for module in "node.__main__", "node.serve", *commands:
+        import_module(module)
+    patches.enter_context(sharing_route_fields())
+    for router in bare_app().state.routers:
+        for route in router.routes:
+            route.methods  # noqa: B018  # this builds the route's validators, which the forks then share
+    stand_in = SimpleNamespace(**vars(subprocess) | {"Popen": partial(_start_node, address, _read_at_startup(os.environ))})
+    patches.enter_context(patch.object(processes, "subprocess", stand_in))
+
+
+def _fork_on_request(listener):
+    """Returns a request in each child, and ``None`` in the server once its input is closed. A child is reaped only after
+    its client has disconnected."""
+    children = {}
+    while sys.stdin not in select.select([sys.stdin, listener], [], [])[0]:
+        for pid, line in list(children.items()):
+            if select.select([line], [], [], 0)[0] and os.waitpid(pid, os.WNOHANG)[0]:
+                children.pop(pid).close()
+        line, _ = listener.accept()
+        request = socket.recv_fds(line, REQUEST_BYTES_MAX, 2)
+        if not (pid := os.fork()):
+            for inherited in listener, *children.values():
+                inherited.close()
+            return line, json.loads(request[0]), request[1]
+        children[pid] = line
+        for descriptor in request[1]:
+            os.close(descriptor)
+    return None
+
+
+def _become(line, request, outputs):
+    command, env, cwd = request
+    os.setsid()
+    os.chdir(cwd)
+    for number, descriptor in enumerate((os.open(os.devnull, os.O_RDONLY), *outputs)):
+        os.dup2(descriptor, number)
+        os.close(descriptor)
+    os.environ.clear()
+    os.environ.update(env)
+    tempfile.tempdir = None
+    sys.argv = [sys.modules["node.__main__"].__file__, *command[len(COMMAND) :]]
+    _show_as(command, env)
+    with line:
+        line.send(str(os.getpid()).encode())
+
+
+def _serve(address):
+    try:
+        _show_as(sys.orig_argv, os.environ)
+        os.close(os.pidfd_open(os.getpid()))
+    except (OSError, AttributeError):
+        return  # the tests start new interpreters instead
+    gc.disable()
+    with ExitStack() as patches, socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
+        _preload(address, patches)
+        gc.freeze()
+        listener.bind(address)
+        listener.listen()
+        os.write(1, b"ready\n")
+        if forked := _fork_on_request(listener):
+            _become(*forked)
+            sys.exit(sys.modules["node.__main__"].main())
+
+
+if __name__ == "__main__":
+    _serve(sys.argv[1])
