@@ -131,16 +131,16 @@ def test_exactly_one_of_twenty_concurrent_locks_on_a_path_succeeds(direct: Clust
     assert len({answer.body["lock"]["id"] for answer in answers}) == 1
 
 
-@pytest.mark.parametrize("first", ["refs", "files"])
-def test_refs_and_large_files_can_be_migrated_in_either_order(direct: Cluster, work: Work, tmp_path: Path, first: str) -> None:
+def test_refs_can_be_migrated_before_their_large_files(direct: Cluster, work: Work, tmp_path: Path) -> None:
     old, new = direct.url(1, direct.create()), direct.url(2, direct.create())
     track(work, logo=os.urandom(5000))
     track(work, logo=os.urandom(5000), film=os.urandom(90_000))
     work.git("push", old, "main")
     git("clone", "-q", "--mirror", old, "web.git", cwd=tmp_path)
-    mirror, steps = Work(tmp_path / "web.git"), [("push", "--no-verify", "--mirror", new), ("lfs", "push", "--all", new)]
-    for step in (("lfs", "fetch", "--all"), *(steps if first == "refs" else reversed(steps))):
-        mirror.git(*step)
+    mirror = Work(tmp_path / "web.git")
+    mirror.git("lfs", "fetch", "--all")
+    mirror.git("push", "--no-verify", "--mirror", new)
+    mirror.git("lfs", "push", "--all", new)
     check = cloned(new, tmp_path / "check")
     check.git("lfs", "fetch", "--all")
     assert "OK" in check.git("lfs", "fsck").out

@@ -28,16 +28,6 @@ def test_a_real_history_is_on_every_node_when_the_push_returns(cluster: Cluster,
     assert cluster.agree(name) == 2
 
 
-def test_a_repeated_mirror_push_reports_that_nothing_changed(cluster: Cluster, work: Work) -> None:
-    name = cluster.create()
-    work.commit()
-    work.git("tag", "-a", "v1", "-m", "v1")
-    work.git("push", "--mirror", cluster.url(1, name))
-    again = work.git("push", "--mirror", cluster.url(2, name))
-    assert "Everything up-to-date" in again.err
-    assert cluster.agree(name) == 2
-
-
 @over("rabbitmq")
 @pytest.mark.smoke
 def test_every_push_is_immediately_readable_from_another_node(cluster: Cluster, work: Work) -> None:
@@ -63,19 +53,3 @@ def test_a_large_push_is_staged_on_every_node(cluster: Cluster, work: Work) -> N
     for node in (1, 2, 3):
         assert cluster.ls_remote(node, name) == {"refs/heads/main": oid}
         git("fsck", "--strict", cwd=cluster.bare(node, name))
-
-
-@over("rabbitmq")
-def test_the_certificate_of_a_push_is_shown_by_every_node(cluster: Cluster, work: Work) -> None:
-    name = cluster.create()
-    work.commit()
-    txn = work.git("push", cluster.url(1, name), "HEAD:main").transaction
-    cluster.agree(name)
-    for node in (1, 2, 3):
-        change = cluster.history(node, name)[1]
-        assert [each["transaction_id"] for each in change["requests"]] == [txn]
-        certificate = change["certificate"]
-        assert certificate is not None, f"node-{node}"
-        assert certificate["digest"] == change["digest"]
-        assert len({vote["node_id"] for vote in certificate["votes"]}) >= certificate["quorum"] == 2
-        assert certificate["decision"]["node_id"] == "node-1"

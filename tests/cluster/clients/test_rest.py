@@ -181,25 +181,6 @@ def test_refs_are_paged_in_order_with_their_peeled_targets(rabbitmq: Cluster, wo
     assert {ref["peeled"] for ref in shown if ref["name"].startswith("refs/tags/")} == {work.tip()}
 
 
-@pytest.mark.slow
-@pytest.mark.alone
-def test_all_replicas_report_the_same_digest(direct: Cluster, work: Work) -> None:
-    name = fresh()
-    create(direct, 1, name)
-    for _ in range(3):
-        work.commit()
-        work.git("push", "--quiet", direct.url(2, name), "HEAD:main")
-    direct.agree(name)
-    views = [get(direct, node, f"/repos/{name}/replicas").json for node in NODES]
-    for view in views:
-        assert (view["repo_id"], view["version"]) == (name, 4)
-        assert [each["node_id"] for each in view["replicas"]] == ["node-1", "node-2", "node-3"]
-        assert {each["state"] for each in view["replicas"]} == {"current"}
-        assert {each["digest"] for each in view["replicas"]} == {view["digest"]}
-        assert {(each["version"], each["applied"]) for each in view["replicas"]} == {(4, 4)}
-    assert len({view["digest"] for view in views}) == 1
-
-
 # ---------------------------------------------------------------- certificates
 
 

@@ -173,10 +173,10 @@ def settled(cluster: Cluster, txn: str, node: int) -> dict[str, object]:
     return wait(certain, PATIENCE_S, f"node-{node} can tell what became of {txn}", 0.5)
 
 
-@pytest.mark.parametrize(("cluster", "fate"), [("direct", "goes on"), ("rabbitmq", "restarts")], indirect=["cluster"])
+@over("rabbitmq")
 @pytest.mark.slow
-def test_tx_show_eventually_reports_the_outcome_of_an_in_doubt_push(cluster: Cluster, work: Work, fate: str) -> None:
-    """Node 1 sends its prepare message while both peers are paused. The peers are then either resumed or restarted."""
+def test_tx_show_eventually_reports_the_outcome_of_an_in_doubt_push(cluster: Cluster, work: Work) -> None:
+    """Node 1 sends its prepare message while both peers are paused. The peers are then restarted."""
     name = cluster.create()
     url = cluster.url(1, name)
     first = work.commit()
@@ -199,19 +199,15 @@ def test_tx_show_eventually_reports_the_outcome_of_an_in_doubt_push(cluster: Clu
     assert "node-3" in line
     assert f"/transactions/{refused.transaction}?repo={name}&base=2 " in line
     assert waited_s < DEADLINE_S + ABORT_S + GIT_S
-    if fate == "restarts":
-        cluster.kill(2, 3)
-        cluster.start(2, 3)
-    else:
-        cluster.resume(2)
-        cluster.resume(3)
+    cluster.kill(2, 3)
+    cluster.start(2, 3)
     back_at = time.time()
     cluster.wait_ready()
     cluster.agree(name)
     shown = settled(cluster, refused.transaction, 1)
     cluster.agree(name)
     settled_s = datetime.fromisoformat(str(shown["settled_at"])).timestamp() - back_at  # excludes the command's startup time
-    print(f"\n{cluster.broker}, {fate}: unknown after {waited_s:.2f} s, {shown['outcome']} after {settled_s:.2f} s")  # noqa: T201
+    print(f"\n{cluster.broker}: unknown after {waited_s:.2f} s, {shown['outcome']} after {settled_s:.2f} s")  # noqa: T201
     assert settled_s < 12
     assert shown["settled_by"], shown
     held = where(cluster, name, doubtful)

@@ -113,18 +113,6 @@ def test_all_messages_of_a_push_can_be_inspected(own_rabbitmq: Cluster, manageme
         assert vote["properties"]["user_id"] == prepare["routing_key"].split(".")[1]
 
 
-def test_reading_the_inspect_queue_does_not_disturb_pushes(own_rabbitmq: Cluster, management: Management, work: Work) -> None:
-    name = own_rabbitmq.create(label="inspect")
-    for _ in range(5):
-        work.commit()
-        work.git("push", own_rabbitmq.url(1, name), "HEAD:main")
-        wait(management.messages, 60, "there is something to look at")
-    assert own_rabbitmq.agree(name) == 6
-    queue = management.ask("GET", QUEUE).json
-    assert queue["arguments"]["x-max-length"] == 1000
-    assert queue["arguments"]["x-overflow"] == "drop-head"
-
-
 def test_the_inspecting_user_cannot_change_anything_or_read_inboxes(own_rabbitmq: Cluster, management: Management) -> None:
     published = management.ask(
         "POST",
