@@ -245,6 +245,7 @@ def test_a_mirror_push_copies_the_exact_refs_to_every_node(cluster: Cluster, pus
     work.git("branch", "-m", "topic", "theme")
     work.git("push", "--quiet", "--mirror", cluster.url(3, pushed))
     assert same_everywhere(cluster, pushed) == work.refs() == cluster.clone(1, pushed, tmp_path / "m", "--mirror").refs()
+    assert "Everything up-to-date" in work.git("push", "--mirror", cluster.url(1, pushed)).err
 
 
 def test_a_push_with_a_small_post_buffer_uses_chunked_encoding(cluster: Cluster, pushed: str, work: Work) -> None:
