@@ -1,8 +1,10 @@
 """Starts the commands and nodes of test clusters by forking a process that has already imported them.
 
-Imports and routes cost a node three seconds of CPU time, which is more than it uses in most tests. A fork has its own session,
-folder, environment and command line, so commands and tests find and signal it like any other node. The tests of machines,
-containers, upgrades and the nemesis start new interpreters.
+Importing a node and building its routes takes three seconds of CPU time, which is more than most tests use afterwards. A fork
+has its own session, folder, environment and command line, so commands and tests find and signal it like any other node.
+
+Forks share their hash seed, their route validators and the order of their imports. Bugs that depend on those are left to the
+tests that start new interpreters: those of machines, containers, rolling upgrades and the nemesis.
 """
 
 import atexit
@@ -19,7 +21,7 @@ import subprocess
 import sys
 import tempfile
 import threading
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from importlib import import_module
 from pathlib import Path
@@ -30,30 +32,36 @@ from tests import ROOT
 
 COMMAND = [sys.executable, "-P", "-m", "node"]
 REQUEST_BYTES_MAX = 1 << 17
+PROBE_TIMEOUT_S = 60
 PR_SET_MM, PR_SET_MM_MAP = 35, 14
 """The operation of ``prctl`` that tells the kernel where a process keeps its command line and its environment."""
 
 
 class ForkServer:
-    """Starts the server on first use. The server ends with this process."""
+    """The client's side of the server, which ends with this process."""
 
     def __init__(self):
         self._lock, self._process, self._works = threading.Lock(), None, False
+        self._environment = dict(os.environ)  # a test may have patched ``os.environ`` by the time that the server starts
 
-    def can_start(self, env):
-        """Whether the kernel lets a fork change its command line, and a new interpreter would start as the server did."""
+    def is_ready_for(self, env):
+        """Whether a fork can stand in for a new interpreter with this environment. The first call starts the server."""
         with self._lock:
             if self._process is None:
                 self._start()
-        return self._works and _read_at_startup(env) == self._startup
+            return self._works and self._process.poll() is None and _read_at_startup(env) == _read_at_startup(self._environment)
 
     def _start(self):
-        self._folder, self._startup = tempfile.TemporaryDirectory(prefix="gitquorum-forks-"), _read_at_startup(os.environ)
+        self._folder = tempfile.TemporaryDirectory(prefix="gitquorum-forks-")
         self._address = f"{self._folder.name}/socket"
         command = [sys.executable, "-m", __name__, self._address]
-        self._process = subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        self._process = subprocess.Popen(
+            command, cwd=ROOT, env=self._environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        )
         atexit.register(self._close)
-        self._works = bool(self._process.stdout.readline())
+        assert self._process.stdout.readline(), "the fork server has not started"
+        with suppress(OSError):  # some kernels cannot change a command line, or hide the exit code of another's child
+            self._works = self.run([*COMMAND, "no-such-command"], self._environment, ROOT, PROBE_TIMEOUT_S).returncode == 2
 
     def _close(self):
         self._process.communicate()
@@ -62,8 +70,7 @@ class ForkServer:
     def run(self, command, env, cwd, timeout_s):
         """Like ``subprocess.run`` with captured output."""
         with tempfile.TemporaryFile() as out, tempfile.TemporaryFile() as err:
-            child = _Fork(self._address, command, env, cwd, out, err)
-            code = child.wait(timeout_s)
+            code = _Fork(self._address, command, env, cwd, out, err).wait(timeout_s)
             out.seek(0)
             err.seek(0)
             return subprocess.CompletedProcess(command, code, out.read(), err.read())
@@ -74,7 +81,7 @@ def _read_at_startup(env):
 
 
 class _Fork:
-    """A child of the server. Its pid is not reused while this object's connection is open."""
+    """A child of the server. It is reaped only after this connection is closed, so its pid stays valid until then."""
 
     def __init__(self, address, command, env, cwd, out, err):
         self._command, self._line = command, socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -83,11 +90,12 @@ class _Fork:
         self.pid = int(self._line.recv(16))
 
     def wait(self, timeout_s):
-        with self._line, open(os.pidfd_open(self.pid), "rb") as ended:
+        """Returns the exit code. Kills the child if the wait times out or is interrupted."""
+        with self._line, ExitStack() as stack:
+            stack.callback(os.kill, self.pid, signal.SIGKILL)
             waiting = select.poll()
-            waiting.register(ended, select.POLLIN)
+            waiting.register(stack.enter_context(open(os.pidfd_open(self.pid), "rb")), select.POLLIN)
             if not waiting.poll(timeout_s * 1000):
-                os.kill(self.pid, signal.SIGKILL)
                 raise subprocess.TimeoutExpired(self._command, timeout_s)
             return os.waitstatus_to_exitcode(_stat(self.pid)[52])
 
@@ -139,47 +147,40 @@ def _preload(address, patches):
 
 
 def _fork_on_request(listener):
-    """Returns a request in each child, and ``None`` in the server once its input is closed. A child is reaped only after
-    its client has disconnected."""
+    """Returns a request in each child, and ``None`` in the server once its input is closed."""
     children = {}
     while sys.stdin not in select.select([sys.stdin, listener], [], [])[0]:
         for pid, line in list(children.items()):
             if select.select([line], [], [], 0)[0] and os.waitpid(pid, os.WNOHANG)[0]:
                 children.pop(pid).close()
         line, _ = listener.accept()
-        request = socket.recv_fds(line, REQUEST_BYTES_MAX, 2)
+        request, outputs, *_ = socket.recv_fds(line, REQUEST_BYTES_MAX, 2)
         if not (pid := os.fork()):
-            for inherited in listener, *children.values():
+            for inherited in listener, line, *children.values():
                 inherited.close()
-            return line, json.loads(request[0]), request[1]
+            return *json.loads(request), outputs
         children[pid] = line
-        for descriptor in request[1]:
+        with suppress(BrokenPipeError):
+            line.send(str(pid).encode())
+        for descriptor in outputs:
             os.close(descriptor)
     return None
 
 
-def _become(line, request, outputs):
-    command, env, cwd = request
-    os.setsid()
-    os.chdir(cwd)
+def _become(command, env, cwd, outputs):
     for number, descriptor in enumerate((os.open(os.devnull, os.O_RDONLY), *outputs)):
         os.dup2(descriptor, number)
         os.close(descriptor)
+    os.setsid()
+    os.chdir(cwd)
     os.environ.clear()
     os.environ.update(env)
     tempfile.tempdir = None
     sys.argv = [sys.modules["node.__main__"].__file__, *command[len(COMMAND) :]]
     _show_as(command, env)
-    with line:
-        line.send(str(os.getpid()).encode())
 
 
 def _serve(address):
-    try:
-        _show_as(sys.orig_argv, os.environ)
-        os.close(os.pidfd_open(os.getpid()))
-    except (OSError, AttributeError):
-        return  # the tests start new interpreters instead
     gc.disable()
     with ExitStack() as patches, socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
         _preload(address, patches)

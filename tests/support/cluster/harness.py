@@ -111,7 +111,7 @@ def run_gitquorum(arguments: list[str], env: Mapping[str, str], cwd: Path, timeo
     """Like ``run``, for the ``gitquorum`` command. To save startup time, it runs in this process where that is safe, or
     else in a fork."""
     if not _may_run_in_process(arguments):
-        if not _forks.can_start(env):
+        if not _forks.is_ready_for(env):
             return run([*COMMAND, *arguments], env, cwd, timeout_s, ok)
         with timed() as seconds:
             return _checked(_forks.run([*COMMAND, *arguments], env, cwd, timeout_s), seconds(), ok)
