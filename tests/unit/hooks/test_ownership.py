@@ -41,13 +41,13 @@ async def test_a_hook_survives_its_creator_and_a_rename(patch):
         await world.hook("eve/web")
         await world.edit(patch)
         await world.move("eve/web", ["one"])
-        await world.settle()
+        await world.settle(3)
         await world.rename("eve/web", "eve/site")
         await world.make("eve/web")
-        await world.settle()
+        await world.settle(3)
         await world.move("eve/site", ["two"])
         await world.move("eve/web", ["other"])
-        await world.settle()
+        await world.settle(3)
         assert pushed(world) == ["one", "two"]
         assert await listed(world, EVE) == {"ci": ("eve/site",)}
         assert (await world.service.hooks.test(EVE, "ci")).ok
@@ -77,13 +77,13 @@ async def test_a_hook_reports_the_deletion_and_does_not_pass_to_a_new_repository
         await world.edit(BOB_IS_ADMIN)
         await world.hook("eve/web")
         await world.drop("eve/web")
-        await world.settle()
+        await world.settle(3)
         await world.make("eve/web")
         await world.move("eve/web")
-        await world.settle()
+        await world.settle(3)
         assert await listed(world, ADA, repository="eve/web") == {}
         await world.drop("eve/web")
-        await world.settle()
+        await world.settle(3)
         assert [event["exists"] for event in world.receiver.events] == [False]
 
 
@@ -151,10 +151,10 @@ async def test_a_transfer_drops_a_hook_unless_access_is_kept_or_its_creator_is_s
         await world.hook("eve/web", by=by)
         await world.rename("eve/web", "bob/web", keep_access=keep_access)
         await world.make("eve/web")
-        await world.settle()
+        await world.settle(3)
         await world.move("bob/web", ["moved"])
         await world.move("eve/web", ["new"])
-        await world.settle()
+        await world.settle(3)
         assert (pushed(world), await listed(world, ADA)) == ((["moved"], {"ci": ("bob/web",)}) if kept else ([], {}))
 
 

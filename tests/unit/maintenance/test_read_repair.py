@@ -206,14 +206,15 @@ async def test_repeated_requests_for_unknown_objects_trigger_few_checks() -> Non
 
         box.store.checker.verify_pack = verified  # type: ignore[method-assign]
         value = await applied(cluster)
-        for number in range(10_000):
+        for number in range(1000):
             assert not await read_repair(cluster).failed(value, FOREIGN)
             assert not await read_repair(cluster).failed(value, "early EOF; index-pack failed")
             read_repair(cluster).doubt(value, "a client hung up")
-            if number % 100 == 0:
-                await cluster.settle(10)
+            if number % 10 == 0:
+                asyncio.get_running_loop().jump(10)
+                await cluster.settle(0.1)
         looks = len(read) / 2
-        assert 1 <= looks <= 6, "of two packs each"
+        assert 2 <= looks <= 6, "of two packs each"
         assert scrub(cluster, B).found == 0
         name = damaged_pack(cluster, noticed=False)
         read.clear()

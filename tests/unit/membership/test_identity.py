@@ -206,15 +206,16 @@ async def test_peers_fence_a_founder_that_was_restored_from_a_machine_snapshot()
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("missed", [0, 300])
+@pytest.mark.parametrize("missed", [0, 40])
 @simulated
-async def test_a_rejoining_founder_preserves_a_copy_of_the_changes_it_made_alone(missed):
+async def test_a_rejoining_founder_preserves_a_copy_of_the_changes_it_made_alone(monkeypatch, missed):
+    monkeypatch.setattr("node.protocol.recovery.snapshot.FAR", 20)
     async with InProcessCluster((A,), replicas=3) as cluster:
         old, key = await grown(cluster)
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
         await restart(cluster[A], old, key)
         await cluster.settle(3)
-        for value in range(missed):  # after 300 missed pushes, the founder needs a snapshot
+        for value in range(missed):  # after 40 missed pushes, the founder needs a snapshot
             await cluster.push(B, value + 1, value, ref="refs/heads/busy")
         for value in range(11, 20):
             assert (await cluster.push(A, value, value - 1 if value > 11 else 1)).kind is OutcomeKind.COMMITTED

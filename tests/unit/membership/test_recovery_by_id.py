@@ -18,6 +18,7 @@ from tests.support.in_process.insides import replicas
 from tests.support.in_process.moves import node_ids
 from tests.support.in_process.names import Client, committed, parse
 from tests.support.in_process.runtime import OPERATOR, A, B, C, InProcessCluster, simulated
+from tests.support.waiting import until
 from tests.unit.membership.test_rejoin_by_repository import FIVE, D, E, created_on, lose_disk, restored
 
 
@@ -26,7 +27,9 @@ async def stored_on_abc(nodes=FIVE):
     """Yields a cluster, a client connected to node C, and a repository ID. The repository contains one push."""
     async with InProcessCluster(nodes, replicas=3, trash_days=7) as cluster:
         key = (await created_on(cluster, A, B, C)).key
-        await cluster.settle(30 if len(nodes) > len(FIVE) else 1)
+        if len(nodes) > len(FIVE):
+            await cluster.rebalanced()
+        await cluster.settle(1)
         yield cluster, Client(cluster, C), key
 
 
@@ -129,7 +132,7 @@ async def test_a_repository_is_not_abandoned_while_its_last_voter_is_restarting(
     nodes = node_ids(7)
     async with stored_on_abc(nodes) as (cluster, _, key):
         await lose(cluster, A, B, through=D)
-        await cluster.settle(60)
+        await until(lambda: {A, B}.isdisjoint(cluster[D].service.access.voters.nodes), 60, 0.5)
         await cluster[C].crash()
         await cluster.settle(3)
         with pytest.raises(RecoveryRefused, match="no copy is reachable: start node-3"):

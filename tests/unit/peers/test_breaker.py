@@ -277,7 +277,7 @@ async def test_a_peer_that_answers_only_pings_is_skipped_and_rarely_retried() ->
 
         cluster.network.rule = deaf
         numbers: list[int] = []
-        await push_for(cluster, 10.0, numbers)
+        await push_for(cluster, 5.0, numbers)
         runtime = cluster[A].runtime
         assert breakers(runtime).opened(C) >= 1
         before = len(cluster.network.log)

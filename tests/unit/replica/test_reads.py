@@ -270,7 +270,7 @@ async def test_no_read_is_ever_older_than_an_acknowledged_push(seed: int) -> Non
         assert len(seen) > 20
         cluster.network.cut = set()
         cluster.network.rule = lambda sender, to, message: 0.001
-        await cluster.settle(30)
+        await cluster.settle(10)
         assert len(await cluster.positions()) == 1
         for node in (A, B, C):
             assert not (await cluster[node].replica()).aside
@@ -564,7 +564,7 @@ async def test_a_client_never_sees_an_older_version_despite_crashes_and_partitio
         assert crashes
         assert cuts
         cluster.network.rule = lambda sender, to, message: 0.001
-        await cluster.settle(30)
+        await cluster.settle(10)
         assert len(await cluster.positions()) == 1
 
 

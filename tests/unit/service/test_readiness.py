@@ -111,7 +111,10 @@ async def test_a_stopping_node_keeps_its_port_open_only_for_a_load_balancer(prob
 
 @pytest.mark.parametrize("completed", [True, False])
 @simulated
-async def test_a_node_fails_its_probe_long_before_it_is_removed(completed):
+async def test_a_node_fails_its_probe_long_before_it_is_removed(monkeypatch, completed):
+    removal_s = REMOVAL_NOTICE_S + 5
+    assert removal_s < REMOVAL_S, "the real limit outlasts the notice too"
+    monkeypatch.setattr("node.service.cluster.peer_heartbeats.REMOVAL_S", removal_s)
     async with Placed() as cluster:
         node = cluster.nodes[-1]
         await cluster.drain(node)
@@ -128,5 +131,5 @@ async def test_a_node_fails_its_probe_long_before_it_is_removed(completed):
             await removal
         else:
             removal.cancel()
-        await cluster.settle(REMOVAL_S)
+        await cluster.settle(removal_s)
         assert readiness.passes_probe("read") is not completed
