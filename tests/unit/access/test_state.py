@@ -2,7 +2,6 @@
 
 import json
 from functools import partial
-from itertools import product
 
 import pytest
 from hypothesis import given
@@ -49,10 +48,11 @@ def test_the_index_finds_every_record_that_a_client_may_edit(world: World) -> No
     state = access({**world, **hooks})
     names = sorted(state.records)
     assert len(names) == 2 * len(world)
-    for holder, after in product(world, ["", *names[::3]]):
+    for holder in world:
         who = Who(holder, Right.ADMIN, holder)
-        expected = [name for name in names if name > after and right_to_record(state, who, name) >= Right.ADMIN]
-        assert list(editable(state, who, after)) == expected
+        expected = [name for name in names if right_to_record(state, who, name) >= Right.ADMIN]
+        for after in ("", *names[::3]):
+            assert list(editable(state, who, after)) == [name for name in expected if name > after]
 
 
 def test_a_term_that_its_record_lacks_grants_nothing() -> None:

@@ -36,17 +36,16 @@ def stable_headers(answer: Answer) -> dict[str, str]:
     return {name: value for name, value in answer.headers.items() if not name.startswith(("content-", "x-request-id"))}
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("template", sorted(READS.keys() - NOT_KEPT - NEEDS_A_DISK))
-async def test_a_cached_read_gets_304_with_the_same_headers(app: Any, template: str) -> None:
-    path = template.format_map(PARTS) + "?for=ada/web" * (template == "/-/last-use")
-    first = await ask(app, "GET", path)
-    assert (first.status, first.headers["cache-control"]) == (200, "private, no-cache")
-    again = await ask(app, "GET", path, headers={"If-None-Match": first.headers["etag"]})
-    assert (again.status, again.body, stable_headers(again)) == (304, b"", stable_headers(first))
-    assert "content-length" not in again.headers
-    assert "ETag" in READS[template]["responses"]["304"]["headers"]
-    assert [each["name"] for each in READS[template]["parameters"]].count("If-None-Match") == 1
+async def test_a_cached_read_gets_304_with_the_same_headers(app: Any) -> None:
+    for template in sorted(READS.keys() - NOT_KEPT - NEEDS_A_DISK):
+        path = template.format_map(PARTS) + "?for=ada/web" * (template == "/-/last-use")
+        first = await ask(app, "GET", path)
+        assert (first.status, first.headers["cache-control"]) == (200, "private, no-cache"), template
+        again = await ask(app, "GET", path, headers={"If-None-Match": first.headers["etag"]})
+        assert (again.status, again.body, stable_headers(again)) == (304, b"", stable_headers(first)), template
+        assert "content-length" not in again.headers, template
+        assert "ETag" in READS[template]["responses"]["304"]["headers"], template
+        assert [each["name"] for each in READS[template]["parameters"]].count("If-None-Match") == 1, template
 
 
 @pytest.mark.parametrize(("given", "status"), [('"x", W/{}', 304), ("{}", 304), ("*", 304), ('W/"x"', 200), ("", 200)])
