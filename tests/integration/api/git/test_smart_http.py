@@ -132,26 +132,26 @@ async def test_the_push_advertisement_matches_stock_git(app: SmartHttp, service:
     assert answer.headers["content-type"] == "application/x-git-receive-pack-advertisement"
 
 
-@pytest.mark.parametrize(
-    "arguments",
-    [
-        [],
-        ["peel"],
-        ["symrefs"],
-        ["peel", "symrefs", "unborn"],
-        ["ref-prefix refs/tags/", "peel"],
-        ["ref-prefix HEAD", "symrefs"],
-    ],
-)
-@pytest.mark.parametrize("repository", ["project", "empty"])
-async def test_the_ls_refs_response_matches_stock_git(
-    app: SmartHttp, service: GitNode, arguments: list[str], repository: str
-) -> None:
+LS_REFS_ARGUMENTS: list[list[str]] = [
+    [],
+    ["peel"],
+    ["symrefs"],
+    ["peel", "symrefs", "unborn"],
+    ["ref-prefix refs/tags/", "peel"],
+    ["ref-prefix HEAD", "symrefs"],
+]
+
+
+async def test_the_ls_refs_response_matches_stock_git(app: SmartHttp, service: GitNode) -> None:
     await service.make("alice/empty", head="refs/heads/trunk")
-    body = pkt(b"command=ls-refs\n") + b"0001" + b"".join(pkt(argument.encode() + b"\n") for argument in arguments) + b"0000"
-    answer = await ask(app, "POST", f"/alice/{repository}.git/git-upload-pack", body, [UPLOAD_TYPE, V2])
-    path = str(service.bare(f"alice/{repository}"))
-    assert answer.body == git("upload-pack", "--stateless-rpc", path, env={"GIT_PROTOCOL": "version=2"}, stdin=body)
+    for arguments in LS_REFS_ARGUMENTS:
+        body = pkt(b"command=ls-refs\n") + b"0001" + b"".join(pkt(each.encode() + b"\n") for each in arguments) + b"0000"
+        for name in ("alice/project", "alice/empty"):
+            answer = await ask(app, "POST", f"/{name}.git/git-upload-pack", body, [UPLOAD_TYPE, V2])
+            stock = git(
+                "upload-pack", "--stateless-rpc", str(service.bare(name)), env={"GIT_PROTOCOL": "version=2"}, stdin=body
+            )
+            assert answer.body == stock, (name, arguments)
     assert "upload_pack" not in service.calls, "answered in process"
 
 
@@ -205,43 +205,41 @@ async def test_a_refused_read_shows_the_nodes_current_version(app: SmartHttp, se
 # ---------------------------------------------------------------- refusals
 
 
-@pytest.mark.parametrize(
-    ("method", "target", "headers", "status"),
-    [
-        ("GET", f"{REPOSITORY}/info/refs", [], 403),
-        ("GET", f"{REPOSITORY}/HEAD", [], 403),
-        ("GET", f"{REPOSITORY}/objects/info/packs", [], 403),
-        ("GET", f"{REPOSITORY}/../../etc/passwd", [], 403),
-        ("GET", f"{REPOSITORY}/info/refs?service=git-foo", [], 403),
-        ("GET", f"{REPOSITORY}/info/refs?service=git-upload-pack&service=git-receive-pack", [], 403),
-        ("GET", f"{REPOSITORY}/info/refs?" + "&".join(f"a{n}" for n in range(99)), [], 403),
-        ("POST", f"{REPOSITORY}/info/refs?service=git-upload-pack", [], 405),
-        ("GET", UPLOAD, [], 405),
-        ("PUT", RECEIVE, [RECEIVE_TYPE], 405),
-        ("POST", UPLOAD, [RECEIVE_TYPE], 415),
-        ("POST", RECEIVE, [], 415),
-        ("GET", "/alice/absent.git/info/refs?service=git-upload-pack", [], 404),
-        ("POST", "/alice/absent.git/git-receive-pack", [RECEIVE_TYPE], 404),
-        ("GET", "/Alice/Absent.git/info/refs?service=git-receive-pack", [], 404),
-        ("GET", "/-bad/project.git/info/refs?service=git-upload-pack", [], 422),
-        ("GET", "/alice/a..b.git/info/refs?service=git-upload-pack", [], 422),
-        ("GET", "/alice/a.git.git/info/refs?service=git-upload-pack", [], 422),
-        ("GET", f"/alice/{'x' * 65}.git/info/refs?service=git-upload-pack", [], 422),
-        ("GET", "/alice/ü.git/info/refs?service=git-upload-pack", [], 422),
-        ("GET", "/nothing", [], 404),
-        ("GET", f"{REPOSITORY}/info/refs?service=git-upload-pack", [("X-Gitquorum-Consistency", "strong")], 400),
-    ],
-)
-async def test_an_invalid_request_is_refused_with_a_problem_document(
-    app: SmartHttp, service: GitNode, method: str, target: str, headers: list[tuple[str, str]], status: int
-) -> None:
-    answer = await ask(app, method, target, headers=headers)
-    assert answer.complete
-    assert (answer.status, answer.headers["content-type"]) == (status, "application/problem+json")
-    problem = json.loads(answer.body)
-    assert problem["status"] == status
-    assert problem["detail"]
-    assert set(service.calls) <= {"check", "expect", "read", "unless_silent"}
+INVALID_REQUESTS: list[tuple[str, str, list[tuple[str, str]], int]] = [
+    ("GET", f"{REPOSITORY}/info/refs", [], 403),
+    ("GET", f"{REPOSITORY}/HEAD", [], 403),
+    ("GET", f"{REPOSITORY}/objects/info/packs", [], 403),
+    ("GET", f"{REPOSITORY}/../../etc/passwd", [], 403),
+    ("GET", f"{REPOSITORY}/info/refs?service=git-foo", [], 403),
+    ("GET", f"{REPOSITORY}/info/refs?service=git-upload-pack&service=git-receive-pack", [], 403),
+    ("GET", f"{REPOSITORY}/info/refs?" + "&".join(f"a{n}" for n in range(99)), [], 403),
+    ("POST", f"{REPOSITORY}/info/refs?service=git-upload-pack", [], 405),
+    ("GET", UPLOAD, [], 405),
+    ("PUT", RECEIVE, [RECEIVE_TYPE], 405),
+    ("POST", UPLOAD, [RECEIVE_TYPE], 415),
+    ("POST", RECEIVE, [], 415),
+    ("GET", "/alice/absent.git/info/refs?service=git-upload-pack", [], 404),
+    ("POST", "/alice/absent.git/git-receive-pack", [RECEIVE_TYPE], 404),
+    ("GET", "/Alice/Absent.git/info/refs?service=git-receive-pack", [], 404),
+    ("GET", "/-bad/project.git/info/refs?service=git-upload-pack", [], 422),
+    ("GET", "/alice/a..b.git/info/refs?service=git-upload-pack", [], 422),
+    ("GET", "/alice/a.git.git/info/refs?service=git-upload-pack", [], 422),
+    ("GET", f"/alice/{'x' * 65}.git/info/refs?service=git-upload-pack", [], 422),
+    ("GET", "/alice/ü.git/info/refs?service=git-upload-pack", [], 422),
+    ("GET", "/nothing", [], 404),
+    ("GET", f"{REPOSITORY}/info/refs?service=git-upload-pack", [("X-Gitquorum-Consistency", "strong")], 400),
+]
+
+
+async def test_an_invalid_request_is_refused_with_a_problem_document(app: SmartHttp, service: GitNode) -> None:
+    for method, target, headers, status in INVALID_REQUESTS:
+        answer, case = await ask(app, method, target, headers=headers), f"{method} {target}"
+        assert answer.complete, case
+        assert (answer.status, answer.headers["content-type"]) == (status, "application/problem+json"), case
+        problem = json.loads(answer.body)
+        assert problem["status"] == status, case
+        assert problem["detail"], case
+        assert set(service.calls) <= {"check", "expect", "read", "unless_silent"}, case
 
 
 @pytest.mark.parametrize("lonely", [False, True], ids=["others are slow", "no majority"])
@@ -289,35 +287,27 @@ async def test_a_busy_upload_pack_returns_503_if_no_data_was_sent_yet(app: Smart
     assert (await ask(app, "POST", UPLOAD, body, [UPLOAD_TYPE])).status == 503
 
 
-@pytest.mark.parametrize(
-    ("target", "content_type", "body", "headers", "status"),
-    [
-        (UPLOAD, UPLOAD_TYPE, b"garbage", [], 400),
-        (UPLOAD, UPLOAD_TYPE, b"", [], 400),
-        (UPLOAD, UPLOAD_TYPE, b"0000garbage!"[4:], [V2], 400),
-        (UPLOAD, UPLOAD_TYPE, pkt(b"x" * 9000), [], 413),
-        (UPLOAD, UPLOAD_TYPE, b"not gzip", [("Content-Encoding", "gzip")], 400),
-        (UPLOAD, UPLOAD_TYPE, gzip.compress(bytes(9000), mtime=0), [("Content-Encoding", "gzip")], 413),
-        (UPLOAD, UPLOAD_TYPE, b"x", [("Content-Encoding", "br")], 400),
-        (RECEIVE, RECEIVE_TYPE, b"garbage", [], 400),
-        (RECEIVE, RECEIVE_TYPE, b"", [], 400),
-        (RECEIVE, RECEIVE_TYPE, pkt(b"garbage"), [], 400),
-        (RECEIVE, RECEIVE_TYPE, b"0032" + b"a" * 10, [], 400),
-        (RECEIVE, RECEIVE_TYPE, b"0000", [("Content-Length", "5000000000")], 413),
-    ],
-)
-async def test_malformed_and_oversized_bodies_are_refused_before_anything_is_started(
-    app: SmartHttp,
-    service: GitNode,
-    target: str,
-    content_type: tuple[str, str],
-    body: bytes,
-    headers: list[tuple[str, str]],
-    status: int,
-) -> None:
-    answer = await ask(app, "POST", target, body, [content_type, *headers])
-    assert (answer.status, answer.complete) == (status, True)
-    assert set(service.calls) <= {"check", "read"}
+BAD_BODIES: list[tuple[str, tuple[str, str], bytes, list[tuple[str, str]], int]] = [
+    (UPLOAD, UPLOAD_TYPE, b"garbage", [], 400),
+    (UPLOAD, UPLOAD_TYPE, b"", [], 400),
+    (UPLOAD, UPLOAD_TYPE, b"0000garbage!"[4:], [V2], 400),
+    (UPLOAD, UPLOAD_TYPE, pkt(b"x" * 9000), [], 413),
+    (UPLOAD, UPLOAD_TYPE, b"not gzip", [("Content-Encoding", "gzip")], 400),
+    (UPLOAD, UPLOAD_TYPE, gzip.compress(bytes(9000), mtime=0), [("Content-Encoding", "gzip")], 413),
+    (UPLOAD, UPLOAD_TYPE, b"x", [("Content-Encoding", "br")], 400),
+    (RECEIVE, RECEIVE_TYPE, b"garbage", [], 400),
+    (RECEIVE, RECEIVE_TYPE, b"", [], 400),
+    (RECEIVE, RECEIVE_TYPE, pkt(b"garbage"), [], 400),
+    (RECEIVE, RECEIVE_TYPE, b"0032" + b"a" * 10, [], 400),
+    (RECEIVE, RECEIVE_TYPE, b"0000", [("Content-Length", "5000000000")], 413),
+]
+
+
+async def test_malformed_and_oversized_bodies_are_refused_before_anything_is_started(app: SmartHttp, service: GitNode) -> None:
+    for target, content_type, body, headers, status in BAD_BODIES:
+        answer, case = await ask(app, "POST", target, body, [content_type, *headers]), (target, body[:40], headers)
+        assert (answer.status, answer.complete) == (status, True), case
+        assert set(service.calls) <= {"check", "read"}, case
 
 
 async def test_a_client_that_stalls_gets_408_and_is_disconnected(app: SmartHttp) -> None:

@@ -105,18 +105,15 @@ FRAMINGS = {
 }
 
 
-@pytest.mark.parametrize("data", FRAMINGS.values(), ids=FRAMINGS.keys())
-async def test_contradictory_framing_returns_400_and_closes_the_connection(server: Server, data: bytes) -> None:
+async def test_contradictory_framing_returns_400_and_closes_the_connection(server: Server) -> None:
     smuggled = b"DELETE /repos/a/b HTTP/1.1\r\nHost: a\r\n\r\n"
-    status, received = await server.say(data + smuggled)
-    assert status == 400, received
-    assert received.count(b"HTTP/1.1 ") == 1
-    assert server.service.calls == []
-    head, _, body = received.partition(b"\r\n\r\n")
-    assert b"application/problem+json" in head
-    assert b"connection: close" in head
-    problem = json.loads(body)
-    assert f"x-request-id: {problem['request_id']}".encode() in head
+    for case, data in FRAMINGS.items():
+        status, received = await server.say(data + smuggled)
+        assert (status, received.count(b"HTTP/1.1 "), server.service.calls) == (400, 1, []), (case, received)
+        head, _, body = received.partition(b"\r\n\r\n")
+        assert b"application/problem+json" in head, case
+        assert b"connection: close" in head, case
+        assert f"x-request-id: {json.loads(body)['request_id']}".encode() in head, case
 
 
 async def test_well_framed_requests_share_a_connection(server: Server) -> None:
