@@ -86,7 +86,9 @@ def dying_before(site, node, text):
     return fault
 
 
-async def test_a_maximum_size_request_gets_the_same_answer_from_every_node(site):
+async def check_size_limits(site):
+    """A request of the maximum size gets the same answer from every node."""
+
     async def status(node, target, headers=b""):
         reader, writer = await asyncio.open_connection("127.0.0.1", URL(site.url(node)).port)
         with closing(writer):
@@ -305,8 +307,26 @@ async def refuse(app, scope, receive, send):
     await send({"type": "http.response.body", "body": b""})
 
 
-async def test_a_full_voter_forwards_its_requests_and_gets_none_from_other_nodes(site):
+async def check_waiting_read(site, monkeypatch):
+    """A waiting read is forwarded when its node turns out to be degraded."""
+    first, second, _ = site.voters
+
+    async def stalled(*_, **__):
+        site.cluster[first].store.free_bytes = lambda: 0
+        await asyncio.Future()
+
+    monkeypatch.setattr(site.cluster[first].service.reads, "read", stalled)
+    body = pkt(b"command=ls-refs\n") + FLUSH_PKT
+    headers = {"Content_Type": "application/x-git-upload-pack-request", "Git_Protocol": "version=2"}
+    answer = await call(site, "POST", f"/{WEB}.git/git-upload-pack", body, node=first, **headers)
+    assert b"refs/heads/main" in answer.body
+    assert site.forwarded == [second]
+
+
+async def test_a_full_voter_forwards_waiting_and_new_requests_and_gets_none_from_other_nodes(site, monkeypatch):
     full, second, third = site.voters
+    with monkeypatch.context() as patch:
+        await check_waiting_read(site, patch)
     await fill_disk(site, full)
     assert (await call(site, "GET", "/readyz", node=full)).status == 200
     for node in (full, site.outsider):
@@ -337,21 +357,6 @@ async def test_a_degraded_voter_declines_offers_and_serves_its_own_clients_if_al
     assert (await call(site, "PATCH", "/access", node=first, json={WEB: {"about": "The shop"}})).status == 200
 
 
-async def test_a_waiting_read_is_forwarded_when_its_node_turns_out_to_be_degraded(site, monkeypatch):
-    first, second, _ = site.voters
-
-    async def stalled(*_, **__):
-        site.cluster[first].store.free_bytes = lambda: 0
-        await asyncio.Future()
-
-    monkeypatch.setattr(site.cluster[first].service.reads, "read", stalled)
-    body = pkt(b"command=ls-refs\n") + FLUSH_PKT
-    headers = {"Content_Type": "application/x-git-upload-pack-request", "Git_Protocol": "version=2"}
-    answer = await call(site, "POST", f"/{WEB}.git/git-upload-pack", body, node=first, **headers)
-    assert b"refs/heads/main" in answer.body
-    assert site.forwarded == [second]
-
-
 async def test_a_node_that_builds_its_index_lets_another_node_check_the_rights(site, monkeypatch):
     node, eve = site.voters[0], await site.account("eve")
     rights, follower = site.cluster[node].service.access, site.cluster[node].service.access._follower
@@ -369,7 +374,8 @@ async def test_a_node_that_builds_its_index_lets_another_node_check_the_rights(s
     assert (await call(site, "GET", "/readyz", node=node)).status == 200
 
 
-async def test_a_signature_is_valid_for_only_one_request_to_one_node(site):
+async def check_signatures(site):
+    """A signature is valid for only one request to one node."""
     routing, (voter, other, _) = site.cluster[site.outsider].service.routing, site.voters
     context = '{"method": "GET", "scheme": "http", "host": null, "address": "127.0.0.1"}'
 
@@ -386,6 +392,11 @@ async def test_a_signature_is_valid_for_only_one_request_to_one_node(site):
     assert await status(voter, signed(voter), token="") == 401, "the voter checks the credential itself"
     assert await status(site.outsider, signed(site.outsider)) == 421, "there is no second hop"
     assert (await call(site, "POST", f"{upstream.PATH}ssh", node=voter)).status == 421
+
+
+async def test_forwarding_keeps_the_size_limits_and_needs_a_new_signature_for_each_request(site):
+    await check_signatures(site)
+    await check_size_limits(site)
 
 
 @pytest.mark.slow
