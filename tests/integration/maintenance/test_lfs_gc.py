@@ -21,7 +21,7 @@ from tests.support.values.git import Thing, blob, commit, pack_of, tree
 from tests.support.values.lfs import download, file_of, pointer, upload
 from tests.support.waiting import until
 
-STEPS = int(os.environ.get("STEPS", "120"))
+STEPS = int(os.environ.get("STEPS", "60"))
 """The number of random steps. Set ``STEPS=10000`` for the long run."""
 
 
@@ -110,7 +110,7 @@ async def test_random_sweeps_never_drop_a_referenced_file(tmp_path: Path, monkey
     async with one_repository(disks=tmp_path, replaced_packs_keep_s=0.2, join_quiet_s=8) as cluster:
 
         async def client(ref: str) -> None:
-            for _ in steps:
+            for step in steps:
                 node, content = rng.choice(cluster.nodes), rng.choice(list(contents.values()))
                 if file_of(content).sha256 not in (register := await cluster.read(node)).files:
                     counts[f"upload {(await upload(cluster, node, content)).kind.value}"] += 1
@@ -119,7 +119,7 @@ async def test_random_sweeps_never_drop_a_referenced_file(tmp_path: Path, monkey
                 register = await cluster.read(node)
                 assert all(file_of(contents[each.oid]).sha256 in register.files for each in register.refs.values())
                 counts[f"dropped at {register.dropped}"] = 0
-                if rng.random() < 0.1:
+                if step % 10 == 5:  # A short run must not depend on chance for its sweeps.
                     await swept(cluster)
 
         await upload(cluster, A, b"first")

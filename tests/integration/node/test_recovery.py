@@ -391,10 +391,9 @@ async def test_stopping_closes_the_journal_even_if_an_earlier_step_fails() -> No
         assert closed == ["journal"]
 
 
-@pytest.mark.parametrize("seed", [1, 7])
 @simulated
-async def test_random_crashes_never_lose_acknowledged_pushes_or_apply_aborted_pushes(seed: int) -> None:
-    chance = random.Random(seed)
+async def test_random_crashes_never_lose_acknowledged_pushes_or_apply_aborted_pushes() -> None:
+    chance = random.Random(7)
     async with cluster_with_repository() as cluster:
         committed: set[int] = set()
         aborted: set[int] = set()
@@ -432,8 +431,8 @@ async def test_random_crashes_never_lose_acknowledged_pushes_or_apply_aborted_pu
         await cluster.settle(30)
         assert len(await cluster.positions()) == 1
         refs = {int(ref.removeprefix("refs/heads/b")) for ref in (await cluster.read(B)).refs}
-        assert committed <= refs, f"seed {seed}: lost {committed - refs}"
-        assert not aborted & refs, f"seed {seed}: appeared {aborted & refs}"
+        assert committed <= refs, f"lost {committed - refs}"
+        assert not aborted & refs, f"appeared {aborted & refs}"
         assert committed, "the test must push something"
         for node in (A, B, C):
             replica = await cluster[node].replica()

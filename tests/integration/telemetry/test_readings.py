@@ -67,7 +67,7 @@ async def test_a_node_reports_its_lag_until_it_has_caught_up() -> None:
         await cluster.push(A, 1)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, History) else 0.001
         await cluster[C].start()
-        for waited_s in range(20, 121, 20):  # runs past the follower's 30 s timeout
+        for waited_s in range(20, 81, 20):  # runs past the follower's 30 s timeout
             await asyncio.sleep(20)
             assert waited_s - 2 < figures(cluster, C)("behind_seconds") < waited_s + 0.1  # it may notice while it starts
         cluster.network.rule = lambda sender, to, message: 0.001

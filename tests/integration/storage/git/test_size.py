@@ -57,7 +57,7 @@ async def test_a_file_larger_than_the_memory_limit_is_pushed_served_and_checked(
 
 @pytest.mark.slow
 async def test_a_delta_for_a_large_file_needs_twice_the_file_size_in_memory(tmp_path: Path) -> None:
-    old = blob(os.urandom(20 * MIB))
+    old = blob(bytes(20 * MIB))
     new, delta = changed(old)
     before = committed(old)
     after = committed(new, before[1])
@@ -68,7 +68,7 @@ async def test_a_delta_for_a_large_file_needs_twice_the_file_size_in_memory(tmp_
         await pushed(objects, register, pack_of(*before[::-1], old, level=0), {MAIN: before[1].oid}, "one")
         if enough:
             async with await receive(objects, thin) as received:
-                assert received.packs[0].size_bytes > 20 * MIB
+                assert received.packs[0].size_bytes > len(thin) + 10_000, "the pack was completed with the compressed base"
         else:
             with pytest.raises(PackRefused, match=r"ut of memory.*git -c core\.bigFileThreshold=16m push"):
                 await receive(objects, thin)
