@@ -38,7 +38,8 @@ def test_a_result_does_not_count_for_another_command(results):
     assert not results.has_passed(replace(GOOD, command="echo 5 writes"))
 
 
-def test_an_interruption_stops_the_running_proof_and_keeps_the_finished_one(results):
+def test_an_interruption_stops_the_running_proof_and_keeps_the_finished_one(results, monkeypatch):
+    monkeypatch.setattr("tests.proofs.runs.STOPPING_S", 1)  # the children of a background job ignore SIGINT
     endless = replace(GOOD, name="endless", command="sleep 600", minutes=0.5)
 
     def interrupt(line):

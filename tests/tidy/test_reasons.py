@@ -5,6 +5,8 @@ import re
 from collections import ChainMap
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[2]
 
 ADAPTERS = {
@@ -88,6 +90,7 @@ def decisions(sources):
             yield name, node.lineno
 
 
+@pytest.mark.slow
 def test_only_the_listed_adapters_test_the_text_of_a_message():
     files = (path for folder in ("api", "broker", "node") for path in (ROOT / folder).rglob("*.py"))
     found = dict(decisions({str(path.relative_to(ROOT)): path.read_text() for path in files}))

@@ -79,6 +79,7 @@ def observed(world):
     )
 
 
+@pytest.mark.slow
 @settings(max_examples=30, deadline=None)
 @given(st.lists(PATCH, min_size=3, max_size=10))
 def test_parts_behave_like_the_entries_in_a_record(changes):

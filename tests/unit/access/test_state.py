@@ -31,12 +31,14 @@ def content(state: AccessState) -> object:
     return dict(state.records), state.index.terms("", "~", 10_000)
 
 
+@pytest.mark.slow
 @given(worlds, worlds)
 def test_an_updated_state_equals_one_built_from_scratch(before: World, after: World) -> None:
     gone = {tag_of(name): None for name in before.keys() - after.keys()}
     assert content(access(before).updated(blobs(after) | gone)) == content(access(after))
 
 
+@pytest.mark.slow
 @given(worlds)
 def test_the_index_finds_every_record_that_a_client_may_edit(world: World) -> None:
     hook = {"url": "https://ci.example.org", "since": 1}

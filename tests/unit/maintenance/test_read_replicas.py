@@ -107,6 +107,7 @@ async def test_reads_go_to_the_nearest_copy_and_writes_go_to_the_voters():
         assert await first_choice(cluster.neighbor, write=False) in HOME
 
 
+@pytest.mark.slow
 @simulated
 async def test_read_replicas_are_added_and_removed_as_the_cluster_changes():
     async with Regions() as cluster:

@@ -4,6 +4,7 @@ import asyncio
 from collections import Counter
 from dataclasses import replace
 
+import pytest
 from msgspec import structs
 
 from node.access.records import ACCESS_REPOSITORY
@@ -44,6 +45,7 @@ def most_sent(counts):
     return max(Counter(sender for sender, _ in counts.elements()).values())
 
 
+@pytest.mark.slow
 @simulated
 async def test_only_active_voters_ping_often_and_a_dead_voter_is_detected_in_time():
     async with Placed(9) as cluster:
@@ -210,6 +212,7 @@ async def test_a_relayed_confirmation_of_access_rights_keeps_its_age():
         assert access.age_s >= now() - began_at - 0.001, "a node that lacks the confirmed version takes over nothing"
 
 
+@pytest.mark.slow
 @simulated
 async def test_non_voters_get_no_webhook_cursors_and_cannot_keep_access_rights_fresh_without_a_voter():
     async with HookCluster(nodes=node_ids(7), replicas=3) as cluster:

@@ -152,6 +152,7 @@ def test_invalid_identifiers_are_refused(check: object, text: str) -> None:
         check(text)
 
 
+@pytest.mark.slow
 @given(st.text(max_size=80))
 def test_a_parsed_name_is_safe_as_a_path(text: str) -> None:
     try:

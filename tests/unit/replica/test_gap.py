@@ -143,6 +143,7 @@ async def test_a_deletion_ends_the_search_for_unavailable_objects(update_first: 
         assert len(await cluster.positions()) == 1
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_gap_survives_a_rejoin_and_is_closed_afterwards() -> None:
     """Fetching later history must not close the gap, or linearizable reads would be served while objects are missing."""

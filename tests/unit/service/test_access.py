@@ -145,6 +145,7 @@ async def test_clients_that_queue_behind_a_failing_query_do_not_wait_twice() -> 
         assert clock.now() - began_at == pytest.approx(QUERY_TIMEOUT_S, abs=0.01)
 
 
+@pytest.mark.slow
 @simulated
 async def test_names_and_rights_are_written_and_confirmed_on_slow_disks() -> None:
     write_s = 4.0

@@ -74,6 +74,7 @@ async def finish(world, old, new):
     raise AssertionError("the rename makes no progress")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("inline", [100, 1])
 @simulated
 async def test_no_step_of_a_rename_changes_a_decision(monkeypatch, inline):

@@ -177,6 +177,7 @@ def simulated(rng: Random, clients: int, count: int, unknown: float) -> list[Ope
     return found
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=400)
 @given(st.lists(any_operation(), max_size=5))
 def test_the_checker_agrees_with_brute_force_on_any_small_history(operations: list[Operation]) -> None:
