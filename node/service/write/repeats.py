@@ -19,7 +19,7 @@ from dataclasses import dataclass, replace
 
 from node.access.rules import Credential
 from node.catalog.repositories import Listing, Resolved, has_other_end, requested_name
-from node.ports.errors import Busy, NodeError, ReadUnavailable, StorageError, TransportError
+from node.ports.errors import Busy, NodeError, ReadUnavailable, RepositoryAbsent, StorageError, TransportError
 from node.ports.journal import Journal
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.features import Feature
@@ -203,8 +203,15 @@ class Repeats:
         return outcome
 
     async def _read(self, arrival: Arrival) -> Register:
-        """Reads the repository by its ID, because it may have been renamed or moved to the trash since the first copy."""
-        return await self._reads.read(RepositoryName.parse(arrival.name.key), Consistency.LINEARIZABLE)
+        """Reads the repository by its ID, because it may have been renamed or moved to the trash since the first copy.
+        A deleted repository reads as empty. It keeps its history, which can still be searched for that copy."""
+        key = arrival.name.key
+        try:
+            return await self._reads.read(RepositoryName.parse(key), Consistency.LINEARIZABLE)
+        except RepositoryAbsent as absent:
+            if not (absent.position and absent.position.version):
+                raise
+            return Register(key, (await self._replicas.get(key)).voters, absent.position)
 
     async def _earlier(self, arrival: Arrival, register: Register) -> Outcome | None:
         """Returns the outcome for a repeat of a push that was committed up to ``register``, and ``None`` for any other push.

@@ -213,6 +213,25 @@ async def test_a_repeat_that_fails_a_check_waits_for_the_first_copy(error):
             await cluster.send(B, CREATE, before=partial(fail, error))
 
 
+@pytest.mark.parametrize("command", [ADVANCE, CREATE])
+@pytest.mark.parametrize("stopped", [None, C])
+@simulated
+async def test_a_push_whose_repository_is_deleted_meanwhile_is_refused_and_not_unknown(command, stopped):
+    async with Cluster() as cluster:
+        if stopped:
+            await cluster[stopped].crash()
+        refusal = await cluster.git_push(B, command, before=cluster.delete)
+        assert refusal.kind is REJECTED
+
+
+@simulated
+async def test_a_repeat_gets_the_first_answer_even_after_the_repository_was_deleted():
+    async with Cluster() as cluster:
+        first = await cluster.git_push(A, ADVANCE)
+        await cluster.delete()
+        assert same(await cluster.send(B, ADVANCE), first)
+
+
 @simulated
 async def test_a_repeat_is_not_refused_while_the_first_copy_is_stuck():
     async with Cluster() as cluster:
