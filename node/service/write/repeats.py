@@ -224,6 +224,8 @@ class Repeats:
         if search.moved_back_at:
             if not arrival.from_git:
                 return None
+            if search.found and not register.exists:
+                return _unknown("an identical push was committed, and the repository was deleted")
             reports = await self._reports(arrival)
             shown = max(report.advertised if report else 0 for report in reports)
             if shown >= search.moved_back_at:
@@ -250,9 +252,9 @@ class Repeats:
         """Searches history for the pushes with this key. Raises ``ReadUnavailable`` if some of the versions are missing."""
         repository, newest = register.repository, register.position.version
         since = max(newest - SEARCHED_MAX, 0)
-        first = await self._journal.find_key(repository, key)
         if (skipped := await self._journal.skipped(repository)) and skipped[-1] > since:
             raise ReadUnavailable("this node is still downloading the repository's history")
+        first = await self._journal.find_key(repository, key)  # only now, because the download may just have ended
         if first is None:
             return _Search()
         search = _Search(moved_back_at=since if first.change.base.version < since else 0)
@@ -329,7 +331,7 @@ def _may_be_elsewhere(arrival: Arrival, reports: Sequence[PushReport | None], re
     name = arrival.name
     if not isinstance(name, Resolved):
         return False
-    if has_other_end(name) and _has_new_value(arrival, register):
+    if has_other_end(name) and (not register.exists or _has_new_value(arrival, register)):
         return True
     return name.key != name.asked.key and all(report and not report.advertised for report in reports)
 

@@ -224,11 +224,39 @@ async def test_a_push_whose_repository_is_deleted_meanwhile_is_refused_and_not_u
         assert refusal.kind is REJECTED
 
 
+@pytest.mark.parametrize("confirmed", [True, False])
 @simulated
-async def test_a_repeat_gets_the_first_answer_even_after_the_repository_was_deleted():
+async def test_a_repeat_is_not_refused_if_the_repository_was_deleted_after_the_first_copy(confirmed):
     async with Cluster() as cluster:
-        first = await cluster.git_push(A, ADVANCE)
+        await cluster.advertise(A, confirmed=confirmed)
+        await cluster.send(A, ADVANCE)
         await cluster.delete()
+        assert (await cluster.send(B, ADVANCE)).kind is UNKNOWN
+
+
+@simulated
+async def test_a_push_to_a_deleted_repository_is_not_refused_if_the_other_end_of_an_outpost_may_have_a_copy():
+    async with Cluster() as cluster:
+        name = Resolved(NAME.owner, NAME.name, NAME.key, NAME, has_outposts=True)
+
+        async def removed():
+            await cluster.delete()
+            raise Busy("the outpost is being removed")
+
+        assert (await cluster.send(B, ADVANCE, name=name, before=removed)).kind is UNKNOWN
+
+
+@simulated
+async def test_a_repeat_finds_the_first_copy_in_history_whose_download_has_just_ended(monkeypatch):
+    async with Cluster() as cluster:
+        first, journal = await cluster.git_push(A, ADVANCE), cluster[B].journal
+
+        async def end_download(repository):
+            monkeypatch.undo()
+            return range(0)
+
+        monkeypatch.setattr(journal, "find_key", lambda *_, **__: asyncio.sleep(0))
+        monkeypatch.setattr(journal, "skipped", end_download)
         assert same(await cluster.send(B, ADVANCE), first)
 
 
