@@ -31,6 +31,8 @@ from tests.support.waiting import wait
 
 NAME, NODES, CLIENTS, TRIES = "ada/films", (1, 2, 3), 3, 60
 BUCKET_FAULTS = ("killed", "slow", "full", "damages")
+EXTRA_UPLOADS_MAX = 500
+"""Kills follow the clock, so a fast machine may finish early. It then goes on uploading until a disk has been lost."""
 
 
 class Run:
@@ -121,6 +123,10 @@ def main() -> int:
         faults += [clients.submit(run.hurt, server, enough, options.kill_every)] if server else []
         try:
             list(clients.map(run.upload, range(options.uploads)))
+            for number in range(options.uploads, options.uploads + EXTRA_UPLOADS_MAX):
+                if run.counts["disks lost"] or faults[0].done():
+                    break
+                run.upload(number)
         finally:
             enough.set()
         for each in faults:
