@@ -22,7 +22,7 @@ _NODE = {
     "problem": "",
 }
 
-_MEMBER = {"node_id": "node-1", "version": "0.6.0", "level": 4, "prepared_level": 4, "supported_level": 5, "obstacle": ""}
+_MEMBER = {"node_id": "node-1", "version": "0.7.0", "level": 5, "prepared_level": 5, "supported_level": 6, "obstacle": ""}
 
 
 @example(_NODE)
@@ -101,7 +101,7 @@ class UpgradeMember(TypedDict):
     obstacle: Annotated[str, "Why this member prevents finalizing; empty if it does not."]
 
 
-@example({"state": "ready", "level": 4, "supported_level": 5, "members": [_MEMBER]})
+@example({"state": "ready", "level": 5, "supported_level": 6, "members": [_MEMBER]})
 class UpgradeStatus(TypedDict):
     """The cluster level, and whether it can be raised."""
 

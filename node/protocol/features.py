@@ -56,6 +56,8 @@ class Feature(Enum):
     LARGE_DELEGATIONS = 5, "delegating large pushes"
     STATUS_REPORTERS = 5, "naming whose statuses count"
 
+    REPORTED_RIGHTS = 6, "counting a status by the rights with which it was reported"
+
     def __init__(self, level: int, description: str) -> None:
         self.level, self.description = level, description
 

@@ -41,6 +41,7 @@ FORMATS = {
     ),
     15: FormatChange(4),
     16: FormatChange(5),
+    17: FormatChange(6),
 }
 
 

@@ -62,7 +62,7 @@ def test_every_message_kind_has_a_sample_and_a_table_entry() -> None:
 
 def test_an_envelope_is_human_readable_json() -> None:
     envelope = json.loads(sealed(prepare(), claim()))
-    assert (envelope["v"], envelope["cluster"], envelope["sender"], envelope["receiver"]) == (7, "test", "node-1", "node-2")
+    assert (envelope["v"], envelope["cluster"], envelope["sender"], envelope["receiver"]) == (8, "test", "node-1", "node-2")
     assert (envelope["sent_at_ms"], envelope["life"]["journal"]) == (1_000_000, "journal of node-1")
     first, second = envelope["letters"]
     assert (first["kind"], first["id"], second["kind"], second["id"]) == (
