@@ -75,7 +75,8 @@ def upload_pack_v2(register: Register, *, bundles: bool = False) -> bytes:
 def receive_pack(register: Register, before: bytes = b"", user_agent: bytes = b"") -> Iterator[bytes]:
     """Advertises refs for a push, without HEAD or peeled values. An empty repository sends one placeholder line.
 
-    Kept refs (``kept_refs.py``) appear as ``.have`` lines, so a mirror push neither deletes them nor resends their objects."""
+    Kept refs (``unadvertised_refs.py``) appear as ``.have`` lines, so a mirror push neither deletes them nor resends
+    their objects."""
     refs, names, first = register.refs, visible(register.refs), []
     for prefix in KEPT_PREFIXES:
         part = below(names, prefix)

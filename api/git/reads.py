@@ -1,20 +1,20 @@
 """Chooses the read consistency for each step of git's protocol. Each read records the repository version in ``GitExchange``."""
 
-from contextlib import suppress
+from dataclasses import replace
 
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, Freshness, freshness_of
 from api.git.exchange import GitExchange
 from api.incomplete import require_complete
+from api.problems import Problem, problem
 from node.facade import Service
-from node.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReached
+from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.reasons import Reason, reason_of
 from node.protocol.model.register import Register
 from node.service.read.reads import Consistency
 
-READ_TO_PUSH_S = 0.3
-"""How long a push waits for silent peers when it reads the refs. It is short because the write also waits for them."""
-
-_FRESHNESS = (CONSISTENCY_HEADER.lower().encode(), MIN_VERSION_HEADER.lower().encode())
+_CONSISTENCY = CONSISTENCY_HEADER.lower().encode()
+_MIN_VERSION = MIN_VERSION_HEADER.lower().encode()
 
 
 async def read(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
@@ -47,30 +47,35 @@ async def for_capabilities(service: Service, exchange: GitExchange, name: Reposi
 async def to_push(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
     """Returns the refs to advertise for a push, and lets the node prepare for that push. Raises ``Busy`` if too many wait.
 
+    git says "up to date" on the strength of these refs alone. So a majority must confirm them, whatever the node's default
+    consistency is, unless the client itself asks for less (D1).
+
     The claim starts before the read, so that the two share a round trip. If the previous push was still in doubt here, the
     claim can start only after the read, which has waited for its outcome."""
+    if _CONSISTENCY not in exchange.headers:
+        fresh = replace(fresh, consistency=Consistency.LINEARIZABLE)
     service.writes.check(name)
     await service.writes.expect(name)
-    register = await _newest_available(service, exchange, name, fresh)
+    try:
+        register = await read(service, exchange, name, fresh)
+    except ReadUnavailable as error:
+        if reason_of(error.sentence) is not Reason.NO_QUORUM:
+            raise
+        exchange.position = error.position
+        raise _no_quorum(exchange, await service.writes.unreachable_quorum(name, error)) from error
     await service.writes.expect(name)
+    if exchange.resends:  # Only now is it certain that no copy of the push can commit.
+        confirmed = fresh.consistency is Consistency.LINEARIZABLE
+        obstacle = await service.writes.missing_quorum(name, confirmed=confirmed)
+        if obstacle:
+            raise _no_quorum(exchange, obstacle)
     return register
 
 
-async def _newest_available(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
-    """Returns the newest refs that this node can get. Without a majority, the local refs are enough, because the
-    coordinator rechecks the old values.
-
-    A slow read is awaited, because outdated refs would make the push fail. So are silent peers if this node lacks the
-    repository, because one of them may have just created it."""
-    try:
-        async with service.reads.unless_silent(name, READ_TO_PUSH_S):
-            return await read(service, exchange, name, fresh)
-    except VersionNotReached:
-        raise
-    except (ReadUnavailable, TimeoutError):
-        with suppress(RepositoryAbsent):
-            return await read(service, exchange, name, Freshness(Consistency.LOCAL, fresh.at_least))
-    return await read(service, exchange, name, fresh)
+def _no_quorum(exchange: GitExchange, reason: str) -> Problem:
+    """Returns the problem, and has the request counted as a push that failed."""
+    exchange.log_entry.route = "push"
+    return problem("quorum-not-reached", reason)
 
 
 async def find(service: Service, exchange: GitExchange, name: RepositoryName) -> None:
@@ -85,7 +90,8 @@ async def find(service: Service, exchange: GitExchange, name: RepositoryName) ->
 
 def freshness(exchange: GitExchange) -> Freshness:
     """Parses the freshness headers. A repeated header is refused, because ``GitExchange`` joins its values with commas."""
-    consistency, min_version = exchange.headers.get(_FRESHNESS[0]), exchange.headers.get(_FRESHNESS[1])
+    consistency = exchange.headers.get(_CONSISTENCY)
+    min_version = exchange.headers.get(_MIN_VERSION)
     return freshness_of(
         [] if consistency is None else [consistency.decode("latin-1")],
         [] if min_version is None else [min_version.decode("latin-1")],

@@ -13,12 +13,12 @@ from time import monotonic
 from api.git.body import ClientGone
 from api.git.budget import Budget, Share
 from api.git.exchange import GitExchange
-from api.git.kept_refs import names_kept_refs, translate
 from api.git.pkt import FLUSH_PKT, TooManyBytes, pkt
 from api.git.problems import FAILURES
 from api.git.push_parser import BadPushRequest, CommandList, PushRequestParser
 from api.git.report_status import LimitExceeded, remark, report, unknown_notice
 from api.git.side_band import RESULT, SideBand
+from api.git.unadvertised_refs import needs_translation, translate
 from api.outpost_routing import region_of
 from api.problems import Problem
 from api.request_log import RequestLogEntry, RequestResult
@@ -133,7 +133,8 @@ async def _answer(
     notice = unknown_notice(outcome, url) if request.side_band and request.shows_missing_status else ""
     said = report(request.commands, outcome, atomic=request.atomic, url=url, written_as=written_as, omit_unknown=bool(notice))
     result = f"gitquorum: {notice}" if notice else remark(outcome, region_of(name))
-    remarks = "\n".join(filter(None, (result, _renamed(outcome, written_as), exchange.warning, exchange.moved)))
+    lines = (_missing(request.commands, written_as), result, _renamed(outcome, written_as), exchange.warning, exchange.moved)
+    remarks = "\n".join(filter(None, lines))
     await band.finish(said if request.wants_report else b"", remarks)
 
 
@@ -189,8 +190,14 @@ async def _push(
     try:
         if request.refusal:
             return LimitExceeded(request.refusal), {}
-        if names_kept_refs(commands):
-            register = await service.reads.read(name, Consistency.LINEARIZABLE, client=exchange.client)
+        if any(map(needs_translation, commands)):
+            try:
+                register = await service.reads.read(name, Consistency.LINEARIZABLE, client=exchange.client)
+            except NodeError as error:
+                if not exchange.may_be_repeat:
+                    raise
+                arrival = _arrival(exchange, name, by, request, commands)
+                return await service.writes.repeats.after_error(arrival, error), {}
             commands, written_as = await asyncio.to_thread(translate, commands, register.refs)
             if not commands:
                 return _NOTHING_TO_WRITE, written_as
@@ -233,6 +240,12 @@ def _arrival(
     client = digest_of_client(by)
     key = key_of(client, request.commands, (*sorted(request.capabilities), b"", *request.options))
     return Arrival(name, commands, client, key, exchange.resends)
+
+
+def _missing(commands: Sequence[Command], written_as: Mapping[str, str | None]) -> str:
+    """Returns git's warning if the client deletes a ref that does not exist. Otherwise returns an empty string."""
+    deletes_missing = any(command.deletes and command.ref in written_as for command in commands)
+    return "warning: deleting a non-existent ref" if deletes_missing else ""
 
 
 def _renamed(outcome: Outcome | NodeError, written_as: Mapping[str, str | None]) -> str:

@@ -35,7 +35,7 @@ def report(
     omit_unknown: bool = False,
 ) -> bytes:
     """Returns the unpack status, then one line per command. If the outcome is unknown, the user is told to look it up at
-    ``url``, this node's URL. ``written_as`` maps pushed refs to their stored names (``kept_refs.py``).
+    ``url``, this node's URL. ``written_as`` maps pushed refs to their stored names (``unadvertised_refs.py``).
 
     The format has only "ok" and "ng", and git prints "remote rejected" for the latter. With ``omit_unknown``, a ref whose
     outcome is unknown gets no line, so that git prints "remote failure". The caller must then show ``unknown_notice``."""

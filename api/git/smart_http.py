@@ -39,7 +39,6 @@ from node.ports.errors import AccessRefused, ReadRefused
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.service.read.reads import Consistency
 from node.service.routing import Elsewhere, allow_stand_in, require_local, require_node
 
 QUERY_FIELDS_MAX = 16
@@ -165,11 +164,7 @@ class SmartHttp:
         fresh, head = reads.freshness(exchange), pkt(f"# service={service}\n".encode()) + FLUSH_PKT
         if service == "git-receive-pack":
             register = await reads.to_push(self._service, exchange, name, fresh)
-            confirmed = exchange.consistency is Consistency.LINEARIZABLE
-            if exchange.resends and (obstacle := await self._service.writes.missing_quorum(name, confirmed=confirmed)):
-                exchange.log_entry.route = "push"  # only now is it certain that no copy of the push can commit (D1)
-                raise problem("quorum-not-reached", obstacle)
-            self._service.writes.repeats.advertised(register, by, confirmed=confirmed)
+            self._service.writes.repeats.advertised(register, by)
             pieces = advertise.receive_pack(register, head, exchange.headers.get(b"user-agent", b""))
         elif _protocol_version(exchange) == 2:
             register = await reads.for_capabilities(self._service, exchange, name, fresh)

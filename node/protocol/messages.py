@@ -748,7 +748,7 @@ class PushReport:
     advertised: int
     """The highest version that the node remembers having advertised to that client for a push, or 0."""
     forgotten_to: int
-    """The node may have forgotten advertisements up to this version."""
+    """The node may have forgotten advertisements up to this version. Only releases before 0.7.0 read it."""
 
 
 @dataclass(frozen=True, slots=True)

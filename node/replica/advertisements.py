@@ -1,28 +1,27 @@
-"""Remembers which versions of one repository this node has advertised to clients that were about to push (D3).
+"""Remembers which versions of one repository this node has advertised to clients that were about to push (D3, D5).
 
-The memory lasts as long as the replica stays loaded. It may overstate a version, but never understates one.
+The memory lasts as long as the replica stays loaded. A forgotten advertisement can make an outcome unknown, but never wrong.
 """
 
 from collections import OrderedDict
 
 CLIENTS_MAX = 256
 
-UNCONFIRMED = 2**62
-"""The version that is noted for refs that no majority has confirmed. Such refs may be advertised at any later version."""
+EVERY_VERSION = 2**62
+"""The value of ``PushReport.forgotten_to``. With less, a node before 0.7.0 could infer a success from the report."""
 
 
 class Advertisements:
     """The highest version that each recent client was shown."""
 
-    def __init__(self, version: int) -> None:
-        self.forgotten_to = version
-        """Advertisements up to this version may be missing, because they preceded the loading or were evicted."""
+    def __init__(self) -> None:
         self._versions: OrderedDict[str, int] = OrderedDict()
 
     def note(self, client: str, version: int) -> None:
-        self._versions[client] = max(version, self._versions.pop(client, 0))
+        shown_before = self._versions.pop(client, 0)
+        self._versions[client] = max(version, shown_before)
         if len(self._versions) > CLIENTS_MAX:
-            self.forgotten_to = max(self.forgotten_to, self._versions.popitem(last=False)[1])
+            self._versions.popitem(last=False)
 
     def shown_to(self, client: str) -> int:
         """Returns the highest version that the client was shown, or 0."""

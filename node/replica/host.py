@@ -89,7 +89,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.reads.staleness import Confirmation
 from node.protocol.replica import Replica, machines
-from node.replica.advertisements import Advertisements
+from node.replica.advertisements import EVERY_VERSION, Advertisements
 from node.replica.applier import Applier
 from node.replica.catch_up import CatchingUp
 from node.replica.commits import Commits
@@ -135,7 +135,7 @@ class ReplicaHost:
         """When a majority last confirmed this copy. Bounded reads use it to compute staleness."""
         self.rounds_ended: RoundsEnded | None = None
         """The latest result of ``end_rounds``."""
-        self.advertisements = Advertisements(loaded.register.position.version)
+        self.advertisements = Advertisements()
         self._receiving = Counter[str]()
         """The idempotency keys of the pushes that this node is receiving, checking or waiting for."""
         self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
@@ -259,7 +259,7 @@ class ReplicaHost:
         changes = (*self._messaging.preparing, *([doubt] if doubt else ()))  # their coordinator may have no record (C15)
         in_doubt = any(request.key == key for change in changes for request in change.requests)
         pending = key in self._receiving or self._answers.has_key(key) or in_doubt
-        return PushReport(pending, self.advertisements.shown_to(query.client), self.advertisements.forgotten_to)
+        return PushReport(pending, self.advertisements.shown_to(query.client), forgotten_to=EVERY_VERSION)
 
     def request(self, sender: NodeId, number: str, message: TransportRequest, obstacle: str = "") -> None:
         """Handle a peer's verified claim, prepare, abort or commit. The reply is sent once its effects are durable."""

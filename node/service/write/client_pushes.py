@@ -46,7 +46,7 @@ class ClientPushes:
         self._access, self._protector, self._pushes = access, protector, pushes
 
     async def push(self, request: PushRequest, by: Credential) -> Outcome:
-        """Runs a push, unless it repeats one that was committed (D2)."""
+        """Runs a push. Over HTTP, its outcome also accounts for the other copies that git may have sent (D1)."""
         if request.arrival is None:
             return await self._push(request, by)
         with request.wait.on("the other nodes"):

@@ -87,8 +87,6 @@ def select(commands: Sequence[Command], level: int, *, client: bool = True) -> t
         ref = RefName(command.ref)
         if times[ref] > 1:
             refusals[ref] = "multiple updates for one ref are not allowed"
-        elif command.old == command.new and command.deletes:
-            refusals[ref] = Reason.REF_ABSENT.sentence()
         elif len(updates) >= UPDATES_PER_REQUEST_MAX:
             refusals[ref] = f"more than {UPDATES_PER_REQUEST_MAX} refs in one push, push it again"
         else:
@@ -97,7 +95,11 @@ def select(commands: Sequence[Command], level: int, *, client: bool = True) -> t
                     (check_deletable_ref if command.deletes else check_writable_ref)(ref)
                 update = RefUpdate(ref, command.old, command.new)
                 check_ref_level(ref, level)
-                updates.append(update)
             except NameRefused as error:
                 refusals[ref] = str(error)
+                continue
+            if command.deletes and command.old == ZERO_OID:
+                refusals[ref] = Reason.REF_MOVED.sentence(note=" (stale: it did not exist when the push began)")
+            else:
+                updates.append(update)
     return updates, refusals

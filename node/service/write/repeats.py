@@ -1,58 +1,60 @@
-"""Answers a repeated push as its first copy was answered (D1–D5).
+"""Keeps the answer to a push true although git may have sent that push twice (D1–D5).
 
-If a reused connection dies before the answer, curl sends git's POST again, and it may reach another node. The repeat has the
-same bytes as the first copy, and git adds nothing that identifies a push. So each push stores a digest of its credential and
-commands as its idempotency key, and every node finds the first copy in history. Neither the connection nor the headers can
-show that a POST is the first copy, because a proxy may share its connections and need not announce itself.
+If a reused connection dies before the answer, curl sends git's POST again, perhaps to another node. git adds nothing that
+identifies a push, so no node can tell such a repeat from a deliberate push with the same bytes. This module does not try.
+It gives only answers that are true in both cases:
 
-A deliberate later push can have the same digest, but only if the refs were moved back and then advertised to the client again.
-The voters therefore remember their advertisements (``replica/advertisements.py``).
+    success   this copy has written the ref, or a majority has just confirmed that the ref has the pushed value
+    refusal   no identical push has written the ref, and none is pending
+    unknown   anything else, together with what is known
 
-A copy that is still in transit when its repeat is refused cannot be found. It meets the same checks when it arrives.
+Identical pushes share an idempotency key, by which ``identical_pushes.py`` finds them in history. A copy that is still in
+transit when git ends cannot be found. It meets the same checks when it arrives.
 """
 
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from node.access.rules import Credential
-from node.catalog.repositories import Listing, Resolved, has_other_end, requested_name
+from node.catalog.repositories import Listing, has_other_end, requested_name
 from node.ports.errors import Busy, NodeError, ReadUnavailable, RepositoryAbsent, StorageError, TransportError
 from node.ports.journal import Journal
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST
 from node.protocol.messages import HistoryEntry, PushQuery, PushReport
-from node.protocol.model.change import ChangeKind, Request
-from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, RepoId, TxnId, digest_of
+from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, TxnId, digest_of
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.refs import Draft
 from node.protocol.model.register import Register
-from node.replica.advertisements import UNCONFIRMED
 from node.replica.host import ReplicaHost
 from node.replica.parts import ClusterView, Environment
 from node.replica.replicas import Replicas
 from node.service.read.reads import Consistency, Reads
 from node.service.write.command import Arrival, Command, select
+from node.service.write.identical_pushes import IdenticalPushes, find_identical
 
 KEY_PREFIX = "push "
 """The prefix of a push's idempotency key. Clients' keys never contain a space."""
 DIGEST_DIGITS = 24
 QUERY_TIMEOUT_S = 1.0
 """How long to wait for the report of a voter that answers no heartbeats."""
-PAUSE_S, PAUSE_MAX_S = 0.1, 1.0
+PAUSE_S = 0.1
+PAUSE_MAX_S = 1.0
 """The pause between two searches while an earlier copy may still commit. It grows with the time waited."""
-SEARCHED_MAX = 4096
-"""How many of the latest versions are searched for an earlier copy."""
-PAGE = 128
 NEW_NAME_MS = 600_000
 """For this long after a repository has received its name, an earlier copy may have reached the name's previous holder."""
 
 REFUSED_BEFORE = "it was refused when this push first arrived; push again to see the reason"
 
 AsCommitted = Callable[[RepositoryName, HistoryEntry, TxnId], Awaitable[Outcome]]
+Failure = Outcome | NodeError
+"""The result of a copy that has not written all its refs."""
+Reports = Sequence[PushReport | None]
+"""One report for each voter, or ``None`` if that voter has given none."""
 
 
 def digest_of_client(by: Credential) -> str:
@@ -67,21 +69,8 @@ def key_of(client: str, commands: Iterable[Command], words: Iterable[bytes]) -> 
     return KEY_PREFIX + digest_of(client, *lines, *(word.hex() for word in words))[:DIGEST_DIGITS]
 
 
-@dataclass(slots=True)
-class _Search:
-    """What history says about the pushes with one key."""
-
-    found: tuple[HistoryEntry, Request] | None = None
-    """The latest such push."""
-    moved_back_at: int = 0
-    """The first version after that push at which all its refs had their old values again, or 0. If the push is too old to be
-    found, this is the first version that was searched."""
-    same_voters: bool = True
-    """Whether the voters have stayed the same since that push."""
-
-
 class Repeats:
-    """Recognizes the repeats among the pushes that one node receives."""
+    """Answers the pushes that one node receives over HTTP."""
 
     def __init__(
         self,
@@ -92,115 +81,146 @@ class Repeats:
         reads: Reads,
         as_committed: AsCommitted,
     ) -> None:
-        self._config, self._clock, self._journal = env.config, env.clock, journal
-        self._peers, self._catalog = cluster.peers, cluster.catalog
+        self._config = env.config
+        self._clock = env.clock
+        self._journal = journal
+        self._peers = cluster.peers
+        self._catalog = cluster.catalog
         self._replicas = replicas
         self._reads = reads
         self._as_committed = as_committed
 
-    def advertised(self, register: Register, by: Credential, *, confirmed: bool) -> None:
-        """Notes that the client is shown these refs for a push. ``confirmed`` means that they came from a linearizable read."""
-        if (replica := self._replicas.peek(register.repository)) is not None:
-            client, listing = digest_of_client(by), self._catalog.get(register.repository)
-            replica.advertisements.note(client, register.position.version if confirmed else UNCONFIRMED)
-            if listing and (listing.last or listing.follows):
-                replica.advertisements.note(_under_this_name(client, listing), register.position.version)
+    def advertised(self, register: Register, by: Credential) -> None:
+        """Notes that the client is shown these refs for a push."""
+        replica = self._replicas.peek(register.repository)
+        if replica is None:
+            return
+        client = digest_of_client(by)
+        replica.advertisements.note(client, register.position.version)
+        listing = self._catalog.get(register.repository)
+        if listing and (listing.last or listing.follows):
+            replica.advertisements.note(_under_this_name(client, listing), register.position.version)
 
     async def once(self, arrival: Arrival, push: Callable[[], Awaitable[Outcome]]) -> Outcome:
-        """Calls ``push``, unless an earlier copy of the request was committed. Raises what ``push`` raises, if it is certain
-        that no copy was committed."""
+        """Calls ``push`` unless that could write a push twice, and returns an outcome that is true of all copies.
+        Raises what ``push`` raises if no copy has written anything."""
         try:
             replica = await self._replicas.get(arrival.name.key)
-            if earlier := await self._before(arrival, replica):
-                return earlier
-            if await self._may_be_for_previous_holder(arrival, replica):
-                return _unknown("the name has just passed to this repository, and the push may be meant for another one")
-            with replica.receiving(arrival.key):
-                outcome = await push()
+            outcome = await self._without_writing(arrival, replica)
+            if outcome is None:
+                with replica.receiving(arrival.key):
+                    outcome = await push()
         except NodeError as error:
-            if earlier := await self._instead_of(arrival, error):
-                return earlier
-            raise
-        if outcome.kind is OutcomeKind.COMMITTED:
-            return await self._with_earlier_refs(arrival, outcome) if outcome.rejections else outcome
-        if outcome.kind is OutcomeKind.UNKNOWN:
-            advice = "an earlier copy of this push may commit even if this transaction is aborted, so fetch to see the refs"
-            return replace(outcome, reason=f"{outcome.reason}; {advice}") if arrival.from_git else outcome
-        return await self._instead_of(arrival, outcome) or outcome
+            return await self.after_error(arrival, error)
+
+        if outcome.kind is OutcomeKind.COMMITTED and not outcome.rejections:
+            return outcome
+        if outcome.kind is not OutcomeKind.UNKNOWN:
+            return await self._instead_of(arrival, outcome) or outcome
+        if not (arrival.from_git and outcome.txn):
+            return outcome
+        # An earlier copy may also have written the refs that this copy was refused.
+        advice = "an earlier copy of this push may commit even if this transaction is aborted, so fetch to see the refs"
+        return replace(outcome, reason=f"{outcome.reason}; {advice}", rejections=())
+
+    async def after_error(self, arrival: Arrival, error: NodeError) -> Outcome:
+        """Raises the error that stopped this copy if no copy has written anything. Otherwise returns the push's outcome."""
+        outcome = await self._instead_of(arrival, error)
+        if outcome is None:
+            raise error
+        return outcome
 
     async def committed(self, arrival: Arrival) -> Outcome | None:
-        """Returns the outcome of an earlier copy that is known to be committed."""
+        """Returns the outcome of an identical push whose refs still have the pushed values."""
         with suppress(NodeError):
-            earlier = await self._earlier(arrival, await self._read(arrival))
-            return earlier if earlier and earlier.kind is OutcomeKind.COMMITTED else None
+            register = await self._read(arrival)
+            identical = await find_identical(self._journal, register, arrival.key)
+            if identical and _is_in_effect(arrival, identical, register):
+                return await self._success(arrival, identical)
         return None
 
-    async def _before(self, arrival: Arrival, replica: ReplicaHost) -> Outcome | None:
-        """Searches this node's history before the push runs. For a new push, that needs no peer and no write to the disk."""
-        if not await self._journal.find_key(replica.repository, arrival.key, flush=_has_new_value(arrival, replica.register)):
-            return None
-        with suppress(ReadUnavailable):  # run the push: if it is a repeat, it is either applied again or examined again
-            return await self._earlier(arrival, await self._read(arrival))
+    async def _without_writing(self, arrival: Arrival, replica: ReplicaHost) -> Outcome | None:
+        """Returns the outcome of a copy that must not run. For a new push, this needs no peer and no write to the disk."""
+        flush = _has_new_value(arrival, replica.register)
+        if await self._journal.find_key(replica.repository, arrival.key, flush=flush):
+            with suppress(ReadUnavailable):  # The push then runs, and a refusal of it is examined afterwards.
+                register = await self._read(arrival)
+                identical = await find_identical(self._journal, register, arrival.key)
+                if identical and _is_in_effect(arrival, identical, register):
+                    return await self._success(arrival, identical)
+                if identical and not await self._may_write_again(arrival, identical):
+                    return _unknown(_facts(identical, register))
+        if await self._may_be_for_previous_holder(arrival, replica):
+            return _unknown("the name has just passed to this repository, and the push may be meant for another one")
         return None
+
+    async def _may_write_again(self, arrival: Arrival, identical: IdenticalPushes) -> bool:
+        """Whether the client has read the refs since the identical push was overwritten, as a deliberate push does (D3)."""
+        if not (arrival.from_git and self._may_query):
+            return True
+        version = identical.overwritten_at or identical.version + 1
+        reports = await self._reports(arrival)
+        return any(report and report.advertised >= version for report in reports)
 
     async def _may_be_for_previous_holder(self, arrival: Arrival, replica: ReplicaHost) -> bool:
         """Whether the repository has just received the requested name, and no voter has shown it to the client since (D5)."""
         listing = self._catalog.get(replica.repository)
-        if not (listing and arrival.from_git and self._may_query) or requested_name(arrival.name).key != listing.key:
+        if not (listing and arrival.from_git and self._may_query):
+            return False
+        if requested_name(arrival.name).key != listing.key:
             return False
         if listing.last:
             is_new = not self._clock.bounds().passed(listing.last.at_ms + NEW_NAME_MS)
         else:
             is_new = bool(listing.follows) and not replica.register.refs
-        if not is_new or replica.advertisements.shown_to(client := _under_this_name(arrival.client, listing)):
+        client = _under_this_name(arrival.client, listing)
+        if not is_new or replica.advertisements.shown_to(client):
             return False
-        return not any(report and report.advertised for report in await self._reports(replace(arrival, client=client)))
+        reports = await self._reports(replace(arrival, client=client))
+        return not any(report and report.advertised for report in reports)
 
-    async def _instead_of(self, arrival: Arrival, failure: Outcome | NodeError) -> Outcome | None:
+    async def _instead_of(self, arrival: Arrival, failure: Failure) -> Outcome | None:
         """Returns the outcome to report instead of ``failure``, or ``None`` if the failure is true of every copy (D4)."""
-        # An earlier copy need not have met such a failure, which belongs to one node or one moment.
-        transient = isinstance(failure, Busy | StorageError | ReadUnavailable) or (
-            isinstance(failure, Outcome) and failure.kind is OutcomeKind.ABORTED
-        )
-        if transient and not arrival.from_git:
+        if _is_transient(failure) and not arrival.from_git:
             return None
-        with suppress(NodeError, TimeoutError):
+        try:
             async with asyncio.timeout(self._config.timing.limit_s):
-                began_at = pending_at = self._clock.now()
-                while True:
-                    # Ask before reading, so that the read sees a copy that has ended in between.
-                    reports = await self._reports(arrival)
-                    register = await self._read(arrival)
-                    if earlier := await self._earlier(arrival, register):
-                        return earlier
-                    now = self._clock.now()
-                    if any(report and report.pending for report in reports):
-                        pending_at = now
-                    elif all(reports) or not _premature(arrival, failure, register):
-                        break
-                    elif now - pending_at >= self._config.read_timeout_s:
-                        raise TimeoutError  # only a silent voter can have the copy
-                    await asyncio.sleep(min(max(PAUSE_S, (now - began_at) / 8), PAUSE_MAX_S))
-            # A copy may wait on a voter that has given no report. To commit, it must pass the rules and have the right old
-            # values, so a refusal for either stands. Otherwise one stopped node would make every refusal unknown.
-            may_be_unseen = transient and not all(reports)
-            if not (may_be_unseen or _may_be_elsewhere(arrival, reports, register)):
-                return None
-        if not arrival.from_git:
-            return None
-        if isinstance(failure, NodeError):
-            return _unknown(str(failure))
-        reason = failure.reason or next((reason for _, reason in failure.rejections), "it was refused")
-        return replace(_unknown(reason), txn=failure.txn)  # the log and the trace still name this copy's transaction
+                reports, register, identical = await self._wait_for_copies(arrival, failure)
+                if identical and _contradicts(identical, failure):
+                    if _is_in_effect(arrival, identical, register):
+                        return await self._success(arrival, identical)
+                    return _unknown(_facts(identical, register), failure)
+            doubt = _doubt(arrival, failure, reports, register)
+        except (NodeError, TimeoutError):
+            doubt = "an earlier copy may take effect"
+        return _unknown(doubt, failure) if doubt and arrival.from_git else None
 
-    async def _with_earlier_refs(self, arrival: Arrival, outcome: Outcome) -> Outcome:
-        """Removes the rejections of refs that an earlier copy has written. The two copies passed different checks."""
-        with suppress(NodeError):
-            search = await self._search(await self._read(arrival), arrival.key, without=outcome.txn)
-            if search.found and not search.moved_back_at:
-                written = {update.ref for update in search.found[1].updates}
-                return replace(outcome, rejections=tuple(each for each in outcome.rejections if each[0] not in written))
-        return outcome
+    async def _wait_for_copies(self, arrival: Arrival, failure: Failure) -> tuple[Reports, Register, IdenticalPushes | None]:
+        """Waits until no pending copy can change the answer. Raises ``TimeoutError`` if a silent voter may hold such a copy."""
+        began_at = pending_at = self._clock.now()
+        while True:
+            # Ask before reading, so that the read sees a copy that has ended in between.
+            reports = await self._reports(arrival)
+            register = await self._read(arrival)
+            identical = await find_identical(self._journal, register, arrival.key)
+            now = self._clock.now()
+            if identical and _is_in_effect(arrival, identical, register) and not _unwritten(arrival, identical):
+                break
+            if any(report and report.pending for report in reports):
+                pending_at = now
+            elif all(reports) or not _is_premature(arrival, failure, register):
+                break
+            elif now - pending_at >= self._config.read_timeout_s:
+                raise TimeoutError
+            pause_s = max(PAUSE_S, (now - began_at) / 8)
+            await asyncio.sleep(min(pause_s, PAUSE_MAX_S))
+        return reports, register, identical
+
+    async def _success(self, arrival: Arrival, identical: IdenticalPushes) -> Outcome:
+        outcome = await self._as_committed(arrival.name, identical.entry, identical.txn)
+        reasons = dict(outcome.rejections)
+        rejections = tuple((ref, reasons.get(ref, REFUSED_BEFORE)) for ref in _unwritten(arrival, identical))
+        return replace(outcome, rejections=rejections)
 
     async def _read(self, arrival: Arrival) -> Register:
         """Reads the repository by its ID, because it may have been renamed or moved to the trash since the first copy.
@@ -211,80 +231,14 @@ class Repeats:
         except RepositoryAbsent as absent:
             if not (absent.position and absent.position.version):
                 raise
-            return Register(key, (await self._replicas.get(key)).voters, absent.position)
-
-    async def _earlier(self, arrival: Arrival, register: Register) -> Outcome | None:
-        """Returns the outcome for a repeat of a push that was committed up to ``register``, and ``None`` for any other push.
-        ``register`` must come from a linearizable read: a lagging copy may not show that the refs were moved back (D2).
-
-        Raises:
-            ReadUnavailable: this node cannot tell. Running the push does no harm, but its refusal would prove nothing.
-        """
-        search = await self._search(register, arrival.key)
-        if search.moved_back_at:
-            if not arrival.from_git:
-                return None
-            if search.found and not register.exists:
-                return _unknown("an identical push was committed, and the repository was deleted")
-            reports = await self._reports(arrival)
-            shown = max(report.advertised if report else 0 for report in reports)
-            if shown >= search.moved_back_at:
-                return None
-            if search.found is None or not self._may_query:
-                raise ReadUnavailable("an identical push was committed before")
-            version = search.found[0].change.position.version
-            remembered = all(report and report.forgotten_to < version for report in reports)
-            if not (remembered and search.same_voters) or has_other_end(arrival.name):
-                return _unknown(f"an identical push was committed as version {version}, and its refs were moved back")
-            if not shown:
-                return None  # this client pushes without reading the refs, so its silence proves nothing
-        if search.found is None:
-            return None
-        entry, request = search.found
-        if has_other_end(arrival.name):  # the other end may have moved the refs back, and advertised them for a new push
-            return _unknown(f"an identical push was committed as version {entry.change.position.version}")
-        outcome = await self._as_committed(arrival.name, entry, request.txn)
-        reasons, written = dict(outcome.rejections), {update.ref for update in request.updates}
-        refused = (RefName(command.ref) for command in arrival.commands if command.ref not in written)
-        return replace(outcome, rejections=tuple((ref, reasons.get(ref, REFUSED_BEFORE)) for ref in refused))
-
-    async def _search(self, register: Register, key: str, without: str = "") -> _Search:
-        """Searches history for the pushes with this key. Raises ``ReadUnavailable`` if some of the versions are missing."""
-        repository, newest = register.repository, register.position.version
-        since = max(newest - SEARCHED_MAX, 0)
-        if (skipped := await self._journal.skipped(repository)) and skipped[-1] > since:
-            raise ReadUnavailable("this node is still downloading the repository's history")
-        first = await self._journal.find_key(repository, key)  # only now, because the download may just have ended
-        if first is None:
-            return _Search()
-        search = _Search(moved_back_at=since if first.change.base.version < since else 0)
-        since = max(since, first.change.base.version)
-        old: dict[RefName, Oid] = {}
-        moved: set[RefName] = set()
-        while since < newest:
-            for entry in await self._page(repository, since):
-                change, since = entry.change, entry.change.position.version
-                search.same_voters &= change.kind is not ChangeKind.HANDOVER
-                for request in change.requests:
-                    if request.key == key and request.txn != without:
-                        search, old = _Search((entry, request)), {update.ref: update.old for update in request.updates}
-                    for update in (update for update in request.updates if update.ref in old):
-                        (moved.discard if update.new == old[update.ref] else moved.add)(update.ref)
-                if search.found and not search.moved_back_at and (change.kind is ChangeKind.DELETE or moved.isdisjoint(old)):
-                    search.moved_back_at = since
-        return search
-
-    async def _page(self, repository: RepoId, since: int) -> Sequence[HistoryEntry]:
-        if entries := await self._journal.history(repository, since, PAGE):
-            return entries
-        raise ReadUnavailable(f"this node's journal does not have version {since + 1} yet")
+            replica = await self._replicas.get(key)
+            return Register(key, replica.voters, absent.position)
 
     @property
     def _may_query(self) -> bool:
         return self._journal.levels.current.allows(Feature.PUSH_QUERIES)
 
-    async def _reports(self, arrival: Arrival) -> list[PushReport | None]:
-        """Returns this node's report and one for each other voter, which is ``None`` if that voter has given none."""
+    async def _reports(self, arrival: Arrival) -> Reports:
         replica = await self._replicas.get(arrival.name.key)
         query = PushQuery(replica.repository, arrival.key, arrival.client)
         others = await asyncio.gather(*(self._report_of(peer, query) for peer in replica.peers))
@@ -292,8 +246,9 @@ class Repeats:
 
     async def _report_of(self, peer: NodeId, query: PushQuery) -> PushReport | None:
         if self._may_query and peer not in self._peers.silent:
+            limit_s = self._config.timing.limit_s
             with suppress(TransportError):
-                async with self._peers.while_alive(peer, QUERY_TIMEOUT_S, limit_s := self._config.timing.limit_s):
+                async with self._peers.while_alive(peer, QUERY_TIMEOUT_S, limit_s):
                     return await self._peers.request(peer, query, timeout_s=limit_s)
         return None
 
@@ -308,9 +263,41 @@ def _value(register: Register, ref: str) -> Oid:
     return found.oid if found else ZERO_OID
 
 
-def _premature(arrival: Arrival, failure: Outcome | NodeError, register: Register) -> bool:
+def _has_new_value(arrival: Arrival, register: Register) -> bool:
+    return any(_value(register, command.ref) == command.new for command in arrival.commands)
+
+
+def _unwritten(arrival: Arrival, identical: IdenticalPushes) -> list[RefName]:
+    return [RefName(command.ref) for command in arrival.commands if command.ref not in identical.written]
+
+
+def _is_in_effect(arrival: Arrival, identical: IdenticalPushes, register: Register) -> bool:
+    """Whether the refs that identical pushes wrote have the pushed values (D2). The register cannot show that if the other
+    end of an outpost may have moved them."""
+    if has_other_end(arrival.name) or not register.exists:
+        return False
+    return all(_value(register, ref) == update.new for ref, update in identical.written.items())
+
+
+def _contradicts(identical: IdenticalPushes, failure: Failure) -> bool:
+    """Whether an identical push has written a ref that this copy has not."""
+    if isinstance(failure, Outcome) and failure.kind is OutcomeKind.COMMITTED:
+        return any(ref in identical.written for ref, _ in failure.rejections)
+    return True
+
+
+def _is_transient(failure: Failure) -> bool:
+    """Whether the failure belongs to one node or one moment, so that another copy need not meet it."""
+    if isinstance(failure, Outcome):
+        return failure.kind is OutcomeKind.ABORTED
+    return isinstance(failure, Busy | StorageError | ReadUnavailable)
+
+
+def _is_premature(arrival: Arrival, failure: Failure, register: Register) -> bool:
     """Whether a coordinator has rejected the push for a change that is not committed, and may be an earlier copy (C1)."""
-    if not (isinstance(failure, Outcome) and failure.kind is OutcomeKind.REJECTED and failure.voters and failure.rejections):
+    if not isinstance(failure, Outcome) or failure.kind is not OutcomeKind.REJECTED:
+        return False
+    if not (failure.voters and failure.rejections):
         return False
     draft = Draft(register.refs, register.head)
     updates, _ = select(arrival.commands, HIGHEST, client=True)
@@ -321,21 +308,58 @@ def _premature(arrival: Arrival, failure: Outcome | NodeError, register: Registe
     return bool(updates)
 
 
-def _has_new_value(arrival: Arrival, register: Register) -> bool:
-    return any(_value(register, command.ref) == command.new for command in arrival.commands)
+def _doubt(arrival: Arrival, failure: Failure, reports: Reports, register: Register) -> str:
+    """Says where a copy may be that neither history nor the reports show. Returns an empty string if the failure stands.
 
-
-def _may_be_elsewhere(arrival: Arrival, reports: Sequence[PushReport | None], register: Register) -> bool:
-    """Whether an earlier copy may have reached another repository, which alone knows its key. That is the other end of an
-    outpost, or the previous holder of the name."""
+    A copy on a silent voter must pass the same rules and have the right old values, so a refusal for either stands.
+    The other end of an outpost has the same rules too, but its own refs."""
     name = arrival.name
-    if not isinstance(name, Resolved):
-        return False
-    if has_other_end(name) and (not register.exists or _has_new_value(arrival, register)):
-        return True
-    return name.key != name.asked.key and all(report and not report.advertised for report in reports)
+    if _is_transient(failure) and not all(reports):
+        return "an earlier copy may take effect"
+    if has_other_end(name) and (_is_transient(failure) or _has_moved(arrival, failure, register)):
+        return "an earlier copy may have reached the other end of the outpost"
+    was_advertised_elsewhere = all(report and not report.advertised for report in reports)
+    if was_advertised_elsewhere and name.key != requested_name(name).key:
+        return "an earlier copy may have reached the previous holder of the name"
+    return ""
 
 
-def _unknown(reason: str) -> Outcome:
-    said = f"git may have sent this push twice; this copy wrote nothing ({reason}), but an earlier copy may take effect"
-    return Outcome(OutcomeKind.UNKNOWN, TxnId(""), reason=f"{said}; fetch, or push again", sent=False)
+def _has_moved(arrival: Arrival, failure: Failure, register: Register) -> bool:
+    """Whether a ref that this copy has not written differs from the value that the client saw."""
+    commands = arrival.commands
+    if isinstance(failure, Outcome) and failure.kind is OutcomeKind.COMMITTED:
+        refused = dict(failure.rejections)
+        commands = [command for command in commands if command.ref in refused]
+    return not register.exists or any(_value(register, command.ref) != command.old for command in commands)
+
+
+def _facts(identical: IdenticalPushes, register: Register) -> str:
+    """Says which version had the identical push, and where the first ref that has changed since is now."""
+    committed = f"an identical push was committed as version {identical.version}"
+    if not register.exists:
+        return f"{committed}, and the repository was deleted"
+    for ref, update in identical.written.items():
+        value = _value(register, ref)
+        if value != update.new:
+            state = "does not exist" if value == ZERO_OID else f"is at {value[:10]}"
+            return f"{committed}, and {ref} {state} now"
+    return committed
+
+
+def _unknown(known: str, failure: Failure | None = None) -> Outcome:
+    """Builds an unknown outcome. It keeps this copy's transaction, which the log and the trace name."""
+    txn = failure.txn if isinstance(failure, Outcome) else TxnId("")
+    reason = f"git may have sent this push twice; this copy {_effect(failure)}, but {known}; fetch, or push again"
+    return Outcome(OutcomeKind.UNKNOWN, txn, reason=reason, sent=False)
+
+
+def _effect(failure: Failure | None) -> str:
+    if failure is None:
+        return "wrote nothing"
+    if isinstance(failure, NodeError):
+        return f"wrote nothing ({failure})"
+    if failure.kind is OutcomeKind.COMMITTED:
+        ref, reason = failure.rejections[0]
+        return f"wrote only some refs ({ref}: {reason})"
+    reasons = (reason for _, reason in failure.rejections)
+    return f"wrote nothing ({failure.reason or next(reasons, 'it was refused')})"

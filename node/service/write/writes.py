@@ -279,8 +279,15 @@ class Writes:
             with suppress(VotersChanged):
                 await self._cluster.majority.answers(voters, replica.status())
         except ReadUnavailable as error:
-            return f"quorum not reachable: {error}; nothing was sent"
+            return await self.unreachable_quorum(name, error)
         return ""
+
+    async def unreachable_quorum(self, name: RepositoryName, error: ReadUnavailable) -> str:
+        """Returns the refusal of a push for which a read has found no majority."""
+        voters = (await self._replicas.get(name.key)).voters
+        quorum = self._cluster.nodes.quorum(name.key, voters)
+        refusal = self._cluster.peers.missing_quorum(voters.nodes, quorum)
+        return refusal or f"quorum not reachable: {error}; nothing was sent"
 
     async def submit(self, write: WriteRequest) -> Outcome:
         """Submits a write, and returns its outcome. A ``NodeError`` means that nothing was written.

@@ -12,7 +12,6 @@ from yarl import URL
 
 from api.forwarding import upstream
 from api.git.pkt import FLUSH_PKT, pkt
-from api.git.reads import READ_TO_PUSH_S
 from api.ssh.listener import SshListener
 from node.access import operators
 from node.command.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
@@ -285,7 +284,7 @@ async def test_a_lagging_voter_catches_up_before_it_advertises_refs_for_a_push(s
     def rule(sender, to, message):
         if sender == behind and isinstance(message, History):
             slow.append(message)
-            return 2 * READ_TO_PUSH_S
+            return 0.6
         return usual(sender, to, message)
 
     network.rule = rule

@@ -5,7 +5,6 @@ Like a real node, it handles idempotency keys, absent repositories and chained p
 """
 
 from collections.abc import Mapping, Sequence
-from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from itertools import count
 from pathlib import Path
@@ -186,13 +185,10 @@ class FakeService:
     async def exists(self, name):
         return name.key in self.registers
 
-    def unless_silent(self, name, silent_s):
-        return nullcontext()
-
     async def committed(self, arrival):
         return None
 
-    def advertised(self, register, by, *, confirmed):
+    def advertised(self, register, by):
         pass
 
     async def trash(self, by, after, limit, owner=""):

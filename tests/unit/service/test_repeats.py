@@ -1,4 +1,4 @@
-"""A repeated push is answered as its first copy was, on any node, and is never refused while that copy may commit (D1–D5)."""
+"""The answer to a push is true whether it is a repeat or a deliberate identical push, on any node (D1–D5)."""
 
 import asyncio
 from dataclasses import replace
@@ -14,7 +14,7 @@ from node.protocol.levels import Levels
 from node.protocol.messages import Abort, Commit, Prepare, PushQuery, Vote
 from node.replica import advertisements
 from node.service.read.reads import Consistency
-from node.service.write import repeats
+from node.service.write import identical_pushes, repeats
 from node.service.write.command import Arrival, Command
 from node.service.write.repeats import digest_of_client, key_of
 from tests.support.in_process.names import Client, committed
@@ -53,8 +53,8 @@ class Cluster(InProcessCluster):
 
         return await service.writes.repeats.once(arrival, push)
 
-    async def advertise(self, node, by=ADA, *, confirmed=True):
-        self[node].service.writes.repeats.advertised(await self.read(node), by, confirmed=confirmed)
+    async def advertise(self, node, by=ADA):
+        self[node].service.writes.repeats.advertised(await self.read(node), by)
 
     async def git_push(self, node, *commands, **options):
         await self.advertise(node, options.get("by", ADA))
@@ -74,16 +74,27 @@ async def fail(error):
 
 @pytest.mark.parametrize("level", [3, 4])
 @simulated
-async def test_a_repeat_gets_the_first_answer_on_every_node_even_after_the_ref_has_moved_on(level):
+async def test_a_repeat_gets_the_first_answer_on_every_node(level):
     async with Cluster(level) as cluster:
-        first = await cluster.git_push(A, ADVANCE, CREATE, atomic=True)
-        assert same(await cluster.send(B, ADVANCE, CREATE, atomic=True), first)
+        for commands in ([ADVANCE, CREATE], [DELETE]):
+            first = await cluster.git_push(A, *commands, atomic=True)
+            for node in (A, B, C):
+                assert same(await cluster.send(node, *commands, atomic=True), first)
+        assert await cluster.version() == 4
+
+
+@pytest.mark.parametrize("from_git", [True, False])
+@pytest.mark.parametrize("level", [3, 4])
+@simulated
+async def test_an_identical_push_whose_ref_has_moved_on_is_told_the_version_and_the_present_value(level, from_git):
+    async with Cluster(level) as cluster:
+        await cluster.git_push(A, ADVANCE)
         await cluster.push(C, 3, 2)
-        deletion = await cluster.git_push(A, DELETE)
-        for node in (A, B, C):
-            assert same(await cluster.send(node, ADVANCE, CREATE, atomic=True), first)
-            assert same(await cluster.send(node, DELETE), deletion)
-        assert await cluster.version() == 5
+        for send in (cluster.send, cluster.git_push):
+            outcome = await send(B, ADVANCE, from_git=from_git)
+            assert outcome.kind is UNKNOWN
+            assert f"committed as version 3, and {MAIN} is at {oid(3)[:10]} now" in outcome.reason
+        assert await cluster.version() == 4
 
 
 @simulated
@@ -127,20 +138,21 @@ async def test_a_ref_that_was_moved_back_is_written_again_only_if_it_was_adverti
             await cluster.git_push(B, DELETE)
             await cluster.advertise(B, BOB)
             for node in (A, B, C):
-                assert same(await cluster.send(node, CREATE), first)
+                outcome = await cluster.send(node, CREATE)
+                assert outcome.kind is UNKNOWN
+                assert f"version {version}, and {TOPIC} does not exist now" in outcome.reason
             assert TOPIC not in (await cluster.read(C)).refs
 
 
-@pytest.mark.parametrize("case", ["level 3", "unconfirmed refs", "not git", "no advertisement", "long ago"])
+@pytest.mark.parametrize("case", ["level 3", "not git", "long ago"])
 @simulated
-async def test_a_push_is_written_again_if_nothing_proves_it_a_repeat(case, monkeypatch):
+async def test_a_deliberate_identical_push_is_written_again(case, monkeypatch):
     async with Cluster(3 if case == "level 3" else 4) as cluster:
-        if case != "no advertisement":
-            await cluster.advertise(C, confirmed=case != "unconfirmed refs")
         await cluster.send(A, CREATE)
         await cluster.send(A, DELETE)
         if case == "long ago":
-            monkeypatch.setattr(repeats, "SEARCHED_MAX", 1)
+            monkeypatch.setattr(identical_pushes, "SEARCHED_MAX", 0)
+            await cluster.advertise(C)
         assert (await cluster.send(A, CREATE, from_git=case != "not git")).position.version == 5
 
 
@@ -163,13 +175,13 @@ async def test_a_moved_back_ref_is_left_alone_while_an_advertisement_may_be_forg
 
 
 @simulated
-async def test_an_old_identical_push_does_not_excuse_a_stale_one():
+async def test_a_push_is_not_refused_if_its_first_copy_may_have_been_written_and_undone():
     async with Cluster() as cluster:
         await cluster.git_push(A, ADVANCE)
         await cluster.push(A, 1, 2)
-        await cluster.advertise(C)
-        await cluster.push(A, 3, 1)
-        assert (await cluster.send(B, ADVANCE)).kind is REJECTED
+        outcome = await cluster.git_push(B, ADVANCE, before=partial(fail, PreReceiveFailed("it was pushed before")))
+        assert outcome.kind is UNKNOWN
+        assert "this copy wrote nothing (it was pushed before)" in outcome.reason
 
 
 @pytest.mark.parametrize("level", [3, 4])
@@ -224,11 +236,10 @@ async def test_a_push_whose_repository_is_deleted_meanwhile_is_refused_and_not_u
         assert refusal.kind is REJECTED
 
 
-@pytest.mark.parametrize("confirmed", [True, False])
 @simulated
-async def test_a_repeat_is_not_refused_if_the_repository_was_deleted_after_the_first_copy(confirmed):
+async def test_a_repeat_is_not_refused_if_the_repository_was_deleted_after_the_first_copy():
     async with Cluster() as cluster:
-        await cluster.advertise(A, confirmed=confirmed)
+        await cluster.advertise(A)
         await cluster.send(A, ADVANCE)
         await cluster.delete()
         assert (await cluster.send(B, ADVANCE)).kind is UNKNOWN
@@ -305,7 +316,8 @@ async def test_a_missing_quorum_is_found_before_the_push_even_if_no_heartbeat_ha
 async def test_an_unknown_outcome_of_a_possible_repeat_warns_that_its_transaction_is_not_the_only_one():
     async with Cluster() as cluster:
         lose(cluster, lambda _, __, message: isinstance(message, Prepare | Abort))
-        told = await cluster.send(A, ADVANCE)
+        told = await cluster.send(A, ADVANCE, Command("refs/stash", oid(0), oid(7)))
+        assert not told.rejections
         assert (told.kind, bool(told.base)) == (UNKNOWN, True)
         assert "an earlier copy" in told.reason
 
@@ -322,6 +334,31 @@ async def test_a_ref_that_the_first_copy_wrote_is_not_refused_when_the_repeat_wr
         assert (repeat.position.version, repeat.rejections) == (5, ())
 
 
+@simulated
+async def test_a_ref_that_has_moved_on_since_the_first_copy_is_unknown_when_the_repeat_writes_another():
+    async def first_copy():
+        await cluster.git_push(A, CREATE, later)
+        await cluster.git_push(A, ADVANCE, Command(TOPIC, oid(7), oid(8)))
+
+    later = Command(MAIN, oid(2), oid(3))
+    async with Cluster() as cluster:
+        repeat = await cluster.send(B, CREATE, later, before=first_copy)
+        assert repeat.kind is UNKNOWN
+        assert "this copy wrote only some refs" in repeat.reason
+
+
+@simulated
+async def test_with_an_outpost_only_a_refusal_by_a_rule_is_certain():
+    async with Cluster() as cluster:
+        name = Resolved(NAME.owner, NAME.name, NAME.key, NAME, has_outposts=True)
+        stale = await cluster.git_push(B, Command(MAIN, oid(5), oid(6)), name=name)
+        assert stale.kind is UNKNOWN
+        busy = await cluster.git_push(B, ADVANCE, name=name, before=partial(fail, Busy("too many pushes")))
+        assert busy.kind is UNKNOWN
+        with pytest.raises(PreReceiveFailed):
+            await cluster.git_push(B, ADVANCE, name=name, before=partial(fail, PreReceiveFailed("declined")))
+
+
 @pytest.mark.parametrize("way", ["renamed", "created"])
 @simulated
 async def test_a_repeat_is_not_written_to_the_next_holder_of_the_name(way):
@@ -332,7 +369,7 @@ async def test_a_repeat_is_not_written_to_the_next_holder_of_the_name(way):
 
         async def advertise(node, name):
             register = await cluster[node].service.reads.read(await client.resolve(name), Consistency.LINEARIZABLE)
-            cluster[node].service.writes.repeats.advertised(register, ADA, confirmed=True)
+            cluster[node].service.writes.repeats.advertised(register, ADA)
 
         await advertise(B, "acme/other")
         committed(await cluster.send(A, CREATE, name=(old := await client.resolve("acme/web"))))

@@ -68,7 +68,7 @@ async def test_git_is_told_the_truth_about_a_push_that_it_sent_twice(tmp_path, m
         async with balancer(site, first, then, meanwhile) as (port, dropped):
             code, said = await git_push(port, *arguments)
         assert dropped, said
-        assert f"version {before + 1} committed" in said, said
+        assert f"version {before + 1}" in said, said
         assert (await read()).position.version == before + changes
         return code, said
 
@@ -87,7 +87,20 @@ async def test_git_is_told_the_truth_about_a_push_that_it_sent_twice(tmp_path, m
         direct = URL(site.url(outsider)).port
         read = partial(site.cluster[voters[0]].service.reads.read, RepositoryName.parse(WEB), Consistency.LINEARIZABLE)
 
-        assert (await twice(outsider, voters[1], "main:refs/heads/topic", meanwhile=delete_topic, changes=2))[0] == 0
+        code, said = await twice(outsider, voters[1], "main:refs/heads/topic", meanwhile=delete_topic, changes=2)
+        assert code == 1
+        assert "outcome unknown" in said
+        assert "refs/heads/topic does not exist now" in said
+
+        before = (await read()).position
+        code, said = await git_push(direct, ":refs/heads/topic")
+        assert code == 0
+        assert "warning: deleting a non-existent ref" in said
+        assert (await read()).position == before
+        code, said = await git_push(direct, ":refs/home/none", ":refs/tags/none")
+        assert "[remote rejected] refs/home/none" in said
+        assert "[deleted]" in said
+
         assert (await git_push(direct, "main:refs/heads/topic"))[0] == 0
         assert "refs/heads/topic" in (await read()).refs
         assert (await twice(voters[2], outsider, "--atomic", "-o", "note", ":topic", "main:refs/tags/v1"))[0] == 0

@@ -239,15 +239,14 @@ async def test_an_invalid_request_is_refused_with_a_problem_document(app: SmartH
         problem = json.loads(answer.body)
         assert problem["status"] == status, case
         assert problem["detail"], case
-        assert set(service.calls) <= {"check", "expect", "read", "unless_silent"}, case
+        assert set(service.calls) <= {"check", "expect", "read"}, case
 
 
 @pytest.mark.parametrize("lonely", [False, True], ids=["others are slow", "no majority"])
 async def test_a_node_waits_for_its_peers_before_it_answers_a_push_with_404(
     app: SmartHttp, service: GitNode, monkeypatch: pytest.MonkeyPatch, lonely: bool
 ) -> None:
-    """The repository was just created on another node, and the peers answer later than a push normally allows. This node
-    must still wait, because its local state would wrongly report the repository as missing."""
+    """The repository was just created on another node, so this node's own state would wrongly report it as missing."""
 
     async def read(name: RepositoryName, consistency: Consistency, at_least: int = 0, *, client: str = "") -> Register:
         if consistency is Consistency.LOCAL:
@@ -257,10 +256,18 @@ async def test_a_node_waits_for_its_peers_before_it_answers_a_push_with_404(
         await asyncio.sleep(0.1)
         return await GitNode.read(service, name, consistency, at_least)
 
-    monkeypatch.setattr("api.git.reads.READ_TO_PUSH_S", 0.02)
     monkeypatch.setattr(service.reads, "read", read)
     answer = await ask(app, "GET", f"{REPOSITORY}/info/refs?service=git-receive-pack")
     assert answer.status == (503 if lonely else 200)
+
+
+async def test_a_pusher_gets_unconfirmed_refs_only_if_it_asks_for_them(app, service, monkeypatch):
+    monkeypatch.setattr(app, "_config", app._config.model_copy(update={"consistency": "local"}))
+    path = f"{REPOSITORY}/info/refs?service=git-receive-pack"
+    answer = await ask(app, "GET", path)
+    assert answer.headers["x-gitquorum-consistency"] == "linearizable"
+    answer = await ask(app, "GET", path, headers=[("X-Gitquorum-Consistency", "local")])
+    assert answer.headers["x-gitquorum-consistency"] == "local"
 
 
 @pytest.mark.parametrize(

@@ -146,7 +146,7 @@ def test_every_invalid_command_is_refused_with_its_reason() -> None:
         "refs/heads/\udcff": "a ref name must be UTF-8",
         "HEAD": "invalid ref name: must be refs/<kind>/<name>",
         "refs/heads/twice": "multiple updates for one ref are not allowed",
-        "refs/heads/none": "reference does not exist",
+        "refs/heads/none": "fetch first (stale: it did not exist when the push began)",
     }
 
 

@@ -1,14 +1,19 @@
-"""Translates push commands for kept refs. A kept ref is a conflict ref, or a copy of one below ``refs/recovered/``.
+"""Translates push commands for refs that were not advertised: missing refs that the client deletes, and kept refs.
 
+Deleting a missing ref succeeds with a warning and writes nothing, as in git.
+
+A kept ref is a conflict ref, or a copy of one below ``refs/recovered/``.
 ``git push --mirror`` and ``--prune`` delete every advertised ref that the client lacks, and a kept ref may be the only ref to
 an acknowledged push. So kept refs are not advertised to pushes (``advertise.py``). git then sends zero as the old value when it
 deletes or pushes a kept ref. The old value is not needed, because a kept ref's name ends in the object id that it points to.
 """
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from node.protocol.model.ids import ZERO_OID, RefName
+from node.protocol.model.names import NameRefused, check_deletable_ref
 from node.protocol.model.outpost_refs import KEPT_PREFIXES, is_kept_ref, recovered_ref
 from node.protocol.model.refs import Ref
 from node.service.write.command import Command
@@ -22,22 +27,29 @@ class Translated(NamedTuple):
     """Maps each pushed ref to the name that is actually written, or to ``None`` if the pushed value is already stored."""
 
 
-def names_kept_refs(commands: Sequence[Command]) -> bool:
-    return any(command.old == ZERO_OID and command.ref.startswith(KEPT_PREFIXES) for command in commands)
+def needs_translation(command: Command) -> bool:
+    return command.old == ZERO_OID and (command.deletes or command.ref.startswith(KEPT_PREFIXES))
 
 
 def translate(commands: Sequence[Command], refs: Mapping[RefName, Ref]) -> Translated:
-    """Translates push commands for kept refs. Only nodes may create conflict refs. So if a client pushes a new conflict ref,
-    the ref is written under ``refs/recovered/`` instead. The same happens when a backup is restored."""
+    """Translates push commands. ``refs`` must come from a linearizable read, because some commands succeed by them alone.
+
+    Only nodes may create conflict refs. So if a client pushes a new conflict ref, the ref is written under
+    ``refs/recovered/`` instead. The same happens when a backup is restored."""
+    times = Counter(command.ref for command in commands)
     translated: list[Command] = []
     written_as: dict[str, str | None] = {}
     created: set[Command] = set()
     for command in commands:
         ref = RefName(command.ref)
         found = refs.get(ref)
-        if command.old == ZERO_OID and command.deletes and found and is_kept_ref(ref, found.oid):
+        if not needs_translation(command) or times[ref] > 1:
+            translated.append(command)
+        elif command.deletes and not found and _is_deletable(ref):
+            written_as[ref] = None
+        elif command.deletes and found and is_kept_ref(ref, found.oid):
             translated.append(Command(ref, found.oid, ZERO_OID))
-        elif command.old == ZERO_OID and not command.deletes and is_kept_ref(ref, command.new):
+        elif not command.deletes and is_kept_ref(ref, command.new):
             copy = recovered_ref(ref)
             if any(each and each.oid == command.new for each in (found, refs.get(copy))):
                 written_as[ref] = None
@@ -50,3 +62,12 @@ def translate(commands: Sequence[Command], refs: Mapping[RefName, Ref]) -> Trans
         else:
             translated.append(command)
     return Translated(translated, written_as)
+
+
+def _is_deletable(ref: str) -> bool:
+    """A hidden ref is refused whether or not it exists, so that the answer reveals nothing."""
+    try:
+        check_deletable_ref(ref)
+    except NameRefused:
+        return False
+    return True
