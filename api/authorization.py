@@ -77,6 +77,8 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", f"{_ONE}/protection"): Needs(Right.ADMIN, On.REPOSITORY),
     ("GET", f"{_ONE}/sweep"): Needs(Right.READ, On.REPOSITORY),
     ("POST", f"{_ONE}/sweep"): Needs(Right.ADMIN, On.REPOSITORY),
+    ("GET", f"{_ONE}/sweep-preview"): Needs(Right.ADMIN, On.REPOSITORY),
+    ("GET", f"{_ONE}/deletion-preview"): Needs(Right.ADMIN, On.REPOSITORY),
     ("GET", f"{_ONE}/conflicts"): Needs(Right.FETCH, On.REPOSITORY),
     ("GET", f"{_ONE}/outposts"): Needs(Right.READ, On.REPOSITORY),
     ("PUT", f"{_ONE}/outposts/{{region}}"): Needs(Right.ADMIN, On.REPOSITORY),
@@ -146,7 +148,7 @@ GIT = {"git-upload-pack": Right.FETCH, "git-receive-pack": Right.WRITE}
 
 NOT_FORWARDED = frozenset({f"{_ONE}/voters", f"{_ONE}/outposts", f"{_ONE}/outposts/{{region}}"})
 """Routes that are never forwarded, because a node can serve them without storing the repository."""
-ON_VOTERS = frozenset({f"{_ONE}/replicas", f"{_ONE}/sweep"})
+ON_VOTERS = frozenset({f"{_ONE}/replicas", f"{_ONE}/sweep", f"{_ONE}/sweep-preview"})
 """Read routes that must run on a voter rather than on a read replica."""
 
 PROBES = frozenset({"/livez", "/readyz", "/health", "/whoami"})
