@@ -508,7 +508,7 @@ def _client_service(
         bundles=BundleCache(env, storage.store, cluster.nodes, replicas, contents, repairs.read_repair),
         contents=contents,
         directory=git.directory,
-        sign_ins=SignIns(env.config, journal.levels, access, edits, git.directory),
+        sign_ins=SignIns(env.config, journal.levels, access, edits, git.directory, writer),
         inspector=Inspector(env.config, storage, cluster, replicas, reads),
         writes=writes,
         pushes=ClientPushes(journal, cluster.catalog, access, git.protector, git.pushes, reads, writes),

@@ -28,6 +28,7 @@ from node.service.access import code_flow
 from node.service.access.authorizer import Access
 from node.service.access.code_flow import Attempt, SignInRefused, SignInUnavailable
 from node.service.admin.access_edits import AccessEdits, Patch
+from node.service.admin.lists import ListWriter
 from node.service.read.directory import Directory
 
 REDEEMING_MAX = 32
@@ -39,7 +40,15 @@ log = structlog.get_logger()
 class SignIns:
     """Signs people in to the web UI. Each method may raise ``SignInRefused``."""
 
-    def __init__(self, config: Config, levels: LevelStore, access: Access, edits: AccessEdits, directory: Directory) -> None:
+    def __init__(
+        self,
+        config: Config,
+        levels: LevelStore,
+        access: Access,
+        edits: AccessEdits,
+        directory: Directory,
+        writer: ListWriter,
+    ) -> None:
         self._config, self._levels = config, levels
         self._access, self._edits = access, edits
         self._directory = directory
