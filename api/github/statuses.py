@@ -14,6 +14,7 @@ from api.web.contents import run_page
 from node.common.tasks import INLINE_MAX
 from node.hooks import github
 from node.service.metadata import statuses
+from node.service.metadata.required import rights_of_report
 from node.service.metadata.statuses import State, Status
 from node.service.read.incomplete import why_incomplete
 from node.service.read.reads import Consistency
@@ -36,7 +37,9 @@ async def create(req: ApiRequest) -> Response:
         await req.read_repository()
         if not (commit := await commit_of(req, word)):
             raise problem("invalid-request", f"No commit found for SHA: {word}")
-    status = Status(commit, asked.state, asked.context or "default", asked.description, asked.target_url or None, req.login)
+    context = asked.context or "default"
+    rights = await rights_of_report(req.service.access, req.by, name.key)
+    status = Status(commit, asked.state, context, asked.description, asked.target_url or None, req.login, rights=rights)
     outcome, status = await req.service.metadata.write(name, statuses.adding(status), by=req.by)
     require_committed(req, outcome)
     req.headers["location"] = f"{req.api_url}/statuses/{commit}"

@@ -8,6 +8,7 @@ from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
 from node.access.protect import ALWAYS, full_pattern
 from node.access.records import CREDENTIAL_PREFIX, EVERY_WRITER, NAME_LISTS, Protection, RepositoryRecord, protect_of
+from node.access.reporters import why_unknown
 from node.common.text.access_records import ANY_REPORTER
 
 _LABELS = {"reporters": "Whose statuses count"}
@@ -36,10 +37,20 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
         RepositoryRecord(protect={full_pattern(typed): Protection(**rule)})
     except ValueError as error:
         raise NotDone(f"Not done: {shortened(str(error), forms.MESSAGE_LENGTH_MAX)}.") from error
+    if req.found and "reporters" in lists:
+        await _check_reporters(req, full_pattern(typed), lists["reporters"])
     if rule:
         scope = "" if req.found else f" in all repositories of {forms.record_of(req)}"
         forms.confirm(req, fields, f"Set the rule for {typed}{scope}", " ".join(said), opens=True)
     await forms.edit(req, {"protect": {full_pattern(typed): rule}})
+
+
+async def _check_reporters(req: PageRequest, pattern: str, reporters: tuple[str, ...]) -> None:
+    await req.service.access.try_refresh()  # the token may just have been created on another node
+    record = req.service.access.state.named(forms.record_of(req))
+    before = record.protect.get(pattern, Protection()).reporters
+    if reason := why_unknown(reporters, before, record.tokens, record.jobs):
+        raise NotDone(f"Not done: {reason}.")
 
 
 def _names(typed: str) -> tuple[str, ...]:

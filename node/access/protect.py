@@ -12,9 +12,10 @@ from functools import partial
 from types import MappingProxyType
 from typing import NamedTuple
 
-from node.access.records import CREDENTIAL_PREFIX, Protection, protect_of, tag_of
+from node.access.records import Protection, protect_of, tag_of
 from node.access.ref_patterns import lookup
 from node.access.rules import CLUSTER, RIGHTS, Right, Who, right_of
+from node.access.short_names import namesakes, tracked_as
 from node.access.state import AccessState
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, OwnerId, RefName, RepoId
@@ -191,10 +192,15 @@ class _Rules:
         """Returns the refs whose short name the update would shadow, which counts as moving them. An admin who could change
         the rules is exempt, so restores and imports work.
 
-        Release scripts often name a tag after a branch. Anyone may do that if the tag points to the branch's tip.
+        Release scripts often name a tag after a branch. Anyone may do that if the tag points to the branch's tip. A name such
+        as ``origin/main`` has no such use, and would keep clones from seeing the branch's later commits.
         """
-        names = () if update.deletes or self._may_lift else _hidden_by(update.ref)
-        return [name for name in names if name in self._refs and self._refs[name].oid != (update.peeled or update.new)]
+        if update.deletes or self._may_lift:
+            return []
+        existing = (name for name in namesakes(update.ref, self._head) if name in self._refs)
+        hidden = [name for name in existing if self._refs[name].oid != (update.peeled or update.new)]
+        tracked = tracked_as(update.ref, self._head)
+        return [*hidden, tracked] if tracked else hidden
 
     def _lookup(self, values: Iterable[tuple[Rule, str]]) -> Callable[[RefName], str]:
         """Returns a function that maps a ref to the value of a rule that covers it, or to an empty string."""
@@ -254,14 +260,6 @@ def _shadow_of(pattern: str) -> str:
     return f"refs/{short}" if namespace in ("heads", "tags") and "/" in short else ""
 
 
-def _hidden_by(ref: str) -> tuple[RefName, ...]:
-    """Returns the refs that ``ref`` would shadow: those with the same short name and lower precedence."""
-    if ref.startswith("refs/tags/"):
-        return (RefName(ref.replace("refs/tags/", "refs/heads/", 1)),)
-    kinds = () if ref.startswith(STANDARD_NAMESPACES) else ("tags", "heads")
-    return tuple(RefName(ref.replace("refs/", f"refs/{kind}/", 1)) for kind in kinds)
-
-
 def _needs(how: str, names: Sequence[str], who: Who) -> str:
     said = f"{how} needs {' or '.join(names) or 'another rule'}"
     return f"{said}; no SSH key acts as admin, but a rule may name accounts" if who.noun == "key" and "admin" in names else said
@@ -274,17 +272,3 @@ def lists_client(access: AccessState, who: Who, has: Right, names: Iterable[str]
 
 def _is(access: AccessState, who: Who, owner: str) -> bool:
     return who.holder == owner or access.role_among(access.members(owner), who.holder) is not None
-
-
-def counts(access: AccessState, repository: RepoId, reporters: Sequence[str], creator: str) -> bool:
-    """Whether a rule lists the creator of a status, which any writer may report. The creator is named as at the time of the
-    report. Groups and the role ``admin`` are judged as they are now.
-
-    Only a repository's own credentials can report in it, so their labels tell them apart under any name of the repository. A
-    rotated token is the same reporter as its successor."""
-    if not {"read", "write"}.isdisjoint(reporters):
-        return True
-    if creator.count("/") == 2:
-        return CREDENTIAL_PREFIX + creator.rpartition("/")[2].removesuffix("~") in reporters
-    who = Who(creator, Right.ADMIN, CLUSTER if creator.startswith("operator/") else access.present_owner(creator))
-    return lists_client(access, who, right_of(access, who, repository), reporters)

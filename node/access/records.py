@@ -121,7 +121,7 @@ class Protection(_Strict, frozen=True):
     terraform: Literal["contexts", "checks"] | None = None
     """The argument in which Terraform has listed ``statuses``. It has no effect on pushes (``status_checks.py``)."""
     reporters: tuple[str, ...] = EVERY_WRITER
-    """Whose reports count for ``statuses`` (``protect.counts``). If it is empty, nobody's do."""
+    """Whose reports count for ``statuses`` (``reporters.py``). If it is empty, nobody's do."""
 
     def __post_init__(self) -> None:
         if self.reporters == EVERY_WRITER:  # only this very object is omitted as the default, and 0.5.0 refuses the field

@@ -7,8 +7,9 @@ from typing import Annotated
 import typer
 
 from node.access.protect import ALWAYS, full_pattern
-from node.access.records import EVERY_WRITER
+from node.access.records import CREDENTIAL_PREFIX, EVERY_WRITER
 from node.access.ref_patterns import overlap
+from node.access.reporters import why_unknown
 from node.answers.access import ProtectionRule, ProtectionRules
 from node.answers.records import ShownRecord, ShownRule
 from node.answers.repositories import Repository
@@ -97,14 +98,22 @@ def protect(
 
 
 def _change(url: str, name: str, key: str, refs: str, rule: Patch | None, output: Output) -> None:
+    reporters = rule.get("reporters") if rule else None
+    tokens = [each for each in reporters or () if each.startswith(CREDENTIAL_PREFIX)]
+
     def patch_of(found: ShownRecord) -> Patch:
         if rule == _NO_STATUSES and refs not in _own(key, found):
             raise CommandError(f"{name} has no rule for {refs}; see: {see}", Exit.NOT_FOUND)
         if rule and rule.keys() & _NO_STATUSES.keys() and "statuses" not in {*_own(key, found).get(refs, {}), *rule}:
             raise CommandError(f"the rule for {refs} requires no status: add --status CONTEXT", Exit.USAGE)
+        if "/" in key:  # the node refuses any token in an owner's rule
+            before = _own(key, found).get(refs, {}).get("reporters", ())
+            if reason := why_unknown(tokens, before, found.get("tokens", {}), found.get("jobs", {})):
+                raise CommandError(reason, Exit.USAGE)
         return {"protect": {refs: rule}}
 
-    see, read = f"gitquorum repo protect {name}", partial(record, url, key, entries=False)
+    see = f"gitquorum repo protect {name}"
+    read = partial(record, url, key, entries=bool(tokens))
     found, answer = change_record(url, key, read, patch_of, f"{refs} keeps its protection", check_with=see)
     own, done = _own(key, found), {"changed": bool(answer.get("changed")), "changes": answer.get("changes", [])}
     if rule and rule.get("statuses"):

@@ -4,6 +4,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from node.access.reporters import ReportedRights
 from node.protocol.model.ids import Digest
 
 State = Literal["error", "failure", "pending", "success"]
@@ -22,6 +23,8 @@ class Status(Struct, frozen=True, array_like=True, omit_defaults=True, gc=False)
     """The creation time, if it differs from the time in the ID. That time stays ahead once a fast clock has set it."""
     kept_from_ms: int = 0
     """The start of the retention period, if it differs from the creation time because the clocks disagreed."""
+    rights: ReportedRights | None = None
+    """The rights with which the status was reported. They are stored from level 6 on."""
 
     @property
     def at_ms(self) -> int:

@@ -7,8 +7,9 @@ that is reported while the write is under way may not. Statuses are stored only 
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
 
-from node.access.protect import counts
 from node.access.records import EVERY_WRITER
+from node.access.reporters import Listed, ReportedRights, depends_on_rights, is_listed, rights_now
+from node.access.rules import Credential, Right
 from node.ports.errors import NodeError, ReadUnavailable, RepositoryAbsent
 from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.names import RepositoryName
@@ -23,6 +24,9 @@ NAMED_MAX = 10
 """How many contexts a refusal names."""
 
 _WORDS = {"pending": "is pending", "failure": "has failed", "error": "has failed with an error"}
+
+_Judge = Callable[[tuple[str, ...], str, ReportedRights | None], Listed]
+"""``is_listed`` for one repository."""
 
 
 class RequiredStatuses:
@@ -39,28 +43,47 @@ class RequiredStatuses:
             raise
         except NodeError as error:
             raise ReadUnavailable(f"cannot read the required statuses ({error}): nothing was written, try again") from error
-        is_counted = cache(partial(counts, self._access.state, home))
-        return {ref: reason for ref, each in required.items() if (reason := _refusal(each, found[each.commit], is_counted))}
+        judge = cache(partial(is_listed, self._access.state, home))
+        return {ref: reason for ref, each in required.items() if (reason := _refusal(each, found[each.commit], judge))}
 
 
-def _refusal(required: Requirement, found: Sequence[Status], is_counted: Callable[[tuple[str, ...], str], bool]) -> str:
+async def rights_of_report(access: Access, by: Credential, repository: RepoId) -> ReportedRights | None:
+    """Returns the rights to store with a new status. Raises ``AccessRefused``."""
+    if access.open:
+        return None
+    if depends_on_rights(access.state, repository):
+        await access.try_refresh()  # the status would otherwise keep the outdated rights of a node that lags
+    who = await access.require(by, Right.WRITE, repository)
+    return rights_now(access.state, who, repository)
+
+
+def _refusal(required: Requirement, found: Sequence[Status], judge: _Judge) -> str:
     """Names the contexts that are missing, pending or failed. Like the combined status, it ignores their case."""
 
     @cache
-    def states(reporters: tuple[str, ...]) -> dict[str, str]:
-        counted = [status for status in found if is_counted(reporters, status.creator)]
-        return {status.context.casefold(): status.state for status in statuses.latest(counted)}
+    def latest(reporters: tuple[str, ...]) -> dict[str, Status]:
+        counted = [each for each in found if _counts(each, judge(reporters, each.creator, each.rights))]
+        return {status.context.casefold(): status for status in statuses.latest(counted)}
 
-    unmet = [
-        f"{context} {_WORDS.get(state, 'is missing')}{_whose(reporters)}"
-        for (key, reporters), context in {(each.casefold(), whose): each for each, whose in required.contexts}.items()
-        if (state := states(reporters).get(key, "")) != "success"
-    ]
+    unmet = []
+    contexts = {(each.casefold(), whose): each for each, whose in required.contexts}
+    for (key, reporters), context in contexts.items():
+        status = latest(reporters).get(key)
+        if status is None:
+            unmet.append(f"{context} is missing{_whose(reporters)}")
+        elif judge(reporters, status.creator, status.rights) is Listed.UNKNOWN:
+            unmet.append(f"{context} {_WORDS[status.state]} ({status.creator} may have been a reporter, so report it again)")
+        elif status.state != "success":
+            unmet.append(f"{context} {_WORDS[status.state]}{_whose(reporters)}")
     if not unmet:
         return ""
     more = f", and {len(unmet) - NAMED_MAX} more" * (len(unmet) > NAMED_MAX)
     advice = "" if found else "; push it to an unprotected ref first, so that CI can test it"
     return f"protected: {required.commit[:12]} lacks required statuses: {', '.join(unmet[:NAMED_MAX])}{more}{advice}"
+
+
+def _counts(status: Status, listed: Listed) -> bool:
+    return listed is Listed.YES or (listed is Listed.UNKNOWN and status.state != "success")
 
 
 def _whose(reporters: tuple[str, ...]) -> str:

@@ -5,7 +5,7 @@ therefore dropped only if it is a success. Everything else that is dropped is hi
 """
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 import msgspec
 from msgspec import structs
@@ -25,7 +25,12 @@ LOG_BYTES_MAX = 32 * 1024**2
 LOGS = 256
 
 DECODER = msgspec.json.Decoder(Status)
-encoded = msgspec.json.Encoder().encode_lines
+_ENCODER = msgspec.json.Encoder()
+
+
+def encoded(statuses: Iterable[Status]) -> bytes:
+    """Returns the lines of a log. A status without rights omits that last field, as the format below level 6 does."""
+    return _ENCODER.encode_lines(statuses).replace(b",null]\n", b"]\n")
 
 
 def share_bytes() -> int:
@@ -59,8 +64,12 @@ def latest(statuses: Sequence[Status]) -> list[Status]:
 
 
 def _latest_of_each_creator(statuses: Sequence[Status]) -> list[Status]:
-    """A rule may count only some creators, so the others must not be able to displace their statuses."""
-    return list({(status.context.casefold(), status.creator): status for status in reversed(statuses)}.values())
+    """A rule may count only some creators, and only with some rights, so other reports must not displace their statuses.
+    A success does not displace a failure either, because only the failure counts if the rights are unknown."""
+    found = {}
+    for status in reversed(statuses):
+        found[status.context.casefold(), status.creator, status.rights, status.state == "success"] = status
+    return list(found.values())
 
 
 def _corrected(status: Status, now: Now) -> Status:

@@ -8,6 +8,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from node.access.reporters import ReportedRights
 from node.ports.errors import EditRefused
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.object_format import ObjectFormat
@@ -91,6 +92,14 @@ def test_other_writers_cannot_displace_a_status(monkeypatch):
     log.compact(log.now)
     kept = statuses._of_commit(chains.messages_of(log.tip), "aa1")
     assert (len(kept), kept[-1]) == (3, reported)
+
+
+@pytest.mark.parametrize(("level", "ending"), [(5, b",0,0]\n"), (6, b',0,0,[true,["qa"],false]]\n')])
+def test_the_rights_of_a_reporter_are_stored_from_level_6_on(level, ending):
+    log = Stored(level)
+    log.write(statuses.adding(Status("aa1", "success", "ci", None, None, "ada", rights=ReportedRights(True, ("qa",)))))
+    log.compact(log.now)
+    assert chains.text_of(log.tip).endswith(ending)
 
 
 def test_a_wrong_clock_neither_expires_statuses_nor_dates_later_ones():

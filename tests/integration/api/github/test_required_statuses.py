@@ -5,9 +5,11 @@ import json
 
 import pytest
 
+from node.access import reporters
 from node.access.rules import Credential
 from node.ports.errors import FetchFailed
 from node.ports.objects import EMPTY_PACK
+from node.protocol.features import Feature
 from node.protocol.messages import Commit, Pong, Prepare
 from node.protocol.model.names import RepositoryName
 from node.service.metadata import statuses
@@ -67,6 +69,9 @@ async def test_every_route_that_moves_a_ref_needs_the_statuses(tmp_path):
             answer = await ada(method, path, body, 409 if "restore-ref" in path else 422)
             assert f"{LACKS}: ci is missing" in answer.body.decode(), path
         assert LACKS in (await bob("POST", "git/refs", {"ref": "refs/tags/main", "sha": second}, 422)).json["message"]
+        for name, commit in ("origin/main", first), ("origin/release/9", second), ("origin", second):
+            assert LACKS in (await bob("POST", "git/refs", {"ref": f"refs/tags/{name}", "sha": commit}, 422)).json["message"]
+        assert LACKS in (await bob("POST", "releases", {"tag_name": "origin/HEAD"}, 422)).body.decode()
         assert "default branch first" in (await ada("DELETE", "git/refs/heads/main", None, 422)).json["message"]
         assert (await ada.get(f"/repos/{WEB}/refs"), await ada.get("releases")) == (before, [])
         assert LACKS in (await ada("POST", "/api/v3/orgs/acme/repos", {"name": "new", "auto_init": True}, 422)).json["message"]
@@ -235,6 +240,8 @@ async def test_the_pages_set_an_owners_rules_and_show_them_as_inherited(tmp_path
             assert "statuses: ci/build, <b>lint · strict Remove" in await ada.reads(page)
         own = rule | {"pattern": "main", "token": bob.token}
         assert "reports count" in words(await bob.post(f"/{WEB}/settings", {"do": "protect", "pattern": "a", "statuses": "ci"}))
+        assert "names no token" in words(await bob.post(f"/{WEB}/settings", own | {"reporters": "token:CI"}))
+        await here.edit({WEB: {"tokens": {"CI": tokens("web", "write")["write"]}}})
         assert (await bob.post(f"/{WEB}/settings", own | {"reporters": "Ada token:CI"})).status == 303
         assert "reported by: ada, token:CI" in await bob.reads(f"/{WEB}/settings")
         assert "<b>lint · strict · inherited from acme Only an admin of acme" in await bob.reads(f"/{WEB}/settings")
@@ -258,6 +265,7 @@ async def test_only_the_reports_of_the_named_reporters_count(tmp_path, capsys):
         await shell.run(f"repo protect {WEB} main --reporter bob", code=2)
         await shell.run("repo protect acme main --status ci --reporter token:write", code=2)
         await shell.run(f"repo protect {WEB} main --status ci --reporter nobody", code=2)
+        await shell.run(f"repo protect {WEB} main --status ci --reporter token:typo", code=2)
         assert "every writer's reports count" in (await shell.run(f"repo protect {WEB} main --status ci")).err
         await report(bob, second, ci="failure")
         await report(job, second, ci="pending")
@@ -285,3 +293,41 @@ async def test_only_the_reports_of_the_named_reporters_count(tmp_path, capsys):
         assert "nobody's statuses count" in (await shell.run("user disable rob --dry-run")).out
         await shell.run(f"repo protect {WEB} main --reporter write")
         assert "reporters" not in (await shell.run("access export")).out
+
+
+async def refusal_of(api, commit):
+    return (await api("PATCH", "git/refs/heads/main", {"sha": commit}, 422)).json["message"]
+
+
+@pytest.mark.usefixtures("unpaced_queries")
+@pytest.mark.parametrize("reporter", ["qa", "admin"])
+async def test_a_failure_without_stored_rights_counts_until_a_reporter_replaces_it(tmp_path, monkeypatch, reporter):
+    monkeypatch.setattr(Feature.REPORTED_RIGHTS, "level", 1000)
+    async with site(tmp_path) as here:
+        _, commit = await furnished(here, {})
+        rule = {"statuses": ["ci"], "reporters": [reporter]}
+        await here.edit({"qa": group(ada="read"), WEB: {"protect": {MAIN: rule}}})
+        ada = Api(here, token="ada-all")
+        bob = Api(here, token="bob-all")
+        await report(ada, commit, ci="success")
+        await report(bob, commit, ci="failure")
+        await report(bob, commit, ci="success")
+        assert "ci has failed (bob may have been a reporter" in await refusal_of(ada, commit)
+        await report(ada, commit, ci="success")
+        await ada("PATCH", "git/refs/heads/main", {"sha": commit})
+
+
+@pytest.mark.usefixtures("unpaced_queries")
+async def test_a_status_has_the_role_of_its_token_and_a_limited_number_of_groups(tmp_path, monkeypatch):
+    monkeypatch.setattr(reporters, "GROUPS_MAX", 1)
+    async with site(tmp_path) as here:
+        _, commit = await furnished(here, {"HEAD": {"statuses": ["ci"], "reporters": ["admin"]}})
+        await here.edit({"qa": group(ada="read")})
+        ada = Api(here, token="ada-write")
+        await report(ada, commit, ci="success")
+        assert "ci is missing" in await refusal_of(ada, commit)
+        await report(ada, commit, ci="failure")
+        await here.edit({"acme": {"protect": {"HEAD": {"reporters": ["qa"]}}}})
+        assert "may have been a reporter" in await refusal_of(ada, commit)
+        await report(ada, commit, ci="success")
+        await ada("PATCH", "git/refs/heads/main", {"sha": commit})
