@@ -48,6 +48,7 @@ class Created(CommittedChange):
 
     created: Annotated[Literal[True], Default(True)]
     parent: NotRequired[Annotated[Parent | None, Default(None), "Present only for a fork."]]
+    notes: NotRequired[Notes]
 
 
 @example({**COMMITTED, "head": "refs/heads/develop", "version": 8})

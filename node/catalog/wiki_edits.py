@@ -59,6 +59,32 @@ def is_admin(access: AccessState, who: Who, wiki: RepoId) -> bool:
     return right_to_record(access, who, wiki) >= Right.ADMIN
 
 
+def why_reserved(access: AccessState, writer: Who, name: RepositoryName) -> str:
+    """Returns why a group's writer may not create a repository that would be paired with another's, or an empty string."""
+    wiki = wiki_of(access, name.key)
+    if wiki and not is_admin(access, writer, wiki):
+        return f"{wiki} would become the wiki of {name}"
+    if not name.key.endswith(WIKI_SUFFIX):
+        return ""
+    repository = RepositoryName(name.owner, name.name[: -len(WIKI_SUFFIX)])
+    live = next(filter(access.lists.holder, access.spellings(repository.key)), None)
+    # A deleted or renamed repository may get its name back.
+    is_own = is_admin(access, writer, RepoId(live)) if live else naming.is_free_for(access, repository, writer.holder)
+    return "" if is_own else f"{name} would become the wiki of {repository}"
+
+
+def adopted(access: AccessState, name: RepositoryName) -> tuple[str, ...]:
+    """Returns the note for a repository that gets its name beside an existing wiki, which others may control."""
+    wiki = wiki_of(access, str(name))
+    if wiki is None:
+        return ()
+    own = access.named(wiki)
+    if not (own.grants or own.tokens or own.keys or own.jobs):
+        return ()
+    fact = f"the existing {own.visibility} repository {wiki} is now the wiki of {name}"
+    return (f"{fact}, and keeps its own grants and credentials; see: gitquorum repo access {wiki}",)
+
+
 # ---------------------------------------------------------------- settings
 
 
@@ -153,8 +179,10 @@ def renamed(access: AccessState, repository: RepoId, name: RepositoryName, step:
     """Like ``repository_edits.renamed``. The caller is an admin of both owners, and so of the wiki. The rename is refused if
     the wiki cannot follow, because a wiki that stays behind would miss all later changes."""
     tags = naming.renamed(access, repository, name, step, keep_access=keep_access)
-    if not tags or not (found := wiki_of(access, step.previous)):
+    if not tags:
         return Followed(tags)
+    if not (found := wiki_of(access, step.previous)):
+        return Followed(tags, adopted(access, name))
     wiki, own_step = access.lists.id_of(found), replace(step, previous=_shown(access.lists, found), key=None)
     try:
         new = RepositoryName.new(f"{name}{WIKI_SUFFIX}")
@@ -191,7 +219,7 @@ def undeleted(access: AccessState, repository: RepoId, name: RepositoryName, ste
     """Like ``repository_edits.undeleted``. The caller is an admin of the owner, and so of the wiki."""
     tags = naming.undeleted(access, repository, name, step)
     if not (wiki := trashed_with(access.lists, repository)):
-        return Followed(tags)
+        return Followed(tags, adopted(access, name))
     own_step = replace(step, previous=access.lists.name_of(wiki))
     try:
         new = RepositoryName.new(f"{name}{WIKI_SUFFIX}")

@@ -33,6 +33,7 @@ from node.replica.parts import Environment, Storage
 from node.replica.replicas import Replicas
 from node.replica.transfer.distribute import Distributor
 from node.service.access.authorizer import Access
+from node.service.admin.notes import notes_of, with_notes
 from node.service.read.incomplete import why_incomplete
 from node.service.read.reads import Consistency, Reads
 from node.service.repositories.names import NameService
@@ -142,7 +143,8 @@ class Forks:
                     return Forked(taken if created.kind is OutcomeKind.COMMITTED else created, parent)
                 filling = _Filling(self._env, self, parent, fork, admit)
                 try:
-                    return Forked(await filling.run() or created, parent, filling.copied_bytes)
+                    filled = await filling.run() or created
+                    return Forked(with_notes(filled, notes_of(created)), parent, filling.copied_bytes)
                 except _NotCommitted as error:
                     failed = error.outcome
                 if failed.kind is OutcomeKind.UNKNOWN:

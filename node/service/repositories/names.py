@@ -116,7 +116,9 @@ class NameService:
         if parent is None:
             await require_local(found.key)
         outcome = await self._writes.create(found, by=by, head=head, key=key, parent=source, object_format=object_format)
-        return replace(outcome, reason=outcome.code.sentence(found)) if outcome.code is Reason.REPOSITORY_EXISTS else outcome
+        if outcome.code is Reason.REPOSITORY_EXISTS:
+            return replace(outcome, reason=outcome.code.sentence(found))
+        return with_notes(outcome, wiki_edits.adopted(self._access.state, name))
 
     async def _reservation(
         self, name: RepositoryName, parent: Register | None, home: str, writer: Who | None, restores: bool
@@ -149,8 +151,9 @@ class NameService:
             if writer and not is_free_for(access, writer.holder):
                 reason = f"the name {name} was used before: choose another one, or ask an admin of {name.owner_id} to create it"
                 raise AccessRefused(Decision(Ruling.FORBIDDEN, writer, reason))
-            if writer and (wiki := wiki_edits.wiki_of(access, name.key)) and not wiki_edits.is_admin(access, writer, wiki):
-                reason = f"{wiki} would become the wiki of {name}: choose another name, or ask an admin of {name.owner_id}"
+            pairing = wiki_edits.why_reserved(access, writer, name) if writer else ""
+            if writer and pairing:
+                reason = f"{pairing}: choose another name, or ask an admin of {name.owner_id}"
                 raise AccessRefused(Decision(Ruling.FORBIDDEN, writer, reason))
             placed_by = catalog.placement_id(parent.repository if parent else catalog.id_of(name.key))
             voters = catalog.founders if not catalog.complete else parent.voters if parent else catalog.place(placed_by, home)

@@ -146,6 +146,9 @@ def protect(target, pattern, *, status=False, strict=None, **lists):
 
     def effect(e):
         rules = e.administered(target).rules
+        tokens = {f"token:{name}" for name, token in e.model.tokens.items() if token.holder == e.model.names[target]}
+        known = tokens | rules.get(pattern, Rule()).reporters
+        e.require(all(name in known for name in lists.get("reporters", ()) if name.startswith("token:")))
         changes = {field: frozenset(name if is_literal(name) else e.find(name) for name in lists[field]) for field in lists}
         changes |= {"statuses": frozenset({CONTEXT})} if status else {}
         changes |= {} if strict is None else {"strict": strict}
@@ -179,13 +182,15 @@ def fork(parent, name, number, refs):
 
 
 def fork_as_member(parent, name, number):
-    """Forks to a name that was never used."""
+    """Forks to a name that was never used. If it is the name of a wiki, its repository must exist."""
 
     def effect(e):
         original, owner = e.find(parent), e.find(name.partition("/")[0])
         role, group = rank_of(e.model, e.caller, owner), e.model[owner]
         e.require(e.caller.may == ADMIN and rank_of(e.model, e.caller, original) >= WRITE)
         e.require(role == ADMIN or (role == WRITE and group.writers_create and not group.rules))
+        if name.endswith(".wiki"):
+            e.require_admin(e.find(name.removesuffix(".wiki")))
         grants = {} if role == ADMIN else {e.caller.holder: "admin"}
         _name(e, number, Repository(0, "", grants=grants, refs=dict(e.model[original].refs)), name)
 

@@ -10,6 +10,15 @@ RANKS = {None: NONE, "read": READ, "write": WRITE, "admin": ADMIN, "all": ADMIN}
 MAIN = "refs/heads/main"
 """The default branch of every repository."""
 DEFAULT_RULES = {"HEAD": Rule(), "refs/tags/*": Rule()}
+HIDDEN_BRANCHES = {
+    "refs/tags/origin": MAIN,
+    "refs/tags/origin/HEAD": MAIN,
+    "refs/tags/origin/main": MAIN,
+    "refs/heads/origin/main": MAIN,
+    "refs/origin/main": MAIN,
+    "refs/tags/origin/release/1": "refs/heads/release/1",
+}
+"""Maps refs to the branches that their short names mean in a clone. The test creates these refs, and never moves them."""
 CONTEXT = "ci"
 """The only status that the test reports and requires."""
 
@@ -121,7 +130,21 @@ def _may_update(model, caller, request):
     if caller.refs and not any(matches(pattern, request.ref) for pattern in caller.refs):
         return False
     rules = (rule for _, pattern, rule in rules_of(model, request.repository) if matches(pattern, request.ref))
-    return all(_satisfies(model, caller, request, rule) for rule in rules)
+    return all(_satisfies(model, caller, request, rule) for rule in rules) and _may_hide(model, caller, request)
+
+
+def _may_hide(model, caller, request):
+    """Writing a name of a branch counts as a push to that branch, except for those who could lift the rule."""
+    branch = HIDDEN_BRANCHES.get(request.ref)
+    if branch is None or request.commit is None:
+        return True
+    if caller.refs and not any(matches(pattern, branch) for pattern in caller.refs):
+        return False
+    return all(
+        rank_of(model, caller, record) >= ADMIN or _satisfies(model, caller, request, rule)
+        for record, pattern, rule in rules_of(model, request.repository)
+        if matches(pattern, branch)
+    )
 
 
 def _satisfies(model, caller, request, rule):
@@ -138,13 +161,20 @@ def _satisfies(model, caller, request, rule):
     return request.commit is None or _has_passed(model, request, rule)
 
 
+def reporter_names(model, caller, repository):
+    """Returns every entry of a rule's reporters that lists the caller at present."""
+    if caller.holder in model.repositories:
+        return frozenset({"write", f"token:{caller.token}"})
+    return frozenset(name for name in (*ROLES, *model.owners) if is_listed(model, caller, repository, [name]))
+
+
 def _has_passed(model, request, rule):
-    """The newest report of one of the rule's reporters counts. An account is a reporter with any of its credentials."""
+    """The newest report of one of the rule's reporters counts. So does a failure under a name that was removed since."""
 
-    def counts(reporter):
-        if reporter.holder in model.repositories:
-            return not rule.reporters.isdisjoint(("write", f"token:{reporter.token}"))
-        return "write" in rule.reporters or is_listed(model, Caller(reporter.holder, ADMIN), request.repository, rule.reporters)
+    def counts(names, state):
+        was_removed = any(not is_literal(name) and not model.exists(name) for name in names)
+        return names & rule.reporters or (was_removed and state != "success")
 
-    states = [state for reporter, state in model[request.repository].statuses.get(request.commit, ()) if counts(reporter)]
+    reports = model[request.repository].statuses.get(request.commit, ())
+    states = [state for names, state in reports if counts(names, state)]
     return states[-1:] == ["success"]

@@ -3,6 +3,7 @@
 from api.rest import access as access_routes
 from node.access import log, protect
 from node.access.departure.survey import Survey
+from node.access.reporters import Listed, is_listed
 from node.access.state import AccessState
 from node.catalog import repository_edits, wiki_edits
 from node.command.access import groups, records, transfer, users
@@ -24,6 +25,12 @@ def _fix(name, rule, removes, *patches):
 
 async def _true(*_):
     return True
+
+
+def _is_still_listed(access, repository, reporters, creator, rights):
+    if is_listed(access, repository, reporters, creator, None) is not Listed.YES:
+        return Listed.NO
+    return is_listed(access, repository, reporters, creator, rights)
 
 
 _FIXES = (
@@ -105,7 +112,49 @@ _FIXES = (
         "reporters",
         "report_and_push",
         "Only the statuses of a rule's reporters count.",
-        replaced(required, "counts", lambda *_: True),
+        replaced(required, "is_listed", lambda *_: Listed.YES),
+    ),
+    _fix(
+        "reporter-joins",
+        "change_the_rights_of_a_reporter",
+        "A success does not begin to count when its reporter gains rights.",
+        rewritten(required, "is_listed", ("rights or rights_now", "rights_now")),
+    ),
+    _fix(
+        "reporter-leaves",
+        "change_the_rights_of_a_reporter",
+        "A failure keeps counting when its reporter loses rights.",
+        replaced(required, "is_listed", _is_still_listed),
+    ),
+    _fix(
+        "reporter-removed",
+        "change_the_rights_of_a_reporter",
+        "A failure keeps counting when a removal takes its reporter out of the rule.",
+        rewritten(required, "is_listed", ("existing != names", "False")),
+    ),
+    _fix(
+        "displaced-rights",
+        "change_the_rights_of_a_reporter",
+        "Many reports with other rights do not displace the status that a rule counts.",
+        rewritten(retention, "_latest_of_each_creator", ("status.rights, ", "")),
+    ),
+    _fix(
+        "unknown-reporter",
+        "name_a_missing_token",
+        "The option --reporter refuses a token that does not exist.",
+        replaced(protect_command, "why_unknown", lambda *_: ""),
+    ),
+    _fix(
+        "remote-name",
+        "hide_a_branch",
+        "A ref such as the tag origin/main counts as a push to main.",
+        replaced(protect, "tracked_as", lambda *_: None),
+    ),
+    _fix(
+        "wiki-creation",
+        "create_a_wiki_as_a_writer",
+        "A writer cannot create the wiki of another's repository.",
+        replaced(wiki_edits, "why_reserved", lambda *_: ""),
     ),
     _fix(
         "displaced-status",

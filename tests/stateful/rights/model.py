@@ -84,7 +84,7 @@ class Repository:
     rules: dict[str, Rule] = field(default_factory=dict)
     refs: dict[str, Commit] = field(default_factory=dict)
     statuses: dict[Commit, tuple] = field(default_factory=dict)
-    """The reports on each commit, oldest first, as pairs of the ``Caller`` and the state."""
+    """The reports on each commit, oldest first. Each pairs the names that listed its reporter at the time with the state."""
 
 
 @dataclass

@@ -3,7 +3,7 @@
 from collections import defaultdict
 
 from tests.stateful.commits import Commit, push_request
-from tests.stateful.rights.decisions import CONTEXT, MAIN, WRITE, Request, allows, caller_of, kind_of, rank_of
+from tests.stateful.rights.decisions import CONTEXT, MAIN, WRITE, Request, allows, caller_of, kind_of, rank_of, reporter_names
 from tests.stateful.rights.model import GUEST
 from tests.stateful.scenario import require
 
@@ -65,7 +65,7 @@ def probe(s, credential, request, state=None):
     s.counts[situation_of(kind, is_allowed)] += 1
     s.probed.add((kind, is_allowed))
     if is_allowed and request.action == "report":
-        report = caller_of(model, credential), state
+        report = reporter_names(model, caller_of(model, credential), request.repository), state
         repository.statuses[request.commit] = (*repository.statuses.get(request.commit, ()), report)
     return is_allowed
 

@@ -40,7 +40,7 @@ from node.command.repo.importing.settings import set_settings, unarchived
 from node.command.repo.importing.source import Remote, Settings, branch_in, download, shown
 from node.command.repo.importing.workspace import Workspace, workspace
 from node.command.repo.repositories import clone_url, counted, format_field, format_in, path_of, repository_name
-from node.command.writes import settled, write
+from node.command.writes import settled, show_notes, write
 from node.common.text.import_source import creation_key
 from node.protocol.features import Feature
 from node.protocol.levels import LOWEST
@@ -141,7 +141,9 @@ class _Import:
         body |= format_field(None if object_format is ObjectFormat.SHA1 else object_format)
         answer = write(self._url, "POST", "/repos", body, check_with=self._check_with, key=creation_key(self._source.url))
         if answer.status != 409:
-            self._created_version = settled(answer, f"{self._name} was not created", Created)["version"]
+            created = settled(answer, f"{self._name} was not created", Created)
+            self._created_version = created["version"]
+            show_notes(created, self._output)
 
     def _existing_refs(self, selection: Selection, head: str | None) -> dict[str, str]:
         """Returns the refs of a pre-existing repository. Raises ``CommandError`` if the import must not modify it."""

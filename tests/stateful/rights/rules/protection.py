@@ -1,7 +1,8 @@
 """The rules of repositories and of owners, and the ways in which someone might get past one."""
 
 from tests.stateful.rights import commands, probes
-from tests.stateful.rights.decisions import Request
+from tests.stateful.rights.decisions import HIDDEN_BRANCHES, Request
+from tests.stateful.rights.departures import depart
 from tests.stateful.rights.edits import perform
 from tests.stateful.rights.model import ADAS_TOKEN, OPERATOR, Credential
 from tests.stateful.rights.probes import COMMITS, FIRST, RELEASE, SECOND, probe
@@ -51,6 +52,67 @@ def report_and_push(s):
         probe(s, ADAS_TOKEN, Request("update", repository, RELEASE, commit))
 
 
+@rule(2)
+def change_the_rights_of_a_reporter(s):
+    """A reporter gains or loses its place in a rule after its report, which contradicts an earlier one."""
+    repository = s.writable_repository()
+    name = s.model.name_of(repository)
+    account, credential = _new_writer(s, name)
+    number = next(s.numbers)
+    group = f"testers-{number}"
+    _configure(s, commands.add_owner("group", group, number))
+    reporter, joining, leaving = s.pick(
+        [
+            (group, commands.set_member(group, account, "read"), commands.set_member(group, account, "none")),
+            ("admin", commands.grant(name, account, "admin"), commands.grant(name, account, "write")),
+        ]
+    )
+    _open_releases(s, repository)
+    probe(s, ADAS_TOKEN, Request("update", repository, RELEASE, None))
+    _configure(s, commands.protect(name, RELEASES, status=True, reporters=["ada", reporter]))
+    report = Request("report", repository, commit=s.pick(COMMITS))
+    push = Request("update", repository, RELEASE, report.commit)
+    for first, second, change in ("failure", "success", joining), ("success", "failure", leaving):
+        probe(s, ADAS_TOKEN, report, first)
+        probe(s, credential, report, second)
+        _configure(s, change)
+        for _ in range(s.pick((0, 0, 20)) if change is leaving else 0):  # many reports make the cluster drop the older ones
+            probe(s, credential, report, second)
+        probe(s, ADAS_TOKEN, push)
+    _configure(s, commands.rename_owner("group", group, f"{group}-renamed"))
+    probe(s, ADAS_TOKEN, push)
+    _configure(s, depart("group", "remove", f"{group}-renamed"))
+    probe(s, ADAS_TOKEN, push)
+
+
+@rule(1)
+def name_a_missing_token(s):
+    """A rule may keep the name of a revoked token, but cannot gain one."""
+    name = s.model.name_of(s.writable_repository())
+    label = f"token-{next(s.numbers)}"
+    naming = commands.protect(name, RELEASES, status=True, reporters=[f"token:{label}"])
+    _configure(s, naming)
+    _configure(s, commands.create_token(name, label, "write"))
+    _configure(s, naming)
+    _configure(s, commands.revoke_token(name, label))
+    _configure(s, commands.protect(name, RELEASES, status=True, reporters=[f"token:{label}", "ada"]))
+
+
+@rule(1)
+def hide_a_branch(s):
+    """A writer, and then anyone, creates a ref that a clone would take for a protected branch."""
+    repository = s.writable_repository()
+    name = s.model.name_of(repository)
+    _, writer = _new_writer(s, name)
+    _configure(s, commands.protect(name, s.pick(("HEAD", RELEASES)), push=_names(s)))
+    for credential in writer, writer, s.pick(s.credentials()):
+        if HIDDEN_BRANCHES.keys() & s.model[repository].refs.keys():  # a rule forbids deleting it, and the names may collide
+            return
+        ref = s.pick(HIDDEN_BRANCHES)
+        probe(s, credential, Request("update", repository, ref, s.pick(COMMITS)))
+        probe(s, ADAS_TOKEN, Request("update", repository, ref, None))
+
+
 @rule(1)
 def delete_and_recreate(s):
     """An admin whom ``--strict`` forbids to rewind a branch tries it in two pushes."""
@@ -75,6 +137,16 @@ def push_the_marker_of_a_restore(s):
     if is_marked:
         _, is_removed, answer = probes.send(s, ADAS_TOKEN, Request("update", repository, MARKER, None))
         require(is_removed, f"a marker that was pushed cannot be deleted: {answer}")
+
+
+def _new_writer(s, repository):
+    """Adds an account that may write to the repository. Returns its name and its credential."""
+    number = next(s.numbers)
+    account = f"writer-{number}"
+    adding = commands.add_owner("user", account, number)
+    _configure(s, adding)
+    _configure(s, commands.grant(repository, account, "write"))
+    return account, Credential("token", adding.token)
 
 
 def _open_releases(s, repository):

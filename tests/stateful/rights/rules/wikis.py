@@ -2,7 +2,7 @@
 
 from tests.stateful.rights import commands
 from tests.stateful.rights.edits import Edit, perform
-from tests.stateful.rights.model import OPERATOR
+from tests.stateful.rights.model import OPERATOR, Credential
 from tests.stateful.rights.rules import rule
 from tests.stateful.rights.scenario import TEMPLATE, TEMPLATE_REFS
 from tests.stateful.scenario import require
@@ -32,6 +32,30 @@ def change_a_repository_with_a_wiki(s):
             perform(s, commands.delete(s.model.name_of(number), permanent=True)._replace(by=OPERATOR))
         else:
             s.model[number].state = "erased"  # no rule undeletes it
+
+
+@rule(1)
+def create_a_wiki_as_a_writer(s):
+    """A group's writer tries to create the wiki of a repository, before and after becoming that repository's admin."""
+    account, repository, wiki = (next(s.numbers) for _ in range(3))
+    group = s.model.name_of(s.group())
+    name = f"{group}/app-{repository}"
+    writer = f"writer-{account}"
+    adding = commands.add_owner("user", writer, account)
+    for command in (
+        adding,
+        commands.set_member(group, writer, "write"),
+        commands.let_writers_create(group, True),
+        commands.fork(TEMPLATE, name, repository, TEMPLATE_REFS),
+    ):
+        perform(s, command._replace(by=OPERATOR))
+    creation = commands.fork_as_member(name, f"{name}.wiki", wiki)._replace(by=Credential("token", adding.token))
+    perform(s, creation)
+    perform(s, commands.grant(name, writer, "admin")._replace(by=OPERATOR))
+    perform(s, creation)
+    for number in wiki, repository:
+        if number in s.model.repositories:
+            perform(s, commands.delete(s.model.name_of(number), permanent=True)._replace(by=OPERATOR))
 
 
 def _with_wiki(own, wikis):
