@@ -233,7 +233,7 @@ class RepositoryRoutes:
         match outcome.kind:
             case OutcomeKind.COMMITTED:
                 parent = _parent(forked, self._shown(forked.parent)) if forked else None
-                shown = Created(**committed(name, outcome, self._config.me), created=True, parent=parent)
+                shown = Created(**committed(name, outcome, self._config.me), **noted(outcome), created=True, parent=parent)
                 if parent is None:
                     del shown["parent"]
                 return answer(shown, 201, _version(outcome))

@@ -51,6 +51,7 @@ def create(
     if answer.status == 409:
         raise CommandError(f"{name} exists already")
     body = settled(answer, f"{name} was not created", Created)
+    show_notes(body, output)
     output.result(body, f"created {name}: {_where(body)}\nclone it with: git clone {clone_url(client_url or url, name)}")
     return body
 
@@ -86,6 +87,7 @@ def fork(
     if answer.status == 404:
         raise CommandError(f"{parent} was not found; see: gitquorum repo list", Exit.NOT_FOUND)
     body = settled(answer, f"{parent} was not forked", Created)
+    show_notes(body, output)
     got = body["parent"]
     assert got is not None, "a fork has a parent"
     counts = [counted(got["branches"], "branch", "branches")]

@@ -140,6 +140,41 @@ async def test_a_writer_cannot_make_another_repository_the_wiki_of_its_own(tmp_p
             await eve("POST", "/repos", {"repo_id": name}, 201)
 
 
+async def test_a_writer_can_create_only_the_wiki_of_its_own_repository(tmp_path, capsys):
+    async with pair(tmp_path) as here, terminal(here, capsys) as shell:
+        eve = Api(here, token="eve-all")
+        for name in ("acme/old", "acme/trashed"):
+            await here.create(name)
+        await shell.run("repo rename acme/old acme/lib")
+        await shell.run("repo delete acme/trashed --yes")
+        for path, body in (
+            ("/repos", {"repo_id": "acme/Lib.WIKI"}),
+            ("/repos", {"repo_id": "acme/old.wiki"}),
+            ("/repos", {"repo_id": "acme/trashed.wiki"}),
+            ("/repos", {"repo_id": "acme/lib.wiki", "from": APP}),
+            ("/api/v3/orgs/acme/repos", {"name": "lib.wiki"}),
+        ):
+            assert b"would become the wiki" in (await eve("POST", path, body, 403)).body
+        for name in ("acme/own", "acme/own.wiki", "acme/.wiki", "eve/mine"):
+            await eve("POST", "/repos", {"repo_id": name}, 201)
+        for name in ("acme/own", "eve/mine"):
+            assert "needs admin" in (await shell.run(f"repo rename {name} acme/lib.wiki", token="eve-all", code=1)).err
+        await shell.run("repo delete eve/mine --yes", token="eve-all")
+        assert "needs admin" in (await shell.run("repo undelete eve/mine --as acme/lib.wiki", token="eve-all", code=1)).err
+
+
+async def test_an_admin_is_told_if_a_name_comes_with_the_wiki_of_a_writer(tmp_path, capsys):
+    async with pair(tmp_path) as here, terminal(here, capsys) as shell:
+        await here.create("corp/lib", {"a": "1"})
+        await here.create("corp/trashed")
+        await shell.run("repo delete corp/trashed --yes")
+        ways = ("create", "fork corp/lib", f"import {here.client('corp/lib')}", "rename corp/lib", "undelete corp/trashed --as")
+        for number, way in enumerate(ways):
+            name = f"acme/next-{number}"
+            await shell.run(f"repo create {name}.wiki", token="eve-all")
+            assert f"{name}.wiki is now the wiki of {name}" in (await shell.run(f"repo {way} {name}")).err
+
+
 async def test_a_node_that_stops_after_the_first_write_leaves_both_renamed(tmp_path, monkeypatch):
     async def stopped(_):
         raise ReadUnavailable("stopped")
