@@ -10,6 +10,7 @@ from itertools import islice
 from typing import Self
 
 from node.protocol.model.change import RefUpdate
+from node.protocol.model.default_branch import choose_default
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.names import HIDDEN_PREFIX
 from node.protocol.model.reasons import Reason
@@ -95,7 +96,7 @@ class Draft:
         self._changes[update.ref] = value_of(update)
 
     def refuses_head(self, head: RefName | None) -> str | None:
-        """Return why HEAD cannot point to ``head``, or ``None``. HEAD may name a missing branch only if no branch exists."""
+        """Return why HEAD cannot point to ``head``, or ``None``. HEAD moves only to an existing branch."""
         if head is None or (self._get(head) and head.startswith("refs/heads/")):
             return None
         return f"{head} is not a branch here: push it first"
@@ -105,11 +106,10 @@ class Draft:
         self.head = head or self.head
 
     def head_after(self) -> RefName | None:
-        """Return a new target for HEAD if HEAD names a missing branch and another branch exists. Otherwise return ``None``."""
+        """Return a new target for HEAD if HEAD names a missing branch and a suitable one exists. Otherwise return ``None``."""
         if self._get(self.head) or not (self._refs.branches or any(ref.startswith("refs/heads/") for ref in self._changes)):
             return None
-        usual = (RefName("refs/heads/main"), RefName("refs/heads/master"))
-        return next(filter(self._get, usual), None) or min(self._below("refs/heads"), default=None)
+        return choose_default(self._below("refs/heads"))
 
     def _get(self, ref: RefName) -> Ref | None:
         return self._changes[ref] if ref in self._changes else self._refs.get(ref)

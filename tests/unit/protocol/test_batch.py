@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -117,6 +118,30 @@ def test_the_first_push_moves_head_to_the_pushed_branch() -> None:
     batch = form(ACCESS_REPOSITORY, [pending("t1", "master")])
     assert batch.change is not None
     assert ACCESS_REPOSITORY.applied(batch.change).head == "refs/heads/master"
+
+
+@pytest.mark.parametrize(
+    ("pushes", "head"),
+    [
+        (["synced/git-annex synced/main", "main git-annex"], "main"),
+        (["synced/git-annex synced/trunk", "git-annex", "trunk"], "trunk"),
+        (["pristine-tar", "debian/latest"], "debian/latest"),
+        (["dependabot/pip/idna gh-pages renovate/idna trunk"], "trunk"),
+        (["gh-pages"], "gh-pages"),
+        (["git-annex-docs", "main"], "git-annex-docs"),
+    ],
+)
+def test_a_branch_that_a_tool_keeps_does_not_become_the_default(pushes, head):
+    register = ACCESS_REPOSITORY
+    for number, branches in enumerate(pushes):
+        updates = [update(branch, "-", "a") for branch in branches.split()]
+        register = register.applied(form(register, [push(f"t{number}", *updates)]).change)
+    assert register.head == f"refs/heads/{head}"
+
+
+def test_a_branch_that_a_tool_keeps_stays_the_default_if_a_change_has_chosen_it():
+    batch = form(ACCESS_REPOSITORY, [pending("t1", "git-annex"), push("t2", head="git-annex"), pending("t3", "main")])
+    assert ACCESS_REPOSITORY.applied(batch.change).head == "refs/heads/git-annex"
 
 
 def test_the_old_default_branch_can_be_deleted_after_the_default_is_changed() -> None:

@@ -13,6 +13,8 @@ from node.command.local.git_credentials import environment
 from node.command.output import CommandError
 from node.command.repo.importing.local import ERROR_BYTES_MAX, LocalRepository
 from node.command.repo.importing.selection import Selection
+from node.protocol.model.default_branch import choose_default
+from node.protocol.model.ids import RefName
 
 Settings = Sequence[tuple[str, str]]
 
@@ -108,8 +110,8 @@ def branch_in(listing: str) -> str | None:
             refs[ref] = value
     if pointed in refs:
         return pointed
-    same = [ref for ref, oid in refs.items() if ref.startswith("refs/heads/") and oid == refs.get("HEAD")]
-    return next((ref for ref in ("refs/heads/main", "refs/heads/master", *same) if ref in same), None)
+    same = [RefName(ref) for ref, oid in refs.items() if ref.startswith("refs/heads/") and oid == refs.get("HEAD")]
+    return choose_default(same) or min(same, default=None)
 
 
 def download(source: Remote, copy: Path, selection: Selection) -> dict[str, str]:
