@@ -4,6 +4,8 @@ An event goes through the environment's proxy, if one applies. If that fails, it
 for an issuer or a bucket, and name a proxy that cannot reach internal receivers. Either way the target is one of
 ``hook_targets``. That setting lists origins, not resolved addresses, so it means the same if the proxy resolves the name.
 
+A proxy that refuses the target has not failed. It enforces a policy, so the event is not sent directly.
+
 Only the status and ``Retry-After`` of a response are used. aiohttp's errors quote the URL and the response, so their texts are
 never passed on.
 """
@@ -23,6 +25,8 @@ from node.ports.hooks import RETRY_AFTER_S_MAX, Reception
 
 ANSWER_S = 10.0
 """The time for one attempt. The direct attempt that follows a proxy's failure gets as much again."""
+
+_ALLOW = "the proxy must allow the receiver, or NO_PROXY must list it"
 
 log = structlog.get_logger(__name__)
 
@@ -44,7 +48,12 @@ class HttpReceivers:
         except ValueError as error:  # the URL's host looks like an IPv6 address, but is none
             return Reception(0, self._reason(error, proxied=False))
         else:
-            first = await self._send(url, headers, body, proxy)
+            try:
+                first = await self._send(url, headers, body, proxy)
+            except _TunnelForbidden as error:
+                return Reception(0, f"the proxy refused the tunnel with {error.status}; {_ALLOW}")
+            if proxy and url.startswith("http:") and first.status == 403:
+                return Reception(403, f"the receiver or the proxy answered 403; {_ALLOW}", first.retry_after_s)
             if not proxy or not _may_be_the_proxys(first, url):
                 return first
         direct = await self._send(url, headers, body, {})
@@ -69,6 +78,8 @@ class HttpReceivers:
                     answer.status, f"the receiver answered {answer.status}{redirect}", _retry_after_s(answer.headers)
                 )
         except (aiohttp.ClientError, OSError, ValueError) as error:
+            if isinstance(error, aiohttp.ClientHttpProxyError) and not _is_proxy_failure(error.status):
+                raise _TunnelForbidden(error.status) from None
             return Reception(0, self._reason(error, proxied=bool(proxy)))
 
     async def close(self) -> None:
@@ -107,10 +118,23 @@ class HttpReceivers:
         return "the receiver did not send an HTTP response"
 
 
+class _TunnelForbidden(Exception):
+    """The proxy works, but does not allow a connection to the receiver."""
+
+    def __init__(self, status: int) -> None:
+        super().__init__(status)
+        self.status = status
+
+
+def _is_proxy_failure(status: int) -> bool:
+    """Whether a proxy's status says that it lacks a valid password or cannot reach the target, which forbids no target."""
+    return status == 407 or status >= 500
+
+
 def _may_be_the_proxys(reception: Reception, url: str) -> bool:
-    """Whether the proxy may have caused a failure. Without a tunnel, its refusals look like the receiver's."""
-    refused = reception.status in (403, 407) or reception.status >= 500
-    return not reception.status or (url.startswith("http:") and refused and not reception.retry_after_s)
+    """Whether the proxy may have caused a failure. Without a tunnel, its errors look like the receiver's."""
+    failed = _is_proxy_failure(reception.status)
+    return not reception.status or (url.startswith("http:") and failed and not reception.retry_after_s)
 
 
 def _retry_after_s(headers: Mapping[str, str]) -> float:

@@ -31,6 +31,7 @@ class Proxy:
 
     def __init__(self):
         self.hosts, self.port, self.tasks = [], 0, []
+        self.refusal = 0
 
     def url(self, password="p%40ss"):
         return f"http://node:{password}@127.0.0.1:{self.port}"
@@ -44,6 +45,9 @@ class Proxy:
             writer.write(b"HTTP/1.1 407 Proxy Authentication Required\r\nContent-Length: 0\r\n\r\n")
             return writer.close()
         self.hosts.append(host)
+        if self.refusal:
+            writer.write(b"HTTP/1.1 %d Refused\r\nContent-Length: 0\r\n\r\n" % self.refusal)
+            return writer.close()
         answers, requests = await asyncio.open_connection("127.0.0.1", int(port))
         if method == "CONNECT":
             writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
@@ -152,6 +156,31 @@ async def test_a_webhook_uses_the_proxy_and_still_arrives_if_only_a_direct_conne
     finally:
         await receivers.close()
         await server.close()
+
+
+@pytest.mark.parametrize("scheme", ["https", "http"])
+@pytest.mark.parametrize(("status", "arrives"), [(302, False), (403, False), (451, False), (502, True), (503, True)])
+async def test_a_webhook_bypasses_a_proxy_that_fails_but_not_one_that_refuses(monkeypatch, proxy, tls, scheme, status, arrives):
+    async def receive(request):
+        received.append(request.path)
+        return web.Response(status=204)
+
+    received = []
+    receivers = HttpReceivers()
+    server = RawTestServer(receive)
+    await server.start_server(ssl=tls if scheme == "https" else None)
+    monkeypatch.setenv(f"{scheme.upper()}_PROXY", proxy.url())
+    proxy.refusal = status
+    try:
+        reception = await receivers.post(f"{scheme}://login.test:{server.port}/", {}, b"{}")
+    finally:
+        await receivers.close()
+        await server.close()
+    assert proxy.hosts == ["login.test"]
+    assert bool(received) == arrives
+    assert reception.ok == arrives
+    if status == 403:
+        assert "NO_PROXY" in reception.summary
 
 
 @pytest.mark.parametrize(
