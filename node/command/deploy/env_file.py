@@ -3,6 +3,9 @@
 Those rules differ from a shell's and from python-dotenv's. ``NAME: value`` is an assignment. In an unquoted value, only a space
 followed by ``#`` begins a comment. ``$NAME`` and ``${NAME:-default}`` are replaced, except in single quotes. The last
 assignment wins, and the environment wins over the file. A file that Compose refuses is refused here too.
+
+A CR alone does not end a line for Compose, which silently takes what follows for part of a comment or a value. Such a file is
+refused as well: reading it as it was meant would report settings that the containers do not get.
 """
 
 import codecs
@@ -15,7 +18,8 @@ from node.command.output import CommandError
 from node.common.text.files import read_limited
 
 _BLANK = r"[\t\v\f\r \x85\xa0]"
-_SKIPPED = re.compile(r"(?:\s|#.*)*")
+_SPACE = re.compile(r"\s*")
+_TEXT_AFTER_CR = re.compile(r"\r[^\S\r\n]*\S")
 _NAME = re.compile(rf"(?:export\s+)?(?P<name>[\w.\[\]\t-]*){_BLANK}*(?:(?P<assigns>[=:]){_BLANK}*|\n|\Z)")
 _QUOTED = re.compile(r"""(["'])((?:\\.|(?!\1)[^\\])*)\1""", re.DOTALL)
 _UNQUOTED = re.compile(r".*")
@@ -33,11 +37,15 @@ def read_env(path: Path, environ: Mapping[str, str]) -> dict[str, str]:
     text, at = content.decode("utf-8-sig", "replace"), 0
     assigned: dict[str, str] = {}
     known = ChainMap(dict(environ), assigned)
-    while (at := _end_of(_SKIPPED, text, at)) < len(text):
+    while (at := _end_of(_SPACE, text, at)) < len(text):
         try:
+            if text.startswith("#", at):
+                at = _end_of_line(text, at)
+                continue
             if not (head := _NAME.match(text, at)):
                 raise ValueError("expected NAME=value")
             if head["assigns"]:
+                _check_line_ending(text[at : head.end() + 1])
                 assigned[head["name"].rstrip()], at = _value(text, head.end(), known)
             else:  # a name without a value only passes on the environment's
                 at = head.end()
@@ -75,10 +83,21 @@ def _end_of(pattern: re.Pattern[str], text: str, at: int) -> int:
     return found.end() if (found := pattern.match(text, at)) else at
 
 
+def _end_of_line(text: str, at: int) -> int:
+    end = _end_of(_UNQUOTED, text, at)
+    _check_line_ending(text[at:end])
+    return end
+
+
+def _check_line_ending(unquoted: str) -> None:
+    if _TEXT_AFTER_CR.search(unquoted):
+        raise ValueError("the line ends in CR alone; save the file with LF or CRLF line endings")
+
+
 def _value(text: str, at: int, known: Mapping[str, str]) -> tuple[str, int]:
     """Returns the value that begins at ``at``, and the position after it."""
     if not text.startswith(("'", '"'), at):
-        end = _end_of(_UNQUOTED, text, at)
+        end = _end_of_line(text, at)
         return _interpolated(text[at:end].partition(" #")[0].rstrip(), known), end
     if not (quoted := _QUOTED.match(text, at)):
         raise ValueError("the closing quote is missing")

@@ -210,6 +210,8 @@ def test_the_environment_overrides_env(project: Path, monkeypatch: pytest.Monkey
     ("text", "value"),
     [
         ("A=1 # comment", "1"),
+        ("A='1\r2'\r\r\n", "1\r2"),
+        ("# comment\r\r\nA=1\r", "1"),
         ("A=1# text", "1# text"),
         ("A= # text", "# text"),
         ("A=0\r\nexport  A : '1' # comment\r\nA\r\n", "1"),
@@ -230,6 +232,15 @@ def test_an_env_file_that_compose_refuses_is_reported_before_anything_is_made(pr
     with pytest.raises(CommandError, match="Docker Compose cannot read"):
         made(project)
     assert not (project / FOLDER).exists()
+
+
+@pytest.mark.parametrize("lines", [b"# mine\rA=1\r", b"A=1\rB=2\r", b"A=\rB='2'\r", b"A='1' # mine\r\r B=2\n"])
+def test_an_env_file_with_a_line_that_ends_in_cr_alone_is_refused_unchanged(project, lines):
+    content = b"# first\n" + lines
+    (project / ".env").write_bytes(content)
+    with pytest.raises(CommandError, match=r"line 2: .*CR alone"):
+        made(project)
+    assert (project / ".env").read_bytes() == content
 
 
 def test_missing_lines_are_added_to_an_existing_env_file(project: Path) -> None:
