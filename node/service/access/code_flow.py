@@ -11,8 +11,8 @@ A sign-in that confirms a form asks the issuer to authenticate the person again.
   but neither a person at the unattended browser, nor a thief who also has the issuer's cookies.
 
 Whoever controls the browser can remove ``max_age`` from the request, and some issuers then omit ``auth_time``. So the weaker
-proof is refused for an issuer that advertises the claim, or has sent it to this node. An issuer that sends it only on request,
-and does not advertise it, is recognized only after the first confirmation since the node's start.
+proof is refused for an issuer that advertises the claim, or has sent it to this cluster (``admin/auth_time.py``). An issuer
+that sends it only on request, and does not advertise it, is recognized only after the first confirmation.
 """
 
 import asyncio
@@ -103,11 +103,10 @@ async def finish(
     query: Fields,
     now: Now,
     *,
-    again: bool,
     needed: Callable[[Login], Iterable[str]],
 ) -> tuple[Login, Fields]:
     """Redeems the code in the callback's ``query``. Returns the verified login, and the ID token's claims with those that
-    ``needed`` names. With ``again``, the sign-in must be good enough to confirm a form."""
+    ``needed`` names."""
     if attempt.issuer != issuer.name or not secrets.compare_digest(query.get("state", "").encode(), attempt.state.encode()):
         raise SignInRefused("this response does not belong to the last sign-in started in this browser: sign in again")
     # Keycloak may omit iss (RFC 9207) although it advertises it. Each issuer has its own redirect URI, which prevents mix-ups.
@@ -120,8 +119,6 @@ async def finish(
         async with asyncio.timeout(REDEEM_S), client_session() as session:
             tokens = await _redeem(session, issuer, metadata, attempt, query["code"], now)
             login, claims = await _verify(issuers, issuer, attempt, str(tokens["id_token"]), now)
-            if issuers.sends_auth_time(issuer, metadata, claims) and again:
-                _check_auth_time(issuer, attempt, claims, now)
             access_token = str(tokens.get("access_token"))
             sources = ClaimSources(session, issuers, issuer, claims, access_token, metadata.userinfo_endpoint, now)
             return login, {**claims, **{name: await _claim(sources, name) for name in needed(login)}}
@@ -194,7 +191,12 @@ async def _verify(issuers: Issuers, issuer: Issuer, attempt: Attempt, id_token: 
     return by.login, claimed.claims
 
 
-def _check_auth_time(issuer: Issuer, attempt: Attempt, claims: Fields, now: Now) -> None:
+async def advertises_auth_time(issuers: Issuers, issuer: Issuer) -> bool:
+    offered = (await _metadata(issuers, issuer)).claims_supported
+    return isinstance(offered, list) and "auth_time" in offered
+
+
+def check_auth_time(issuer: Issuer, attempt: Attempt, claims: Fields, now: Now) -> None:
     """Requires an authentication during the attempt."""
     at_s = claims.get("auth_time")
     if not isinstance(at_s, int | float):

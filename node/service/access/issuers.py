@@ -71,14 +71,6 @@ class Issuers:
     def __init__(self, issuers: Iterable[Issuer], clock: Clock, tasks: Tasks) -> None:
         """``tasks`` owns the key downloads, and cancels them at shutdown."""
         self._by_url = {issuer.url: (issuer, IssuerKeys(issuer, clock, tasks)) for issuer in issuers}
-        self._sent_auth_time: set[str] = set()
-
-    def sends_auth_time(self, issuer: Issuer, metadata: Metadata, claims: Mapping[str, Any]) -> bool:
-        """Whether the issuer advertises ``auth_time``, or has sent it to this node. ``claims`` must be verified."""
-        if claims.get("auth_time") is not None:
-            self._sent_auth_time.add(issuer.name)
-        offered = metadata.claims_supported
-        return issuer.name in self._sent_auth_time or (isinstance(offered, list) and "auth_time" in offered)
 
     async def metadata(self, issuer: Issuer) -> Metadata:
         """Returns the issuer's discovery document. Raises ``KeysUnknown``."""

@@ -28,6 +28,7 @@ from node.service.access import code_flow
 from node.service.access.authorizer import Access
 from node.service.access.code_flow import Attempt, SignInRefused, SignInUnavailable
 from node.service.admin.access_edits import AccessEdits, Patch
+from node.service.admin.auth_time import AuthTimeSenders
 from node.service.admin.lists import ListWriter
 from node.service.read.directory import Directory
 
@@ -52,6 +53,7 @@ class SignIns:
         self._config, self._levels = config, levels
         self._access, self._edits = access, edits
         self._directory = directory
+        self._auth_time = AuthTimeSenders(levels, access, writer)
         self._redeeming = asyncio.Semaphore(REDEEMING_MAX)
         self.issuers = {issuer.name: issuer for issuer in config.issuers if issuer.client_id and not access.open}
         """The issuers that offer sign-in in the browser, by name."""
@@ -67,7 +69,10 @@ class SignIns:
             raise SignInUnavailable(f"{REDEEMING_MAX} sign-ins are in progress: try again in a moment")
         issuers, now, needed = self._access.issuers, self._access.time, partial(self._needed_claims, issuer)
         async with self._redeeming:
-            login, claims = await code_flow.finish(issuers, issuer, attempt, query, now, again=again, needed=needed)
+            login, claims = await code_flow.finish(issuers, issuer, attempt, query, now, needed=needed)
+            await self._auth_time.observe(issuer, claims)
+            if again and await self._auth_time.is_expected(issuer):
+                code_flow.check_auth_time(issuer, attempt, claims, now)
         if issuer.create_accounts or issuer.groups:
             await self._enroll(issuer, login, claims)
         return await self._admit(Credential(login=login))

@@ -25,10 +25,10 @@ GROUPS = {"Staff": {"acme": "read"}, "Web team": {"acme": "write", "web": "admin
 class Browser:
     """A browser with several cookies, behind a load balancer that sends each request to the next node."""
 
-    def __init__(self, here: WebSite, corp: FakeIssuer) -> None:
+    def __init__(self, here: WebSite, corp: FakeIssuer, *nodes: str) -> None:
         self.here, self.corp = here, corp
         self.cookies: dict[str, str] = {}
-        self._nodes = list(here.apps)
+        self._nodes = list(nodes or here.apps)
 
     async def send(self, url: str, fields: dict[str, str] | None = None) -> Answer:
         self._nodes.append(node := self._nodes.pop(0))
@@ -65,8 +65,9 @@ class World:
     here: WebSite
     corp: FakeIssuer
 
-    def browser(self) -> Browser:
-        return Browser(self.here, self.corp)
+    def browser(self, *nodes: str) -> Browser:
+        """Returns a browser that reaches these nodes, or by default all."""
+        return Browser(self.here, self.corp, *nodes)
 
     def roles(self, name: str) -> dict[str, str]:
         state = self.here.service.access.state

@@ -18,6 +18,8 @@ from node.protocol.model.names import RepositoryName
 from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
+from node.storage.git.process import GitLimits
+from node.storage.git.store import DiskObjects
 from node.workers.pool import Workers
 from tests.support.asgi import Answer, ask
 from tests.support.in_process.git_node import git
@@ -76,6 +78,14 @@ class WebSite:
         return create_app(
             service, config, smart_http=SmartHttp(service, config), web=Web(service, config, workers), rest_workers=workers
         )
+
+    async def restart(self, node: NodeId) -> None:
+        box = self.cluster[node]
+        await box.release().stop()
+        box.store = DiskObjects(self.folder / "nodes" / node, GitLimits(free_bytes_min=0))
+        await box.start()
+        self.apps[node] = self._app(node)
+        self.service = self.cluster[A].service
 
     def stranger(self, node: NodeId = A) -> Visitor:
         return Visitor(self.apps[node])

@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 from tests.support.asgi import ask
 from tests.support.fakes.issuer import issuer, other_key
 from tests.support.in_process.company import GROUPS, world
-from tests.support.in_process.runtime import A
+from tests.support.in_process.runtime import A, B, C
 from tests.support.in_process.site import BROWSER, words
 from tests.support.in_process.terminal import terminal
 
@@ -276,6 +276,57 @@ async def test_a_new_sign_in_confirms_a_session_if_the_issuer_never_says_when_a_
         assert "add auth_time" in words(await browser.sign_in(CONFIRM, auth_time=None))  # as if max_age had been removed
         assert "Anyone" not in (said := words(await browser.sign_in(CONFIRM)))
         assert "Confirmed" in said
+
+
+async def confirm_without_auth_time(it, node):
+    """Returns the page's text. The session is new, so it cannot tell the node that the issuer sends the claim."""
+    browser = it.browser(node)
+    await browser.sign_in(auth_time=None)
+    return words(await browser.sign_in(CONFIRM, auth_time=None))
+
+
+async def test_all_nodes_require_auth_time_once_one_has_received_it(tmp_path):
+    async with world(tmp_path, (A, B, C)) as it:
+        await it.browser(A).sign_in()
+        assert "add auth_time" in await confirm_without_auth_time(it, B)
+
+
+async def test_a_node_without_a_majority_confirms_nothing_without_auth_time(tmp_path):
+    async with world(tmp_path, (A, B, C)) as it:
+        await it.here.cluster[B].release().stop()
+        await it.here.cluster[C].release().stop()
+        assert "cannot ask its peers" in await confirm_without_auth_time(it, A)
+        assert (await it.browser(A).sign_in()).status == 303
+        assert "add auth_time" in await confirm_without_auth_time(it, A)
+
+
+async def test_a_restarted_node_requires_auth_time_until_the_client_is_replaced(tmp_path):
+    async with world(tmp_path) as it:
+        await it.browser().sign_in()
+        await it.here.restart(A)
+        assert "add auth_time" in await confirm_without_auth_time(it, A)
+
+        corp = it.here.service.sign_ins.issuers["corp"]
+        it.here.cluster._settings["issuers"] = [corp.model_copy(update={"client_id": "new"})]
+        it.corp.client = "new", ""
+        await it.here.restart(A)
+        assert "Confirmed" in await confirm_without_auth_time(it, A)
+
+
+async def test_that_an_issuer_sends_auth_time_is_stored_once_and_only_at_level_6(tmp_path):
+    async with world(tmp_path) as it:
+        access = it.here.service.access
+        levels = it.here.cluster[A].journal.levels
+        levels.current = replace(levels.current, active=5)
+        before = access._version
+        await it.browser().sign_in()
+        assert "add auth_time" in await confirm_without_auth_time(it, A)
+        assert access._version == before
+
+        levels.current = replace(levels.current, active=6)
+        for _ in range(2):
+            await it.browser().sign_in()
+            assert access._version == before + 1
 
 
 async def test_an_issuer_that_advertises_auth_time_must_send_it_to_confirm_a_session(tmp_path):
