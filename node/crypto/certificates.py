@@ -7,13 +7,16 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import NameOID
 
+from node.common.text.files import decode
+
 AUTHORITY_NAME = "gitquorum CA"
 
 
 def issued_by_cluster(certificate: bytes) -> bool:
     """Whether a PEM certificate was issued by a CA created by ``gitquorum init``."""
+    pem = decode(certificate, "the certificate", errors="replace").encode()
     try:
-        return x509.load_pem_x509_certificate(certificate).issuer.rfc4514_string().startswith(f"CN={AUTHORITY_NAME} ")
+        return x509.load_pem_x509_certificate(pem).issuer.rfc4514_string().startswith(f"CN={AUTHORITY_NAME} ")
     except ValueError:
         return False
 

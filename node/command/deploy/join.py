@@ -27,7 +27,7 @@ from node.command.local.home import ClusterNode, write_private_text
 from node.command.local.init import settings_toml
 from node.command.output import CommandError, Exit, Output
 from node.common.platform.installation import NODE_FOLDER
-from node.common.text.files import read_toml
+from node.common.text.files import read_first_line, read_toml
 from node.crypto.invitations import InvitationText, JoinRequest, Welcome
 from node.crypto.keys import KeyRefused, public_text, read_private, write_private
 from node.membership.welcome import OWN_USER, shares_host
@@ -62,7 +62,8 @@ def join(
 def read_invitation(text: str) -> InvitationText:
     """Parses an invitation, or with ``-`` a line from stdin. That may be the whole command that ``node add`` has printed."""
     if text == "-":
-        line = getpass.getpass("Invitation: ") if sys.stdin.isatty() else sys.stdin.readline(4096)
+        asks = sys.stdin.isatty()
+        line = getpass.getpass("Invitation: ") if asks else read_first_line(sys.stdin.buffer, "standard input", 4096)
         text = line.strip().rpartition(" ")[2]
     try:
         return InvitationText.parse(text)

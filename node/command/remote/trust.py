@@ -64,10 +64,15 @@ def _named_file() -> Path | None:
 def _joined(*files: Path) -> IO[bytes]:
     """git takes only one file. The cache keeps the temporary file until the command ends."""
     joined = tempfile.NamedTemporaryFile(prefix="gitquorum-ca-")  # noqa: SIM115
-    joined.write(b"\n".join(file.read_bytes() for file in files))
+    joined.write(b"\n".join(map(_plain, files)))
     joined.flush()
     atexit.register(joined.close)
     return joined
+
+
+def _plain(file: Path) -> bytes:
+    """Returns a PEM file in UTF-8 with LF line endings, which git's TLS library needs."""
+    return decode(file.read_bytes(), file, errors="replace").encode()
 
 
 def git_settings(url: str) -> list[tuple[str, str]]:
@@ -77,6 +82,9 @@ def git_settings(url: str) -> list[tuple[str, str]]:
         folder = folder or ssl.get_default_verify_paths().capath
         if file and (named := _named_file()):
             file = Path(_joined(file, named).name)
+    with suppress(OSError):  # git reports a file that it cannot read.
+        if file and _plain(file) != file.read_bytes():
+            file = Path(_joined(file).name)
     settings = {"sslCAInfo": file, "sslCAPath": folder}
     return [(f"http.{url}.{name}", os.path.abspath(path)) for name, path in settings.items() if url and path]
 

@@ -19,6 +19,7 @@ from node.command.deploy.join import read_invitation
 from node.command.local.init import check_name
 from node.command.output import CommandError, Exit
 from node.command.remote.urls import is_loopback, node_url
+from node.common.text.files import read_first_line
 from node.config import Member
 from node.crypto.broker_tls import broker_ca
 from node.crypto.invitations import InvitationText, Welcome
@@ -186,10 +187,10 @@ def with_broker_password(broker: str) -> str:
     if not broker or all(urlsplit(each).password for each in split(broker)):
         return broker
     if not (password := os.environ.get(PASSWORD_VARIABLE, "")):
-        asks = sys.stdin.isatty()
-        password = (
-            getpass.getpass("Password at the broker: ") if asks else sys.stdin.readline(PASSWORD_LENGTH_MAX).rstrip("\r\n")
-        )
+        if sys.stdin.isatty():
+            password = getpass.getpass("Password at the broker: ")
+        else:
+            password = read_first_line(sys.stdin.buffer, "standard input", PASSWORD_LENGTH_MAX)
     if not password:
         raise CommandError(f"the broker's password is missing: pass it on stdin, or in {PASSWORD_VARIABLE}", Exit.USAGE)
     return ",".join(_with_password(each, password) for each in split(broker))

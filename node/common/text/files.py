@@ -60,6 +60,14 @@ def read_limited(file: BinaryIO, name: Path | str, bytes_max: int = BYTES_MAX) -
     return content
 
 
+def read_first_line(file: BinaryIO, name: str, bytes_max: int) -> str:
+    """Returns the line without its ending. After an LF in UTF-8, it does not wait for the end of the input."""
+    content = file.readline(bytes_max)
+    if b"\0" in content:  # In UTF-16, the byte of an LF is only half of a character.
+        content += read_limited(file, name)
+    return decode(content, name).partition("\n")[0]
+
+
 def decode(content: bytes, name: Path | str, *, errors: str = "strict") -> str:
     """Decodes UTF-8, UTF-16 or UTF-32, drops byte order marks, and converts line endings to LF.
 
